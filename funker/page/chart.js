@@ -14,10 +14,10 @@ export function Chart({ at, series, marks, format, onPlace, label }) {
   const box = useRef(), plot = useRef(), now = useRef({});
   now.current = { marks, onPlace, data: [at, ...series.map((each) => each.values)] };
   useEffect(() => {
-    let isGone = false, watch;
+    let watch;
     const draw = async () => {
       const { default: UPlot } = await import("uplot");
-      if (isGone) return;
+      if (!box.current) return; // the visitor has left; the effect is cleaned up only later
       plot.current?.destroy();
       plot.current = new UPlot(options(UPlot, box.current, series, format, now), now.current.data, box.current);
       watch ??= new ResizeObserver(([entry]) => plot.current.setSize({ width: entry.contentRect.width, height: HEIGHT }));
@@ -26,7 +26,6 @@ export function Chart({ at, series, marks, format, onPlace, label }) {
     draw();
     isDark.addEventListener("change", draw);
     return () => {
-      isGone = true;
       isDark.removeEventListener("change", draw);
       watch?.disconnect();
       plot.current?.destroy();
