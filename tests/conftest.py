@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
@@ -21,6 +22,9 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).resolve().parent.parent
 
 WriteFunction = Callable[..., Path]
+
+# Objects between two searches for garbage. With the default, searching takes a sixth of the time.
+gc.set_threshold(50_000)
 
 
 def pytest_configure() -> None:

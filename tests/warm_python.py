@@ -3,11 +3,15 @@
 Importing modules takes most of the time until a program works, and the tests start thousands. A
 fork has the modules already. Otherwise the process is like any child: with its own ID, environment,
 command line, files and exit status.
+
+For a release, `Popen` starts each program as users do. The local backend always does so with its
+replicas.
 """
 
 from __future__ import annotations
 
 import atexit
+import contextlib
 import ctypes
 import fcntl
 import functools
@@ -25,14 +29,26 @@ import warnings
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from subprocess import DEVNULL
-from typing import Any
+from typing import Any, NoReturn
 
 __all__ = ["DEVNULL", "FUNKER", "Popen"]
 
 _ROOT = Path(__file__).resolve().parent.parent
 #: The installed command.
 FUNKER = Path(sys.executable).with_name("funker")
-#: The modules of the programs.
+#: The modules of replicas. Replicas fork for their calls, so they should have no others.
+_OF_REPLICAS = (
+    "funker_runtime.front",
+    "funker_runtime.handlers.http_server_handler",
+    "funker_runtime.handlers.javascript_handler",
+    "funker_runtime.isolation.concurrent_calls",
+    "funker_runtime.isolation.container_isolation",
+    "funker_runtime.isolation.no_isolation",
+    "funker_runtime.isolation.process_isolation",
+    "funker_runtime.isolation.shared_process_starter",
+    "funker_runtime.isolation.zygote",
+)
+#: The modules of all other programs.
 _LOADED = (
     "funker.backends.local.agent",
     "funker.backends.local.backend",
@@ -41,10 +57,13 @@ _LOADED = (
     "funker.deploy",
     "funker.gateway.server",
     "funker.jobs.server",
+    "funker.project.deployer",
+    "funker.project.reader",
     "funker.reconciler.loop",
     "funker.router.server",
     "funker.rpc.fallback",
     "typer._adapters",
+    "typer._click.decorators",
 )
 #: The largest order, in bytes: a command with its environment variables.
 _LONGEST = 1 << 17
@@ -80,7 +99,8 @@ class Popen(subprocess.Popen):
             "descriptors": [0, 1, 2, *pass_fds],
             "is_leader": others[20],
         }
-        self.pid = _fork(self._through, order, [*files, *pass_fds])
+        modules = _OF_REPLICAS if "funker_runtime" in args else _LOADED
+        self.pid = _fork(loaded(self._through, modules), order, [*files, *pass_fds])
         self._child_created = True
         self._close_pipe_fds(*pipes)
 
@@ -91,19 +111,19 @@ def _is_ours(words: list[str], environ: Mapping[str, str]) -> bool:
     is_our_path = path == os.environ.get("PYTHONPATH", "") or all(
         each.startswith(str(_ROOT)) for each in path.split(os.pathsep) if each
     )
-    if not is_our_path:
+    if not is_our_path or os.environ.get("FUNKER_TESTS") == "release":
         return False
     return words[0] == str(FUNKER) or (words[0] == sys.executable and bool({"-m", "-c"} & {*words}))
 
 
-def _fork(through: tuple[str, ...], order: dict[str, Any], files: list[int]) -> int:
+def _fork(forker: socket.socket, order: dict[str, Any], files: list[int]) -> int:
     """Start a child of this process, and return its ID."""
     status, theirs = os.pipe()
     prctl = ctypes.CDLL(None).prctl
     with open(status) as told, _STARTING:
         prctl(_PR_SET_CHILD_SUBREAPER, 1)  # we adopt the program when its parent ends
         try:
-            socket.send_fds(loaded(through), [json.dumps(order).encode()], [*files, theirs])
+            socket.send_fds(forker, [json.dumps(order).encode()], [*files, theirs])
             os.close(theirs)
             pid = int(told.readline())
             told.readline()
@@ -113,7 +133,7 @@ def _fork(through: tuple[str, ...], order: dict[str, Any], files: list[int]) -> 
 
 
 @functools.cache
-def loaded(through: tuple[str, ...]) -> socket.socket:
+def loaded(through: tuple[str, ...], modules: tuple[str, ...] = _LOADED) -> socket.socket:
     """Return the socket for orders to the process that forks, which ends with this process."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     # Tests find leftover processes by these variables, and the new process outlives each test.
@@ -123,7 +143,7 @@ def loaded(through: tuple[str, ...]) -> socket.socket:
         if not name.startswith("FUNKER_") and name != "PYTHONPATH"
     }
     # `_show` writes the programs' command lines and variables into this memory.
-    words = (*through, sys.executable, "-P", __file__, " " * 4000)
+    words = (*through, sys.executable, "-P", __file__, " " * 4000, *modules)
     environ["ROOM"] = " " * 16_000
     with theirs:
         as_stdin = [(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)]
@@ -139,9 +159,11 @@ def serve() -> None:
     becomes a child of the tests, or if it `is_followed`, another line has its exit status.
     """
     requests = socket.socket(fileno=0)
-    for module in _LOADED:
+    gc.disable()
+    for module in sys.argv[2:]:
         importlib.import_module(module)
     gc.freeze()  # otherwise garbage collection copies all of this memory in each fork
+    gc.enable()
     while message := (received := socket.recv_fds(requests, _LONGEST, 99))[0]:
         order, (*files, status) = json.loads(message), received[1]
         is_followed = order.pop("is_followed", False)
@@ -153,7 +175,7 @@ def serve() -> None:
                 os._exit(0)
             os.close(status)
             requests.detach()
-            _run(files, **order)
+            _run_and_exit(files, order)
         if not is_followed:
             os.waitpid(between, 0)
             _tell(status, "adopted")
@@ -165,6 +187,27 @@ def _tell(status: int, what: object) -> None:
     os.write(status, f"{what}\n".encode())
 
 
+def _run_and_exit(files: list[int], order: dict[str, Any]) -> NoReturn:
+    """Run a program, and exit as Python does, but without freeing each object.
+
+    Freeing would copy all memory of the fork, and take longer than most commands.
+    """
+    code = None
+    try:
+        _run(files, **order)
+    except SystemExit as leaving:
+        code = leaving.code
+    if isinstance(code, str):
+        print(code, file=sys.stderr)
+        code = 1
+    threading._shutdown()
+    atexit._run_exitfuncs()
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(OSError, ValueError):
+            stream.flush()
+    os._exit(code or 0)
+
+
 def _run(
     files: list[int],
     words: list[str],
@@ -173,7 +216,7 @@ def _run(
     descriptors: list[int],
     is_leader: bool,
 ) -> None:
-    """Run a program, and exit like any Python process."""
+    """Become the program of an order."""
     if is_leader:
         os.setsid()
     high = [fcntl.fcntl(file, fcntl.F_DUPFD, _HIGH) for file in files]
@@ -209,7 +252,6 @@ def _run(
         assert kind == "-c", words
         module = sys.modules["__main__"] = types.ModuleType("__main__")
         exec(compile(what, "<string>", "exec"), module.__dict__)
-    sys.exit()
 
 
 def _show(words: Iterable[str], variables: Iterable[str]) -> None:

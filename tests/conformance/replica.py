@@ -16,6 +16,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from tests import warm_python
 from tests.conformance.runtimes import ACTS, Runtime
 from tests.conformance.wire import PATIENCE
 from tests.processes import TOKEN, bearers, is_gone
@@ -58,7 +59,7 @@ class Replica:
             (self.directory / "stdout").open("wb") as out,
             (self.directory / "stderr").open("wb") as err,
         ):
-            self.process = subprocess.Popen(
+            self.process = warm_python.Popen(
                 runtime.command,
                 cwd=self.directory / "app",
                 env={name: value for name, value in env.items() if value},

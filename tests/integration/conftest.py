@@ -33,7 +33,7 @@ from funker.rpc import shared_transports
 from funker.rpc.direct import Direct
 from funker.rpc.fallback import RoutedOrDirect
 from funker.rpc.messages import Call, Message, Ping, Pong, decode, encode
-from tests import processes
+from tests import processes, warm_python
 from tests.ports import free_port
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -142,7 +142,7 @@ class Served:
             (self.directory / "stdout").open("ab") as stdout,
             (self.directory / "stderr").open("ab") as stderr,
         ):
-            self._process = subprocess.Popen(
+            self._process = warm_python.Popen(
                 self._command,
                 cwd=self.directory,
                 env=self._env,

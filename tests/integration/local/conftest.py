@@ -307,9 +307,9 @@ class MachineOfItsOwn:
         assert clear, f"left behind: {left}"
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def shared_controller() -> Iterator[Callable[[], Machine]]:
-    """A controller for all tests, replaced after a test that ends one of its processes."""
+    """A controller for a file's tests, replaced after a test that ends one of its processes."""
     machine: Machine | None = None
     began: dict[str, int] = {}
     with contextlib.ExitStack() as cleanup:
