@@ -125,9 +125,7 @@ def _fork(forker: socket.socket, order: dict[str, Any], files: list[int]) -> int
         try:
             socket.send_fds(forker, [json.dumps(order).encode()], [*files, theirs])
             os.close(theirs)
-            pid = int(told.readline())
-            told.readline()
-            return pid
+            return int(told.read())
         finally:
             prctl(_PR_SET_CHILD_SUBREAPER, 0)
 
@@ -155,8 +153,9 @@ def loaded(through: tuple[str, ...], modules: tuple[str, ...] = _LOADED) -> sock
 def serve() -> None:
     """Fork for each order received through stdin, until the tests close the socket.
 
-    The last file of an order gets a line with the program's process ID. Then the program either
-    becomes a child of the tests, or if it `is_followed`, another line has its exit status.
+    The last file of an order gets a line with the program's process ID. The file ends when the
+    program runs, as a child of the tests. If the program `is_followed`, it doesn't become their
+    child, and another line has its exit status.
     """
     requests = socket.socket(fileno=0)
     gc.disable()
@@ -173,12 +172,10 @@ def serve() -> None:
                 if is_followed:
                     _tell(status, os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
                 os._exit(0)
-            os.close(status)
             requests.detach()
             _run_and_exit(files, order)
         if not is_followed:
             os.waitpid(between, 0)
-            _tell(status, "adopted")
         for file in received[1]:
             os.close(file)
 
@@ -219,15 +216,15 @@ def _run(
     """Become the program of an order."""
     if is_leader:
         os.setsid()
+    _show(words, [f"{name}={value}" for name, value in environ.items()])
     high = [fcntl.fcntl(file, fcntl.F_DUPFD, _HIGH) for file in files]
-    os.closerange(3, _HIGH)
+    os.closerange(3, _HIGH)  # this tells the tests that the program runs
     for file, descriptor in zip(high, descriptors, strict=True):
         os.dup2(file, descriptor)
         os.close(file)
     os.chdir(cwd)
     os.environ.clear()
     os.environ.update(environ)
-    _show(words, [f"{name}={value}" for name, value in environ.items()])
     program, *words = words
     if program == str(FUNKER):
         from funker.cli.main import main

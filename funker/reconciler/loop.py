@@ -306,6 +306,7 @@ async def _serve() -> None:
     )
     if running.done():
         running.result()  # raise its error
+    log.info("stopping because of a signal")
     await asyncio.gather(*(service.close(GOODBYE_S) for service in services))
     # Exit at once: an engine may take a minute to answer, and a waiting thread can't be
     # interrupted. Nothing is lost, since the engine has all the state.

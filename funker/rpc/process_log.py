@@ -16,6 +16,7 @@ FUNKER_LOG_LEVEL  what to log: `debug`, `info`, `warning` or `error` (info). `de
 
 from __future__ import annotations
 
+import faulthandler
 import json
 import logging
 import os
@@ -30,11 +31,12 @@ FIELDS = ("function", "replica", "call")
 def start(process: str) -> None:
     """Log everything from Funker's modules to stderr, in the name of this process.
 
-    Does nothing if logging is already set up.
+    A crash of Python itself leaves its stack there, too. Does nothing if logging is already set up.
     """
     root = logging.getLogger("funker")
     if root.handlers:
         return
+    faulthandler.enable(2)
     handler = logging.StreamHandler()
     handler.setFormatter(Line(process, as_json=os.environ.get("FUNKER_LOG") == "json"))
     root.addHandler(handler)

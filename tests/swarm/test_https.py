@@ -14,7 +14,7 @@ from docker import DockerClient
 
 from funker.images.language_versions import DEFAULT_BASE
 from tests.swarm.conftest import Names, task_of
-from tests.swarm.test_plane import UNCHANGED, stack_deploy, tasks
+from tests.swarm.test_plane import UNCHANGED, ends, stack_deploy, tasks
 
 if TYPE_CHECKING:
     from tests.command_line import Funker
@@ -126,9 +126,7 @@ def test_functions_and_the_page_get_certificates_from_the_chosen_certifier(
     given["FUNKER_CADDY_IMAGE"] = engine.images.get(caddy).id
     stack_deploy(engine, "compose.yaml", "compose.https.yaml", **given)
     assert funker.ok("up").stdout == UNCHANGED
-    said = b"".join(engine.services.get("funker_reconciler").logs(stdout=True, stderr=True))
-    now = tasks(engine), task_of(engine, "funker_caddy").container.id
-    assert now == before, said.decode()
+    assert (tasks(engine), task_of(engine, "funker_caddy").container.id) == before, ends(engine)
     assert "caddy" in funker.ok("nodes", "--json").json[0]["controller"]
 
     assert "removed the service funker_caddy\n" in funker.ok("up", "--no-https").stdout

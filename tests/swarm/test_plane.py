@@ -67,6 +67,18 @@ def tasks(engine: Engine) -> dict[str, str]:
     return {task: service for task, service in found.items() if service in PARTS}
 
 
+def ends(engine: Engine) -> str:
+    """Return why tasks have ended, as the swarm and their logs tell."""
+    told = []
+    for task in engine.api.tasks(filters={"desired-state": "shutdown"}):
+        service = engine.services.get(task["ServiceID"])
+        said = b"".join(service.logs(stdout=True, stderr=True, tail=20)).decode()
+        told.append(
+            f"{service.name}: {task['Status']}, {service.attrs.get('UpdateStatus')}\n{said}"
+        )
+    return "\n".join(told)
+
+
 def specs(engine: Engine) -> dict[str, dict[str, Any]]:
     found = {service["Spec"]["Name"]: service["Spec"] for service in engine.api.services()}
     return {name: spec for name, spec in found.items() if name in PARTS}

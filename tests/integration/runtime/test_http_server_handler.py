@@ -63,12 +63,11 @@ http.server.HTTPServer(address, Handler).serve_forever()
 
 
 @pytest.fixture
-def server(serve, tmp_path):
+def server(serve):
     """A function from an HTTP server: server(code, **variables)."""
 
     def start(code=SERVER, **variables):
-        (tmp_path / "server.py").write_text(code)
-        command = json.dumps([sys.executable, str(tmp_path / "server.py")])
+        command = json.dumps([sys.executable, "-c", code])
         port = {"FUNKER_SERVER_PORT": str(free_port())}
         return serve("", FUNKER_COMMAND=command, **port | variables)
 
