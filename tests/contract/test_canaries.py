@@ -34,7 +34,7 @@ def until(condition: Callable[[], bool], what: str) -> None:
 @pytest.mark.parametrize(
     ("is_good", "isolation"),
     [
-        (False, "process"),
+        pytest.param(False, "process", marks=pytest.mark.mostly_shared),
         pytest.param(True, "process", marks=pytest.mark.mostly_shared),
         in_release(True, "none"),
         in_release(False, "none"),

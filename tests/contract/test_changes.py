@@ -243,7 +243,13 @@ def test_settings_of_a_deploy_reach_the_handler(platform: Any) -> None:
     }
 
 
-@pytest.mark.parametrize("isolation", ["container", "process", "none"])
+@pytest.mark.parametrize(
+    "isolation",
+    [
+        "container",
+        *(pytest.param(each, marks=pytest.mark.mostly_shared) for each in ("process", "none")),
+    ],
+)
 def test_a_function_calls_another(platform: Any, function: Any, isolation: str) -> None:
     caller = platform.deployed(isolation=isolation)
     arguments = {"act": "answer", "value": 7}

@@ -69,6 +69,7 @@ def handle(net):
 """
 
 
+@pytest.mark.mostly_shared
 def test_a_front_calls_functions_that_call_others_and_promises_a_job(home: Home) -> None:
     functions = {
         "vat": ("def handle(net): return net * 19 // 100", "process"),
@@ -87,6 +88,7 @@ def test_a_front_calls_functions_that_call_others_and_promises_a_job(home: Home)
     assert {listed[name]["recent"]["errors"] for name in functions} == {0}
 
 
+@pytest.mark.mostly_shared
 def test_a_release_that_fails_is_noticed_and_one_that_cant_load_never_serves(home: Home) -> None:
     home.funker.ok("deploy", "--public", home.write("def handle(): return 'good'", "page"))
     broken = home.funker("deploy", "--public", home.write("import nothing_like_it", "page"))
@@ -112,7 +114,7 @@ def test_a_colleague_has_a_key_for_one_function(home: Home) -> None:
     assert home.ask("/function/invoice", token=key["token"])[0] == 403
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release
 def test_each_function_has_the_versions_that_it_asks_for(home: Home) -> None:
     code = "import six\ndef handle(): return six.__version__"
     versions = {"old": "1.16.0", "new": "1.17.0"}

@@ -139,7 +139,7 @@ def test_an_idempotent_call_outlives_the_container_that_is_killed_under_it(
     assert call.result(timeout=PATIENCE)["where"] != first[:12]
 
 
-@pytest.mark.parametrize("kind", ["container", "command"])
+@pytest.mark.parametrize("kind", ["container", in_release("command")])
 def test_a_call_ends_when_its_caller_vanishes(
     function: Function, start_caller: Callable[..., Any], events: Events, kind: str
 ) -> None:

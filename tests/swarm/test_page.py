@@ -203,6 +203,7 @@ def test_ls_says_what_only_the_jobs_process_knows(funker: Funker, shop: Shop) ->
     funker.ok("jobs", "rm", job)
 
 
+@pytest.mark.release
 def test_a_deployer_goes_back_to_an_earlier_version(
     funker: Funker, gateway: Gateway, shop: Shop, token: str, deploy: Callable[..., Any]
 ) -> None:

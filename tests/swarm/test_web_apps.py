@@ -14,6 +14,7 @@ from docker import DockerClient
 
 from funker.images import builder, server_image
 from funker.images.language_versions import DEFAULT_BASE
+from tests.effort import in_release
 from tests.ports import free_port
 from tests.swarm.conftest import Names
 
@@ -124,6 +125,7 @@ def test_an_image_without_a_shell_serves_as_an_unprivileged_user(
     assert get(f"{url}/function/{name}/") == "from busybox\n"
 
 
+@pytest.mark.release
 def test_the_error_for_an_image_that_needs_root_names_the_option(
     funker: Funker, image: Callable[[str], str], names: Names, url: str
 ) -> None:
@@ -178,7 +180,9 @@ def test_a_new_app_is_ready_to_deploy(
     assert get(f"{url}/function/{name}?name=Ada").strip('"') == "Hello, Ada!"
 
 
-@pytest.mark.parametrize("options", [(), ("--port", "81", "-e", "FUNKER_LOAD_TIMEOUT=15s")])
+@pytest.mark.parametrize(
+    "options", [(), in_release(("--port", "81", "-e", "FUNKER_LOAD_TIMEOUT=15s"))]
+)
 def test_the_error_for_a_missing_or_wrong_port_names_the_port(
     funker: Funker, image: Callable[[str], str], names: Names, options: tuple[str, ...]
 ) -> None:

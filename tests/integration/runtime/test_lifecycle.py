@@ -232,7 +232,7 @@ def test_the_caller_hears_signs_of_life_while_its_call_runs(serve, peer):
     caller.send(Ack(id=call.id))
 
 
-def test_a_replica_works_without_features_of_linux(serve, news):
+def test_a_replica_works_without_features_of_linux(serve, peer):
     code = """
         from funker_runtime import main
         from funker_runtime import linux
@@ -242,6 +242,9 @@ def test_a_replica_works_without_features_of_linux(serve, news):
     served = serve(SLOW, command=[sys.executable, "-c", dedent(code)])
     with pytest.raises(funker.FunctionTimeout):
         served.function(timeout=0.3)()
+    assert served.next_exit().status == 0
+    peer(served).state("idle")
+    served.restarts = False  # without Linux, a killed front leaves its worker behind
     (served.directory / "go").touch()
     assert served() == "done"
-    assert [served.next_exit().status for _ in range(2)] == [0, 0]
+    assert served.next_exit().status == 0

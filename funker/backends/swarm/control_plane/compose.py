@@ -7,6 +7,7 @@ neither restarts the other's services.
 
 from __future__ import annotations
 
+import functools
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -38,7 +39,7 @@ def load(texts: Sequence[str], variables: Mapping[str, str]) -> dict[str, Any]:
     """Merge stack files and fill in `${NAME:-default}`. Later files add to earlier files."""
     merged: dict[str, Any] = {}
     for text in texts:
-        merged = _merged(merged, YAML(typ="safe", pure=True).load(text))
+        merged = _merged(merged, _parsed(text))
     filled: dict[str, Any] = _filled(merged, variables)
     return filled
 
@@ -62,6 +63,12 @@ def volume_names(stack: File, name: str) -> list[str]:
 def subnet(stack: File) -> str:
     (network,) = stack["networks"].values()
     return str(network["ipam"]["config"][0]["subnet"])
+
+
+@functools.cache  # `up` loads the files several times
+def _parsed(text: str) -> File:
+    parsed: File = YAML(typ="safe", pure=True).load(text)
+    return parsed
 
 
 def _filled(value: Any, variables: Mapping[str, str]) -> Any:

@@ -24,6 +24,8 @@ from funker.rpc.status import RouterStatus
 
 #: Seconds for the router to answer, and for the reconciler to send it the functions.
 _PATIENCE = 60.0
+#: Questions through one relay. Each new relay would take processor time from the starting parts.
+_QUESTIONS = 10
 #: Failed containers of a part after which the controller has failed.
 _ENDS = 3
 #: Final states of updates.
@@ -105,9 +107,15 @@ def silent_jobs(engine: Engine) -> ControllerFailed:
 
 
 def _router_status(engine: Engine) -> RouterStatus | None:
+    """Return the router's status, if possible with the reconciler's report. None: no router."""
     try:
         with contextlib.closing(open_controller(engine)) as controller:
-            return RouterStatus.from_json(controller.query("status"))
+            for _ in range(_QUESTIONS):
+                status = RouterStatus.from_json(controller.query("status"))
+                if status.snapshot_age_s is not None:
+                    break
+                time.sleep(POLL)
+            return status
     except FunkerError:
         return None
 
