@@ -44,6 +44,8 @@ BATCH = 1000
 MAX_FAILURES = 1000
 #: Calls of a job to search for an earlier run.
 SEARCHED_CALLS = 20
+#: Seconds in which the record of a call reaches the history.
+RECORD_S = 5.0
 
 
 class NoSuchJob(FunkerError):
@@ -469,7 +471,11 @@ class Replay(_OneJob):
             )
         job = await jobs.find(job_id, call.caller)
         if record is None or not record.image:
-            record = await self._last(jobs, job, grants) or record
+            # A record comes from the router, a moment after the job has its result.
+            expected_by = (job.ended_at or job.started_at or 0) + RECORD_S
+            while not (last := await self._last(jobs, job, grants)) and time.time() < expected_by:
+                await asyncio.sleep(0.2)
+            record = last or record
         return {
             "id": job.id,
             "function": job.function if record is None else record.function,
