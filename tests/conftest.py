@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import os
 from collections.abc import Callable, Iterator, Mapping
@@ -32,6 +33,8 @@ def pytest_configure() -> None:
     engines = os.environ.get("FUNKER_TEST_ENGINES", "").split()
     if engines and (worker := os.environ.get("PYTEST_XDIST_WORKER")):
         os.environ["DOCKER_HOST"] = engines[int(worker.removeprefix("gw"))]
+        with contextlib.suppress(OSError):  # like the engines: see ENGINES_FIRST in scripts/test
+            Path("/proc/self/autogroup").write_text("-8")
 
 
 @pytest.hookimpl(trylast=True)  # after the hooks of suites, which mark tests, too

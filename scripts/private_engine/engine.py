@@ -240,6 +240,8 @@ def _launch(node: Node) -> None:
         raise LabError(f"the engine of {node.name} ended at once:\n{node.log.read_text()}")
     node.lab.engines[node.number] = process
     node.lab.save()
+    if os.environ.get("FUNKER_LAB_GOES_FIRST"):
+        processes.prefer(node, engine.pid)
     _wait_until_up(node, engine)
 
 

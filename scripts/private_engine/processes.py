@@ -7,6 +7,7 @@ has died.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import select
 import signal
@@ -56,6 +57,24 @@ def of_node(node: Node) -> list[Process]:
         if process:
             found.append(process)
     return found
+
+
+def prefer(node: Node, engine: int) -> None:
+    """Give the engine and its containers more processor time than other programs, if possible.
+
+    Linux otherwise gives all containers of a node together the share of a single session.
+    """
+    settings = {
+        Path(f"/proc/{engine}/autogroup"): "-8",
+        CGROUPS / "cpu" / node.cgroup / "cpu.shares": "6144",  # cgroup v1
+        CGROUPS / node.cgroup / "cpu.weight": "600",
+    }
+    is_v1 = (CGROUPS / "cpu" / "cpu.shares").exists()
+    with contextlib.suppress(OSError):
+        (CGROUPS / ("cpu" if is_v1 else "") / node.cgroup).mkdir(exist_ok=True)
+    for file, value in settings.items():
+        with contextlib.suppress(OSError):
+            file.write_text(value)
 
 
 def kill_node(node: Node) -> None:
