@@ -13,7 +13,7 @@ from ruamel.yaml import YAML
 from ruamel.yaml.scalarstring import DoubleQuotedScalarString
 
 from funker.backends.swarm.network import NETWORK
-from funker.backends.swarm.service_settings import CPU, write_resources
+from funker.backends.swarm.service_settings import CPU, PORTS_BELOW_1024, write_resources
 from funker.backends.swarm.service_spec import CLIENT_SECRET, IDENTITY
 from funker.spec import Config, FunctionConfig, Mount, ScalePolicy, Secret
 from funker.spec.labels import FUNCTION_LABEL, write_policies
@@ -28,27 +28,29 @@ _EXTERNAL = {"external": True}
 def stack_file(functions: Iterable[FunctionConfig]) -> str:
     """Return a stack file with a service for each function."""
     services, secrets, configs = {}, {CLIENT_SECRET}, set()
-    networks, volumes = {NETWORK}, set()
+    networks, volumes = {NETWORK}, dict[str, Any]()
     for function in functions:
         services[function.name] = _service(function)
         secrets |= {secret.source for secret in function.secrets}
         configs |= {config.source for config in function.configs}
         networks |= {network.name for network in function.networks}
-        volumes |= {mount.source for mount in function.mounts if mount.type == "volume"}
+        for mount in function.mounts:
+            if mount.type == "volume" and mount.source:
+                volumes[mount.source] = volumes.get(mount.source, {}) | _named_volume(mount)
     yaml = YAML()
     yaml.width = _WIDTH
     yaml.representer.ignore_aliases = lambda _: True
     stream = io.StringIO()
     content = {
-        "version": "3.8",
+        "version": "3.9",
         "services": services,
         "networks": dict.fromkeys(sorted(networks), _EXTERNAL),
         "secrets": dict.fromkeys(sorted(secrets), _EXTERNAL),
     }
     if configs:
         content["configs"] = dict.fromkeys(sorted(configs), _EXTERNAL)
-    if volumes - {""}:  # a name without the stack's prefix, as in a deploy
-        content["volumes"] = {name: {"name": name} for name in sorted(volumes - {""})}
+    if volumes:
+        content["volumes"] = dict(sorted(volumes.items()))
     yaml.dump(_escaped(content), stream)
     return stream.getvalue()
 
@@ -66,8 +68,9 @@ def _service(function: FunctionConfig) -> dict[str, Any]:
         service["configs"] = [_file(each) for each in function.configs]
     if function.user:
         service["user"] = DoubleQuotedScalarString(function.user)
-    if function.cap_add:
-        service["cap_add"] = [*function.cap_add]
+    service["cap_drop"] = ["ALL"]
+    if function.cap_add or function.port is not None:
+        service["cap_add"] = [*function.cap_add] or [PORTS_BELOW_1024]
     volumes = [_volume(mount) for mount in function.mounts]
     if function.read_only and not function.writable:
         service["read_only"] = True
@@ -127,6 +130,16 @@ def _volume(mount: Mount) -> dict[str, Any]:
     return volume
 
 
+def _named_volume(mount: Mount) -> dict[str, Any]:
+    """Return a volume whose name has no prefix of the stack, as in a deploy."""
+    volume = {
+        "name": mount.source,
+        "driver": mount.volume_driver,
+        "driver_opts": _quoted(mount.volume_options),
+    }
+    return {field: value for field, value in volume.items() if value}
+
+
 def _update(function: FunctionConfig) -> dict[str, str]:
     if function.isolation == "container":  # replicas exit after each call
         return {"order": "start-first", "failure_action": "continue"}
@@ -147,12 +160,14 @@ def _policies(function: FunctionConfig) -> dict[str, str]:
 
 
 def _amounts(resources: Mapping[str, Any]) -> dict[str, Any]:
-    """Translate limits or reservations of Docker's API. Version 3.8 can't limit processes."""
+    """Translate limits or reservations of Docker's API."""
     amounts: dict[str, Any] = {}
     if cpus := resources.get("NanoCPUs"):
         amounts["cpus"] = DoubleQuotedScalarString(f"{cpus / CPU:g}")
     if memory := resources.get("MemoryBytes"):
         amounts["memory"] = f"{memory // _MIB}M" if memory % _MIB == 0 else f"{memory}b"
+    if pids := resources.get("Pids"):
+        amounts["pids"] = pids
     if counted := resources.get("GenericResources"):
         units = [each["DiscreteResourceSpec"] for each in counted]
         amounts["generic_resources"] = [

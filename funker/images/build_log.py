@@ -21,6 +21,10 @@ _STEP = re.compile(r"Step (\d+/\d+) : (.*)")
 _EXIT_CODE = re.compile(r"returned a non-zero code: (\d+)")
 _COLOUR = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 _CHATTER = re.compile(r" ?---> |Removing intermediate container |Successfully (?:built|tagged) ")
+WITHOUT_BUILDKIT = (
+    "Images are built without BuildKit. Take its extensions out of the Dockerfile, or build the "
+    "image with `docker build` and deploy that."
+)
 
 
 class BuildLog:
@@ -68,12 +72,7 @@ class BuildLog:
 
     def hint(self) -> str:
         """Say what to do about the error, if known."""
-        if "BuildKit" in self.error:
-            return (
-                "Images are built without BuildKit. Take its extensions out of the Dockerfile, "
-                "or build the image with `docker build` and deploy that."
-            )
-        return ""
+        return WITHOUT_BUILDKIT if "BuildKit" in self.error else ""
 
     def _keep(self, line: str) -> None:
         # A progress bar overwrites its line. Keep the last state.

@@ -22,11 +22,11 @@ from docker import DockerClient
 from docker.errors import APIError, DockerException, ImageNotFound
 from requests.exceptions import RequestException
 
-from funker.images.build_log import BuildLog
+from funker.images.build_log import WITHOUT_BUILDKIT, BuildLog
 from funker.images.function_dockerfile import base_language, context, plan_function
 from funker.images.image_plan import Plan
 from funker.images.language_versions import DEFAULT_BASE, has_newer_python
-from funker.images.own_dockerfile import finish_dockerfile, own_image_problem
+from funker.images.own_dockerfile import finish_dockerfile, here_document_line, own_image_problem
 from funker.images.runtime import runtime_files
 from funker.images.runtime_dockerfile import plan_runtime
 from funker.images.source import Source, check_syntax, read_source
@@ -184,6 +184,10 @@ def _variables(source: Source) -> dict[str, str]:
 def build_dockerfile(planned: Planned, *, docker: DockerClient) -> str:
     """Build the source's own Dockerfile, and return the image's ID. Raises `BuildError`."""
     files = [(file.path, file) for file in planned.source.files]
+    dockerfile = dict(files)["Dockerfile"]
+    if line := here_document_line(dockerfile.read().decode(errors="replace")):
+        problem = f"{dockerfile.location}:{line}: a here-document needs BuildKit"
+        raise BuildError(problem, hint=WITHOUT_BUILDKIT)
     with engine_errors(f"can't build {planned.source.name}"):
         ensure_runtime(docker, planned.runtime, planned.files, planned.base)
         return run(docker, files=files, buildargs={"FUNKER_BASE": planned.runtime.tag})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -15,6 +16,20 @@ _OWN_ENTRYPOINT = (
     "Remove ENTRYPOINT: the runtime calls the handler, or runs the CMD. Only a program that "
     'calls funker.handle(...) needs its own, ENTRYPOINT ["/usr/bin/tini", "--", "python3", "FILE"].'
 )
+#: An instruction with a here-document, and later the document's last line.
+_HERE_DOCUMENT = re.compile(
+    r"""^[ \t]*(?i:RUN|COPY|ADD)\b(?:.*\\\r?\n)*.*(?<!<)<<-?["']?(\w+)(?s:.*)^\t*\1\r?$""",
+    re.MULTILINE,
+)
+
+
+def here_document_line(dockerfile: str) -> int | None:
+    """Return the line of the first instruction with a here-document.
+
+    Without BuildKit, the engine ignores such a document's text, and reports no error.
+    """
+    found = _HERE_DOCUMENT.search(dockerfile)
+    return dockerfile.count("\n", 0, found.start()) + 1 if found else None
 
 
 def finish_dockerfile(

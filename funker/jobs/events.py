@@ -95,7 +95,9 @@ def _data(fields: dict[str, Any]) -> tuple[str, bytes]:
         return content_type or JSON, b""
     data = fields.pop("data")
     # A string is the data itself, unless the data is JSON.
-    is_json = not content_type or content_type.partition(";")[0].strip().endswith("json")
+    is_json = not content_type or content_type.partition(";")[0].strip().lower().endswith(
+        ("/json", "+json")
+    )
     if isinstance(data, str) and not is_json:
         return content_type, data.encode()
     return content_type or JSON, json.dumps(data, separators=(",", ":")).encode()

@@ -15,7 +15,7 @@ from typing import Literal, NamedTuple
 Kind = Literal["secret", "config"]
 
 #: Bytes, as a swarm allows.
-LIMITS: dict[Kind, int] = {"secret": 500 * 1024, "config": 1000 * 1024}
+LIMITS: dict[Kind, int] = {"secret": 500 * 1024 - 1, "config": 1000 * 1024 - 1}
 #: Seconds for which an unused content is kept: a deploy may be about to use it.
 NEW_S = 3600.0
 #: Characters.

@@ -377,8 +377,8 @@ def _require_caddy(options: UpOptions, environ: Mapping[str, str]) -> None:
     if shutil.which("caddy", path=environ.get("PATH")) is None:
         raise BackendError(
             "HTTPS needs the program caddy, which isn't on the PATH",
-            hint="Install it: `apt install caddy`, `brew install caddy`, or see "
-            "https://caddyserver.com/docs/install.",
+            hint="Install it: `apt install caddy && systemctl disable --now caddy`, "
+            "`brew install caddy`, or see https://caddyserver.com/docs/install.",
         )
 
 

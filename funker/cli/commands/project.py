@@ -70,6 +70,9 @@ def config(
         with output.progress():
             deployer = Deployer(backend)
             made = [deployer.with_image(one) for one in wanted]
+        for function in made:
+            if any(mount.tmpfs_mode is not None for mount in function.mounts):
+                output.warn(f"{function.name}: stack files have no `tmpfs-mode`, so it is left out")
         output.data(stack_file(made))
         return
     from funker.spec.settings_as_written import written

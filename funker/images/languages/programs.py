@@ -57,7 +57,11 @@ INTERPRETERS: Mapping[str, Mapping[str, str]] = {
     "php": {"php": "php-cli"},
     "ruby": {"ruby": "ruby"},
 }
-_COMPOSER = "composer install --no-dev --no-interaction --no-progress --quiet --optimize-autoloader"
+#: Without the variable, Composer leaves its plugins out for root, except in containers.
+_COMPOSER = (
+    "COMPOSER_ALLOW_SUPERUSER=1 "
+    "composer install --no-dev --no-interaction --no-progress --quiet --optimize-autoloader"
+)
 #: Creates a file that finds the gems without Bundler, which would take longer than most calls.
 _BUNDLE = (
     "BUNDLE_PATH=vendor/bundle BUNDLE_WITHOUT=development:test BUNDLE_FROZEN={} "

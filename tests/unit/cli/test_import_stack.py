@@ -22,7 +22,7 @@ functions:
 """
 
 MADE = """\
-version: '3.8'
+version: '3.9'
 services:
   greet:
     image: here/greet:0.1
@@ -44,6 +44,8 @@ services:
     - funker-client-key
     - source: api-key
       target: /var/openfaas/secrets/api-key
+    cap_drop:
+    - ALL
     read_only: true
     volumes:
     - type: tmpfs
@@ -68,6 +70,7 @@ services:
         limits:
           cpus: "0.1"
           memory: 64M
+          pids: 4096
 networks:
   funker:
     external: true

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from funker.images.function_dockerfile import plan_function
 from funker.images.image_plan import Plan, repository
 from funker.images.language_versions import PYZMQ, has_newer_python
-from funker.images.own_dockerfile import finish_dockerfile, own_image_problem
+from funker.images.own_dockerfile import finish_dockerfile, here_document_line, own_image_problem
 from funker.images.runtime import runtime_version
 from funker.images.runtime_dockerfile import ENTRYPOINT, plan_runtime
 from funker.images.source import Source, read_source
@@ -259,3 +259,17 @@ def test_an_image_that_cannot_serve_calls_is_detected(
     found = own_image_problem(config, plan, source_of([]))
 
     assert found is None if problem is None else found is not None and problem in found[0]
+
+
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        ("RUN cat <<EOF > /x\nhello\nEOF\nRUN true", 2),
+        ("RUN true\r\ncopy <<-'END' /x\r\n\thello\r\n\tEND\r\n", 3),
+        ("RUN true && \\\n  cat <<EOF\nEOF", 2),
+        ("RUN echo $((1<<2))", None),
+        ("RUN cat <<<word\n# RUN <<EOF", None),
+    ],
+)
+def test_here_documents_are_found(text, line):
+    assert here_document_line(f"FROM a\n{text}") == line
