@@ -230,6 +230,9 @@ class Supervisor:
             "FUNKER_ROUTER": self._state.router_endpoint,
             "FUNKER_KEY_FILE": str(self._state.function_key(record.spec.name)),
             "FUNKER_CANDIDATE": "1" if candidate else "",
+            "FUNKER_COPY_OF": ""
+            if record.spec.read_only
+            else str(self._state.code / record.snapshot),
         }
 
     def _stop(self, function: Function, stop: Stop) -> None:

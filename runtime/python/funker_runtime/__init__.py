@@ -10,6 +10,7 @@ idle_peers          the peers that have to hear when the replica leaves (pure)
 replica_settings    the replica's environment variables
 router_connection   the connection to the router
 lifeline            the connection to the process that started the replica
+own_files           a copy of the source to write to, for replicas without a container
 health              tells a container's health check about the loaded handler
 log, worker_output  the workers' output, line by line, with the id of the call
 front_streams       streamed bodies to workers, streamed answers from workers
@@ -117,6 +118,10 @@ def _give_back_environment() -> None:
 
 
 def _serve(find: worker.Finder, default_name: str) -> NoReturn:
+    if snapshot := os.environ.get("FUNKER_COPY_OF"):
+        from funker_runtime import own_files
+
+        own_files.enter_copy(snapshot)
     token = ""
     try:
         options = settings(os.environ)

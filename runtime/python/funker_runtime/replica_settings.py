@@ -90,6 +90,11 @@ class Settings(NamedTuple):
     server_port: int = 0
 
     @property
+    def is_in_container(self) -> bool:
+        """Whether the replica has a network of its own, and so listens on all addresses."""
+        return self.listen.startswith("tcp://*")
+
+    @property
     def takes_visits(self) -> bool:
         """Whether gateways may send requests to the server themselves. They don't count calls."""
         return self.server_port > 0 and self.isolation == "none" and not self.max_calls

@@ -50,7 +50,6 @@ LOOK_S = 5.0
 DYING_S = 0.5
 #: Seconds until the log mentions a server that isn't ready.
 SILENT_S = 5.0
-NEVER = float("inf")
 #: Seconds for a server's last log lines; with `isolation: none` also for closing connections.
 END_S = 0.1
 STAYED_END_S = 4.0
@@ -103,6 +102,9 @@ class Server(CompanionProcess):
         if os.environ.get("PORT", str(self._port)) == str(self._port) and not _upstream():
             os.environ["PORT"] = str(port)
         os.environ["FUNKER_SERVER_PORT"] = str(port)
+        if os.environ.get("HOSTNAME") == socket.gethostname() and self._settings.is_in_container:
+            # Docker has set the variable, and Next.js would listen on this address alone.
+            os.environ["HOSTNAME"] = "0.0.0.0"  # noqa: S104
         self._port = port
         self.launch(self._command, self._directory)
         atexit.register(self._end)
@@ -113,16 +115,14 @@ class Server(CompanionProcess):
     def load(self) -> None:
         if self._is_loaded:
             return
-        said_at = time.monotonic() + SILENT_S
+        look_at, said = time.monotonic() + SILENT_S, ""
         while not self._is_healthy():
             self._pause()
-            if time.monotonic() >= said_at:
-                said_at = NEVER
-                print(
-                    f"funker: nothing answers on {HOST}:{self._port}. The server has to listen on "
-                    "the port that FUNKER_SERVER_PORT and PORT say.",
-                    file=sys.stderr,
-                )
+            if time.monotonic() >= look_at:
+                look_at += SILENT_S
+                before, said = said, why_silent(self._port, port_owner.our_addresses())
+                if said != before:
+                    print(f"funker: {said}", file=sys.stderr)
         for url in _upstream():
             while not _listens(url):
                 self._pause()
@@ -258,6 +258,20 @@ class Server(CompanionProcess):
             os.kill(self._pid, _stop_signal(os.environ.get("FUNKER_STOP_SIGNAL", "")))
             stays = self._settings.isolation == "none"
             self.wait_for(seconds=STAYED_END_S if stays else END_S)
+
+
+def why_silent(port: int, addresses: Sequence[tuple[str, int]]) -> str:
+    """Say why no server answers on `port`, given the addresses on which the server listens."""
+    hosts = {host for host, at in addresses if at == port}
+    if hosts & {HOST, "0.0.0.0", "::"}:  # noqa: S104
+        return f"the server listens on port {port}, but {HEALTH} has no status below 500 yet."
+    silent = f"nothing answers on {HOST}:{port}"
+    if addresses:
+        found = (f"[{host}]:{at}" if ":" in host else f"{host}:{at}" for host, at in addresses)
+        silent += f", but the server listens on {', '.join(found)}"
+    if hosts:
+        return f"{silent}. The server has to listen on the address {HOST} or 0.0.0.0."
+    return f"{silent}. The server has to listen on the port that FUNKER_SERVER_PORT and PORT say."
 
 
 def _stop_signal(text: str) -> int:

@@ -1,8 +1,10 @@
-"""Finds out whether a port belongs to this worker's server, or to another program."""
+"""Finds out where this worker's server listens, and whether a port belongs to another program."""
 
 from __future__ import annotations
 
 import os
+import socket
+import struct
 from collections.abc import Iterator
 
 #: The state LISTEN in the kernel's tables.
@@ -11,39 +13,46 @@ _LISTENS = "0A"
 
 def may_be_ours(port: int) -> bool:
     """Return whether a process of this session listens on the port. True if unknown."""
-    wanted = {f"socket:[{inode}]" for inode in _inodes(port)}
-    if not wanted:  # the tables can't be read, or belong to another network
-        return True
-    session, is_known = os.getsid(0), True
-    for entry in os.listdir("/proc"):  # noqa: PTH208 - pathlib costs 5 ms of the start
-        if not entry.isdecimal():
-            continue
+    wanted = {name for name, _, at in _listening() if at == port}
+    # Without any, the tables can't be read, or belong to another network.
+    return not wanted or any(name is None or name in wanted for name in _open_files())
+
+
+def our_addresses() -> list[tuple[str, int]]:
+    """Return the hosts and ports on which processes of this session listen."""
+    ours = {*_open_files()}
+    return sorted({(host, port) for name, host, port in _listening() if name in ours})
+
+
+def _open_files() -> Iterator[str | None]:
+    """Yield the names of the open files of this session. None: a process hides its files."""
+    session = os.getsid(0)
+    for entry in filter(str.isdecimal, os.listdir("/proc")):  # noqa: PTH208 - pathlib costs 5 ms
         try:
-            if os.getsid(int(entry)) != session:
-                continue
-            descriptors = os.listdir(f"/proc/{entry}/fd")  # noqa: PTH208
-        except ProcessLookupError:
+            is_ours = os.getsid(int(entry)) == session
+            descriptors = os.listdir(f"/proc/{entry}/fd") if is_ours else []  # noqa: PTH208
+        except (ProcessLookupError, FileNotFoundError):
             continue
         except OSError:
-            is_known = False
+            yield None
             continue
         for descriptor in descriptors:
             try:
-                if os.readlink(f"/proc/{entry}/fd/{descriptor}") in wanted:  # noqa: PTH115
-                    return True
+                yield os.readlink(f"/proc/{entry}/fd/{descriptor}")  # noqa: PTH115
             except OSError:  # closed meanwhile
                 continue
-    return not is_known
 
 
-def _inodes(port: int) -> Iterator[str]:
-    """Yield the inodes of the sockets listening on a port."""
-    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
+def _listening() -> Iterator[tuple[str, str, int]]:
+    """Yield each listening socket's name as an open file, with its host and port."""
+    for table, family in (("/proc/net/tcp", socket.AF_INET), ("/proc/net/tcp6", socket.AF_INET6)):
         try:
             with open(table) as lines:
                 rows = [line.split() for line in lines][1:]
         except OSError:
             continue
-        for row in rows:
-            if row[3] == _LISTENS and int(row[1].rpartition(":")[2], 16) == port:
-                yield row[9]
+        for row in (row for row in rows if row[3] == _LISTENS):
+            host, _, port = row[1].partition(":")
+            # The kernel prints each four bytes as a number.
+            words = [struct.pack("I", int(host[at : at + 8], 16)) for at in range(0, len(host), 8)]
+            yield f"socket:[{row[9]}]", socket.inet_ntop(family, b"".join(words)), int(port, 16)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import struct
 import threading
 from typing import Any
 
@@ -17,6 +18,8 @@ KEY = 32
 OPEN = b"\n"
 #: Connections that may wait for the door.
 BACKLOG = 1024
+#: Makes `close` reset a connection.
+_RESET = struct.pack("ii", 1, 0)
 
 
 class ServerDoor:
@@ -55,9 +58,14 @@ class _Side(asyncio.Protocol):
     def resume_writing(self) -> None:
         self.other.resume_reading()
 
-    def connection_lost(self, _: Exception | None) -> None:
-        if self.other is not None:
-            self.other.close()  # after the last bytes
+    def connection_lost(self, error: Exception | None) -> None:
+        if self.other is None or self.other.is_closing():
+            return
+        if error is not None:  # pass the reset on, or half an answer could look complete
+            self.other.get_extra_info("socket").setsockopt(
+                socket.SOL_SOCKET, socket.SO_LINGER, _RESET
+            )
+        self.other.close()  # after the last bytes
 
 
 class _Visitor(_Side):

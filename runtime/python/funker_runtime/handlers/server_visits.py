@@ -34,7 +34,7 @@ class ServerVisits:
         self._port, self._router = port, settings.router
         self._terms = {"timeout": settings.timeout, "max_stream": settings.max_stream}
         self._door = None
-        if settings.listen.startswith("tcp://*"):  # in a container
+        if settings.is_in_container:
             from funker_runtime.handlers.server_door import ServerDoor
 
             self._door = ServerDoor((HOST, port))

@@ -38,7 +38,7 @@ def main(front: socket.socket, life: Callable[[socket.socket], NoReturn]) -> NoR
     linux.hear_of_death(os.getppid(), signal.SIGTERM)
     linux.adopt_orphans()
     if "FUNKER_LIFELINE" in os.environ:
-        if os.geteuid() == 0:
+        if os.geteuid() == 0 and not os.getenv("FUNKER_COPY_OF"):
             from funker_runtime.sandbox import private_mounts
 
             private_mounts.read_only(os.getcwd())  # noqa: PTH109 - pathlib costs 5 ms of the start

@@ -47,7 +47,7 @@ MAXRSS = 1 if sys.platform == "darwin" else 1024
 def main(link: socket.socket, find: Finder, settings: Settings) -> NoReturn:
     """Run a worker from loading the handler on."""
     prepare_streams()
-    if "FUNKER_LIFELINE" in os.environ and os.geteuid() == 0:
+    if "FUNKER_LIFELINE" in os.environ and os.geteuid() == 0 and not os.getenv("FUNKER_COPY_OF"):
         from funker_runtime.sandbox import private_mounts
 
         private_mounts.read_only(os.getcwd())  # noqa: PTH109 - pathlib costs 5 ms of the start

@@ -6,6 +6,10 @@ import socket
 import subprocess
 import sys
 
+import pytest
+
+from funker_runtime.handlers import port_owner
+from funker_runtime.handlers.http_server_handler import why_silent
 from funker_runtime.handlers.port_owner import may_be_ours
 
 SERVER = "import socket, sys; s = socket.create_server(('127.0.0.1', 0)); print(s.getsockname()[1], flush=True); sys.stdin.read()"  # noqa: E501
@@ -24,3 +28,13 @@ def test_a_port_belongs_to_a_session_with_a_listening_process() -> None:
             assert process.stdout is not None
             assert may_be_ours(int(process.stdout.readline())) is not other
             process.communicate()
+
+
+@pytest.mark.parametrize("host", ["127.0.0.2", "127.0.0.1"])
+def test_a_silent_server_is_told_where_it_listens(host):
+    with socket.create_server((host, 0)) as server:
+        port = server.getsockname()[1]
+        ours = [each for each in port_owner.our_addresses() if each[1] == port]
+    assert ours == [(host, port)]
+    assert f"127.0.0.1:1, but the server listens on {host}:{port}." in why_silent(1, ours)
+    assert ("the address 127.0.0.1 or 0.0.0.0" in why_silent(port, ours)) == (host != "127.0.0.1")
