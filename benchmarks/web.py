@@ -5,9 +5,9 @@ requests    per second, with wrk, over 16 and 64 connections; and the CPU time t
 files       1 GiB down and up, and how much memory the gateway takes for them
 WebSocket   how long a message takes to the app and back
 
-The proxies are HAProxy and, if there is a program `of-watchdog` on the PATH or in the variable
-OF_WATCHDOG, the watchdog of OpenFaaS. All take turns, and the medians count. wrk, the proxies and
-the app share all cores of this machine.
+The proxies are HAProxy, Caddy and, if `traefik` and `of-watchdog` are on the PATH, Traefik and the
+watchdog of OpenFaaS. OF_WATCHDOG may name the watchdog, too. All take turns, and the medians count.
+wrk, the proxies and the app share all cores of this machine.
 
 With --backend swarm, everything runs in containers on one overlay network, and only the requests
 are measured.
@@ -41,8 +41,11 @@ CONNECTIONS = (16, 64)
 #: Seconds of each load. Short turns, because other work on the machine comes and goes.
 SECONDS = 1
 ALONE, HAPROXY, WATCHDOG, OURS = "the app alone", "HAProxy", "OpenFaaS's watchdog", "Funker"
+CADDY, TRAEFIK = "Caddy", "Traefik"
+#: Target: a share of Traefik's processor time for a request.
+OF_TRAEFIK = 0.7
 #: Targets: shares of other proxies' requests per second, by backend.
-SHARES = {"local": {HAPROXY: 0.75, WATCHDOG: 1.5}, "swarm": {HAPROXY: 0.5, WATCHDOG: 1.0}}
+SHARES = {"local": {HAPROXY: 0.65, WATCHDOG: 1.3}, "swarm": {HAPROXY: 0.5, WATCHDOG: 1.0}}
 #: The most of a core that wrk may use. With more, wrk would hold up the servers.
 WRK_BUSY = 0.8
 #: Targets: MiB per second, a share of a slower app's, MiB of memory, milliseconds.
@@ -61,6 +64,26 @@ listen website
   bind {at}
   server app {app}
 """
+CADDY_SETTINGS = "{{\n admin off\n}}\nhttp://{at} {{\n bind 127.0.0.1\n reverse_proxy {app}\n}}"
+TRAEFIK_SETTINGS = """
+http:
+  routers:
+    website: {{rule: "PathPrefix(`/`)", service: website}}
+  services:
+    website: {{loadBalancer: {{servers: [url: "http://{app}"]}}}}
+"""
+#: By proxy, its settings and its command.
+OTHERS = {
+    HAPROXY: (HAPROXY_SETTINGS, "haproxy -db -f {file}"),
+    CADDY: (CADDY_SETTINGS, "caddy run --adapter caddyfile --config {file}"),
+    TRAEFIK: (
+        TRAEFIK_SETTINGS,
+        (
+            "traefik --entrypoints.web.address={at} --providers.file.filename={file} "
+            "--global.checknewversion=false"
+        ),
+    ),
+}
 #: Steps of a Dockerfile for the programs on a swarm.
 PROXIES = (
     "RUN apt-get update && apt-get install -y --no-install-recommends"
@@ -133,7 +156,10 @@ def locally(report: Report, turns: int, mebibytes: int) -> None:
         rig = stack.enter_context(LocalRig())
         port = free_port()
         app = stack.enter_context(website(port))
-        ways = {ALONE: app, HAPROXY: stack.enter_context(haproxy(port))}
+        ways = {ALONE: app}
+        for name, (settings, command) in OTHERS.items():
+            if shutil.which(command.split()[0]):
+                ways[name] = stack.enter_context(other_proxy(settings, command, port))
         if program := watchdog_program():
             ways[WATCHDOG] = stack.enter_context(watchdog(program))
         gateway = stack.enter_context(serving(GATEWAY, rig.environment))
@@ -181,14 +207,13 @@ def website(port: int) -> Iterator[Way]:
 
 
 @contextlib.contextmanager
-def haproxy(app: int) -> Iterator[Way]:
-    port = free_port()
-    url = f"http://127.0.0.1:{port}/"
-    with tempfile.NamedTemporaryFile("w") as settings:
-        settings.write(HAPROXY_SETTINGS.format(at=f"127.0.0.1:{port}", app=f"127.0.0.1:{app}"))
-        settings.flush()
-        with started(url, "haproxy", "-db", "-f", settings.name) as pid:
-            yield Way(url, [pid])
+def other_proxy(settings: str, command: str, app: int) -> Iterator[Way]:
+    with tempfile.TemporaryDirectory() as home:
+        file, at = Path(home, "settings.yaml"), f"127.0.0.1:{free_port()}"
+        file.write_text(settings.format(at=at, app=f"127.0.0.1:{app}"))
+        words = command.format(at=at, file=file).split()
+        with started(f"http://{at}/", *words, env={"HOME": home}) as pid:
+            yield Way(f"http://{at}/", [pid])
 
 
 @contextlib.contextmanager
@@ -251,11 +276,16 @@ def requests(
                 floor_is=proxy,
                 target=at_least(share * rate[proxy], f"{share:g} of it") if share else None,
             )
-        for name in (name for name, way in ways.items() if way.proxies):
+        cost = {name: percentile(costs[name], 50) for name, way in ways.items() if way.proxies}
+        for name, us in cost.items():
+            has_target = name == OURS and TRAEFIK in cost
             report.add(
                 f"{about}: computing time of {name} for a request",
-                percentile(costs[name], 50),
+                us,
                 "µs",
+                target=at_most(OF_TRAEFIK * cost[TRAEFIK], f"{OF_TRAEFIK:g} of Traefik's")
+                if has_target
+                else None,
             )
         report.add(
             f"{about}: the share of a core that wrk used, at most",

@@ -193,6 +193,11 @@ _ROWS = (
         metavar="HOST", label="funker.http.host", deployers="keep"),
     Setting("http_path", "text", "Serve only requests below this path of the host name: /cart.",
         metavar="PATH", label="funker.http.path", deployers="keep"),
+    Setting("allow_origin", "texts",
+        "Let pages of this site call the function from a browser: https://example.com, or * for "
+        "all. They still need a token, unless the function is public.",
+        metavar="ORIGIN", field="allow_origins", label="funker.http.origins", elsewhere="cors",
+        deployers="set"),
 
     Setting("handler", "text", "The callable to serve (default: handler:handle).",
         metavar="MODULE:CALLABLE", variable="FUNKER_HANDLER", deployers="set"),

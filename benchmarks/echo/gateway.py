@@ -6,15 +6,15 @@ from typing import Any
 
 from funker.gateway import server
 from funker.gateway.app import App
+from funker.gateway.conversation import Conversation
 
 HEADERS = [(b"content-type", b"application/json"), (b"content-length", b"1")]
 
 
-async def answer(_app: App, _target: Any, _scope: Any, receive: Any, send: Any) -> None:
-    while (await receive()).get("more_body"):
+async def answer(_app: App, _target: Any, conversation: Conversation) -> None:
+    while (await conversation.read())[1]:
         pass
-    await send({"type": "http.response.start", "status": 200, "headers": HEADERS})
-    await send({"type": "http.response.body", "body": b"3"})
+    await conversation.answer(200, HEADERS, b"3")
 
 
 if __name__ == "__main__":

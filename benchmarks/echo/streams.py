@@ -9,24 +9,24 @@ from urllib.parse import parse_qs
 from benchmarks.programs import parts
 from funker.gateway import server
 from funker.gateway.app import App
+from funker.gateway.conversation import Conversation
 
 
-async def answer(_app: App, target: Any, scope: Any, receive: Any, send: Any) -> None:
-    given = {name: each[0] for name, each in parse_qs(scope["query_string"].decode()).items()}
+async def answer(_app: App, target: Any, conversation: Conversation) -> None:
+    given = {name: each[0] for name, each in parse_qs(conversation.head.query.decode()).items()}
     read, more = 0, True
     while more:
-        message = await receive()
-        read, more = read + len(message["body"]), message.get("more_body", False)
-    await send({"type": "http.response.start", "status": 200, "headers": []})
+        data, more = await conversation.read()
+        read += len(data)
+    await conversation.begin(200, [])
     if target.function == "ticks":
         async for part in parts.ticks(int(given["count"]), float(given["pause"])):
-            await send({"type": "http.response.body", "body": part.encode(), "more_body": True})
+            await conversation.write(part.encode())
     elif target.function == "down":
         with Path(given["path"]).open("rb") as file:
             while data := file.read(1 << 16):
-                await send({"type": "http.response.body", "body": data, "more_body": True})
-    last = str(read).encode() if target.function == "up" else b""
-    await send({"type": "http.response.body", "body": last})
+                await conversation.write(data)
+    await conversation.end(str(read).encode() if target.function == "up" else b"")
 
 
 if __name__ == "__main__":

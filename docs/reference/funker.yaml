@@ -60,6 +60,7 @@ functions:
     public: true                  # over HTTP, without a token
     http_host: thumbs.example.com
     http_path: /v1
+    allow_origins: [https://example.com]  # pages of these sites may call it
     may_call: [resize, shop_*]
 
     # What it is given.

@@ -37,6 +37,9 @@ def over_http(config: FunctionConfig, backend: Backend) -> str:
     urls = urls_of(config.name, config.address, backend.gateway(), https=backend.https())
     if not urls:
         return "The function has no URL yet. `funker up --http 8080` serves HTTP."
-    url = urls[0 if config.address else -1]
+    is_app = config.port is not None
+    url = urls[0 if config.address or is_app else -1]
     who = "for anyone" if config.public else "with a token; `--public` lets anyone in"
+    if is_app and "/function/" in url:
+        who += "; logins and most scripts need a host name: `--http-host`"
     return f"{url}   # over HTTP, {who}"

@@ -5,6 +5,11 @@ web servers get their requests from the gateway itself, in slots that the router
 router tells the gateway which functions exist, and checks the token of each request.
 
 server               the process: its settings, its socket, its connection to the router
+http_front           all connections of the process
+client_connection    one of them: the order of its requests, how slow or large a client may be
+request_reader       reads requests from bytes (pure)
+answer_framing       writes answers as bytes (pure)
+conversation         a request as a coroutine sees it
 app                  answers requests: functions, jobs at `/async-function/`, and all other routes
 addresses            finds the function that a request is for (pure)
 client_address       tells functions who their client is (pure)
@@ -16,13 +21,17 @@ known_functions      what the gateway knows of the functions (pure)
 function_list        keeps this knowledge up to date
 request_to_call      turns a request into a call (pure)
 outcome_to_response  turns the outcome into a response (pure)
-shared_host          keeps the cookies of functions at one host name apart (pure)
+response             a whole answer (pure)
+own_answers          answers in a function's place: preflights, monitors, the last slash (pure)
+below_prefix         keeps cookies and redirects below a function's path (pure)
+cross_origin         lets pages of other sites call a function (pure)
 streamed_answers     sends an answer on while the function still produces it
 web_requests         requests that go straight to functions' web servers:
 exchange             one such request and its answer
+waking_page          waits in its place while the app starts
+visitor_pages        what people see meanwhile, and after errors (pure)
 visits               slots of web servers, from the router
 server_connection    a connection to such a server
-http_limits          how slow or large a client may be
 platform_calls       requests that ask the controller something
 events_api           `/events/`: publishes events
 openfaas_api         `/system/`: the API of OpenFaaS

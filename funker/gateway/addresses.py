@@ -35,6 +35,8 @@ class Target(NamedTuple):
     own_host: bool = False
     #: False for NAME.localhost if no function NAME is known. Another one may have this host name.
     is_certain: bool = True
+    #: The paths below which functions are at the same host name.
+    neighbours: tuple[str, ...] = (_FUNCTION[:-1], _ASYNC[:-1])
 
 
 def target_of(path: str) -> Target:
@@ -73,7 +75,8 @@ class HostNames:
         host = host_of(headers)
         for prefix, function in self._hosts.get(host, ()):
             if path == prefix or path.startswith(f"{prefix}/"):
-                return Target(function, path[len(prefix) :], own_host=True)
+                paths = tuple([each for each, _ in self._hosts[host]])
+                return Target(function, path[len(prefix) :], own_host=True, neighbours=paths)
         if host in self._page_hosts or not (name := self._local_name(host)):
             return None
         if path.startswith(_FUNCTION):

@@ -1,4 +1,4 @@
-"""The ASGI application: answers every request to the gateway.
+"""Answers every request to the gateway, except those that go straight to web servers.
 
 Requests for functions bypass starlette, which is slower. `ROUTES` contains everything else.
 """
@@ -15,15 +15,16 @@ from starlette.requests import Request as StarletteRequest
 from starlette.responses import PlainTextResponse
 from starlette.responses import Response as StarletteResponse
 from starlette.routing import Route
-from starlette.types import Message, Receive, Scope, Send
 
 from funker.gateway import events_api, metrics, openapi, openfaas_api, page_files, streamed_answers
-from funker.gateway.addresses import OWN_PATHS, Target, host_of, target_of
+from funker.gateway.addresses import OWN_PATHS, Headers, Target, host_of, target_of
 from funker.gateway.client_address import ClientAddresses
+from funker.gateway.conversation import Conversation, run_asgi
 from funker.gateway.function_list import FunctionList
-from funker.gateway.http_limits import Connection
-from funker.gateway.outcome_to_response import Response, refusal, respond
+from funker.gateway.outcome_to_response import respond
+from funker.gateway.own_answers import own_answer
 from funker.gateway.request_to_call import URL_HINT, Request
+from funker.gateway.response import refusal
 from funker.gateway.shared_answers import SharedAnswers
 from funker.gateway.tracing import Tracer
 from funker.rpc.caller_settings import max_body
@@ -36,8 +37,6 @@ from funker.rpc.part_flow import WINDOW
 
 #: Bytes of all bodies in memory. Above this limit, only short bodies are accepted.
 MAX_HELD = 256 * 1024 * 1024
-#: Bytes of an answer to write to the connection at a time.
-PART = 256 * 1024
 #: Headers of answers that change what the browser keeps or does for the whole host name.
 _OF_THE_HOST = frozenset(
     {b"clear-site-data", b"set-cookie", b"strict-transport-security", b"www-authenticate"}
@@ -105,40 +104,35 @@ class App:
         self._others.state.router = router
         self._others.state.functions = functions
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        connection: Connection = scope["state"]["connection"]
-        connection.task = asyncio.current_task()
-        path = scope["raw_path"].decode("latin-1")
-        try:
-            if self._directory.hosts.is_page_call(scope["headers"], path):
-                scope, send = _separated(scope, send)
-            target = self._directory.target(scope["headers"], path)
-            is_known = target.is_certain if target else self._is_own(scope, path)
-            if not is_known:
-                # The host name may be new. Otherwise the client gets a 404.
-                if not await self._functions.read_again() and target is None:
-                    await _send_whole(send, refusal(503, _NO_LIST, [(b"retry-after", b"1")]))
-                    return
-                target = self._directory.target(scope["headers"], path)
-                if target is not None and connection.begin_websocket():
-                    return
-            if target is not None:
-                await self._call(target, scope, receive, send)
-            elif path.startswith("/async-function/"):
-                await self._call(_async_target(path), scope, receive, send)
-            else:
-                await self._others(scope, receive, send)
-        except asyncio.CancelledError:
-            return  # the client has disconnected
-        finally:
-            connection.task = None
+    async def __call__(self, conversation: Conversation) -> None:
+        path = conversation.head.path.decode("latin-1")
+        if self._directory.hosts.is_page_call(conversation.head.headers, path):
+            _separate(conversation)
+        headers = conversation.head.headers
+        target = self._directory.target(headers, path)
+        if not (target.is_certain if target else self._is_own(headers, path)):
+            # The host name may be new. Otherwise the client gets a 404.
+            if not await self._functions.read_again() and target is None:
+                await conversation.answer(*refusal(503, _NO_LIST, [(b"retry-after", b"1")]))
+                return
+            if conversation.pass_on():
+                return
+            target = self._directory.target(headers, path)
+        if target is not None:
+            await self._call(target, conversation)
+        elif path.startswith("/async-function/"):
+            await self._call(_async_target(path), conversation)
+        else:
+            await run_asgi(self._others, conversation)
 
-    async def _call(self, target: Target, scope: Scope, receive: Receive, send: Send) -> None:
-        is_public = self._directory.known(target).is_public
-        request = Request(scope, target, time.time_ns(), clients=self._clients, is_public=is_public)
+    async def _call(self, target: Target, conversation: Conversation) -> None:
+        known, now = self._directory.known(target), time.time_ns()
+        request = Request(conversation.head, target, now, clients=self._clients, known=known)
+        if (own := own_answer(request)) is not None:
+            await conversation.answer(*own)
+            return
         if request.is_reconnect:
-            await send({"type": "http.response.start", "status": 204, "headers": []})
-            await send({"type": "http.response.body", "body": b""})
+            await conversation.answer(204, [], b"")
             return
         held, span = 0, None
 
@@ -149,7 +143,7 @@ class App:
 
         try:
             try:
-                body, rest = await self._body(request, receive, hold)
+                body, rest = await self._body(request, conversation, hold)
                 call = request.call(body, self._patience, upload=rest is not None)
                 if rest is not None and target.function == ASYNC:
                     raise PayloadTooLarge(
@@ -159,19 +153,19 @@ class App:
                 if target.function == ASYNC:
                     call = await _checked_job(call, self._router)
                 if self._tracer is not None:
-                    call, span = self._tracer.begin(call, scope)
+                    call, span = self._tracer.begin(call, request)
                 call = call.replace(stream=WINDOW)
                 outcome = await self._outcome(call, rest)
                 if isinstance(outcome, LoopAnswerReader):
                     http = outcome.head.http or {"status": 200}
-                    outcome = await streamed_answers.send_stream(outcome, request, scope, send)
+                    outcome = await streamed_answers.send_stream(outcome, request, conversation)
                     if self._tracer is not None and span is not None:
                         self._tracer.end(span, outcome, http["status"])
                     return
             except CallError as error:
                 outcome = Error(**error.fields())
             except asyncio.CancelledError:
-                if scope["state"]["connection"].transport.is_closing():
+                if conversation.is_over:
                     raise
                 outcome = Error(code="router_unavailable", message="the gateway is shutting down")
             status, headers, answer = respond(
@@ -180,10 +174,7 @@ class App:
             if self._tracer is not None and span is not None:
                 self._tracer.end(span, outcome, status)
             hold(len(answer))
-            await send({"type": "http.response.start", "status": status, "headers": headers})
-            for start in range(0, len(answer) or 1, PART):
-                part, more = answer[start : start + PART], start + PART < len(answer)
-                await send({"type": "http.response.body", "body": part, "more_body": more})
+            await conversation.answer(status, headers, answer)
         finally:
             self._held -= held
             if self._tracer is not None and span is not None:
@@ -199,15 +190,15 @@ class App:
         self._shared.keep(call, outcome)
         return outcome
 
-    def _is_own(self, scope: Scope, path: str) -> bool:
+    def _is_own(self, headers: Headers, path: str) -> bool:
         """Whether the gateway itself answers, so that the host name can't be a function's."""
         first = path[1:].partition("/")[0]
         if first in ("", "page"):
-            return self._directory.hosts.is_page(host_of(scope["headers"]))
+            return self._directory.hosts.is_page(host_of(headers))
         return first in OWN_PATHS or first == "async-function"
 
     async def _body(
-        self, request: Request, receive: Receive, hold: Callable[[int], None]
+        self, request: Request, conversation: Conversation, hold: Callable[[int], None]
     ) -> tuple[bytes, AsyncIterator[bytes] | None]:
         """Return a request's whole body, or b"" and an iterator if the body needs a stream.
 
@@ -217,7 +208,7 @@ class App:
         parts: list[bytes] = []
         size, has_more = request.length, True
         while has_more and size <= self._max_body:
-            data, has_more = await _next_part(receive)
+            data, has_more = await conversation.read()
             parts.append(data)
             hold(len(data))
             size = sum(map(len, parts))
@@ -227,10 +218,10 @@ class App:
                 raise QueueFull(
                     f"the gateway already holds {self._max_held} bytes of requests and answers"
                 )
-        return b"", _remaining_body(parts, receive, has_more=has_more)
+        return b"", _remaining_body(parts, conversation, has_more=has_more)
 
 
-def _separated(scope: Scope, send: Send) -> tuple[Scope, Send]:
+def _separate(conversation: Conversation) -> None:
     """Separate two functions at one host name: the page of one function calls the other.
 
     At `page.localhost`, `/function/add` leads to the function `add`. To a browser, both are the
@@ -238,15 +229,9 @@ def _separated(scope: Scope, send: Send) -> tuple[Scope, Send]:
     token that a person has typed for `page` would let the page call every function that the token
     allows.
     """
-    headers = [(name, value) for name, value in scope["headers"] if not _is_automatic(name, value)]
-
-    async def send_without(message: Message) -> None:
-        if message["type"] == "http.response.start":
-            kept = [pair for pair in message["headers"] if pair[0] not in _OF_THE_HOST]
-            message = {**message, "headers": kept}
-        await send(message)
-
-    return {**scope, "headers": headers}, send_without
+    head = conversation.head
+    kept = [(name, value) for name, value in head.headers if not _is_automatic(name, value)]
+    conversation.head, conversation.dropped = head._replace(headers=kept), _OF_THE_HOST
 
 
 def _is_automatic(name: bytes, value: bytes) -> bool:
@@ -258,28 +243,14 @@ def _is_automatic(name: bytes, value: bytes) -> bool:
     return is_typed or name == b"cookie"
 
 
-async def _send_whole(send: Send, response: Response) -> None:
-    status, headers, body = response
-    await send({"type": "http.response.start", "status": status, "headers": headers})
-    await send({"type": "http.response.body", "body": body})
-
-
-async def _next_part(receive: Receive) -> tuple[bytes, bool]:
-    """Return the next part of a request's body, and whether more follows."""
-    message = await receive()
-    if message["type"] == "http.disconnect":
-        raise asyncio.CancelledError
-    return message["body"], message.get("more_body", False)
-
-
 async def _remaining_body(
-    parts: list[bytes], receive: Receive, *, has_more: bool
+    parts: list[bytes], conversation: Conversation, *, has_more: bool
 ) -> AsyncIterator[bytes]:
     parts.reverse()
     while parts:
         yield parts.pop()
     while has_more:
-        data, has_more = await _next_part(receive)
+        data, has_more = await conversation.read()
         yield data
 
 

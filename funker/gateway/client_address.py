@@ -11,7 +11,7 @@ from __future__ import annotations
 import functools
 import hmac
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address
 from typing import NamedTuple
 
@@ -36,6 +36,8 @@ _RELEVANT = _READ | {b"host", SECRET_HEADER}
 
 #: Addresses to read of a proxy's `X-Forwarded-For`, from the right. Clients can invent the others.
 _MOST = 32
+#: Addresses to warn of. Each new container of a function has another one.
+_WARNED = 10
 #: Characters of an address: IPv6 with a zone, in brackets, with a port.
 _LONGEST = 80
 _SCHEMES = {b"http": b"http", b"https": b"https", b"ws": b"http", b"wss": b"https"}
@@ -73,10 +75,17 @@ def trusted_proxies(text: str) -> list[IPv4Network | IPv6Network]:
 class ClientAddresses:
     """Writes the headers about clients.
 
-    `secret` is what the gateway's own Caddy sends, or empty if there is no such Caddy.
+    `secret` is what the gateway's own Caddy sends, or empty if there is no such Caddy. `warn` hears
+    of the first few addresses that look like an operator's proxy, but aren't trusted.
     """
 
-    def __init__(self, trusted: Sequence[IPv4Network | IPv6Network], secret: bytes) -> None:
+    def __init__(
+        self,
+        trusted: Sequence[IPv4Network | IPv6Network],
+        secret: bytes,
+        warn: Callable[[str], object] = str,
+    ) -> None:
+        self._warn, self._warned_of = warn, set[bytes]()
         self._trusted = tuple(trusted)
         self._secret = secret
         self._address = functools.lru_cache(4096)(self._read_address)
@@ -120,9 +129,25 @@ class ClientAddresses:
             addresses, by_proxy = _read_proxy(headers)
             chain = [*(self._address(each.decode("latin-1")) for each in addresses), address]
             said |= by_proxy
+        elif not said and (sent.get(_FOR) or _PROTO in sent):
+            self._distrust(address)
         prefix = said.get(_PREFIX, b"")
         written = _write(chain, said, sent.get(b"host", b""))
         return written, prefix.rstrip(b"/") if _is_prefix(prefix) else b""
+
+    def _distrust(self, address: _Address) -> None:
+        if (
+            address is _UNKNOWN
+            or address.text in self._warned_of
+            or len(self._warned_of) >= _WARNED
+        ):
+            return
+        if ip_address(text := address.text.decode()).is_private:
+            self._warned_of.add(address.text)
+            self._warn(
+                f"ignoring the X-Forwarded-* headers from {text}, so apps see this address. "
+                f"If it is your proxy, run: FUNKER_TRUSTED_PROXIES={text} funker up"
+            )
 
     def _is_secret(self, value: bytes) -> bool:
         return bool(self._secret) and hmac.compare_digest(value, self._secret)

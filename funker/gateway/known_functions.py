@@ -8,6 +8,7 @@ from typing import NamedTuple
 from funker.function_names import FunctionNames
 from funker.gateway.addresses import HostNames, Target, target_of
 from funker.gateway.passed_headers import Header
+from funker.rpc.key_permissions import ASYNC
 from funker.rpc.status import FunctionStatus
 
 
@@ -20,9 +21,14 @@ class Known(NamedTuple):
     is_visited: bool = False
     #: Whether a WebSocket may find a web server there, as far as the gateway knows.
     may_be_visited: bool = True
+    #: Whether the function was deployed with `--port`, so that people may open it in a browser.
+    is_app: bool = False
+    #: The sites whose pages may call the function.
+    origins: Sequence[str] = ()
+    status: FunctionStatus = FunctionStatus()
 
 
-_UNKNOWN = Known()
+UNKNOWN = Known()
 
 
 class KnownFunctions:
@@ -36,7 +42,7 @@ class KnownFunctions:
     def find(self, name: str) -> Known:
         if (known := self._known.get(name)) is None:
             if len(meant := self._names.meant_by(name)) != 1:
-                return _UNKNOWN
+                return UNKNOWN
             known = self._known[name] = _known(self._functions[meant[0]])
         return known
 
@@ -51,6 +57,9 @@ def _known(status: FunctionStatus) -> Known:
         is_public=bool(http.get("public")),
         is_visited=has_server and not is_retried,
         may_be_visited=not is_retried,
+        is_app=bool(http.get("port")),
+        origins=http.get("origins") or (),
+        status=status,
     )
 
 
@@ -73,4 +82,6 @@ class Directory:
         return target_of(path) if path.startswith("/function/") else None
 
     def known(self, target: Target) -> Known:
+        if target.function == ASYNC:  # the path begins with the job's function
+            return Known(origins=self._known.find(target_of(target.path[1:]).function).origins)
         return self._known.find(target.function)

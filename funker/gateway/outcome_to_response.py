@@ -5,18 +5,17 @@ docs/guides/http.md has the rules for users.
 
 from __future__ import annotations
 
-import json
 import re
-from collections.abc import Mapping
-from typing import NamedTuple
 
 from funker import __version__
-from funker.gateway.passed_headers import HOP_BY_HOP
+from funker.gateway import cross_origin, visitor_pages
+from funker.gateway.below_prefix import kept_below_prefix
+from funker.gateway.passed_headers import HOP_BY_HOP, Header
 from funker.gateway.request_to_call import HeadersTooLarge, Request
-from funker.gateway.shared_host import with_own_cookies
+from funker.gateway.response import Response, refusal, text
 from funker.rpc.errors import CODES, ProtocolError
 from funker.rpc.key_permissions import ASYNC
-from funker.rpc.messages import JSON, TEXT, Error, Part, Result
+from funker.rpc.messages import Error, Part, Result
 
 #: What to do about an error without a hint of its own.
 _HINTS = {
@@ -35,7 +34,7 @@ _NO_TOKEN = (
     "Send `Authorization: Bearer TOKEN` (see `funker keys create`), or deploy with `--public`."  # noqa: S105
 )
 
-#: Headers of an answer that the gateway sets itself.
+#: list[Header] of an answer that the gateway sets itself.
 _NOT_ANSWERED = frozenset(name.decode() for name in HOP_BY_HOP) | {"content-length"}
 
 #: Tells clients of OpenFaaS that the gateway answers, not the function.
@@ -43,7 +42,10 @@ _INTERNAL = (b"x-openfaas-internal", b"proxy")
 _SERVED_BY = (b"x-served-by", f"funker/{__version__}".encode())
 #: Functions below /function/ share an origin with each other and with the gateway's own pages. This
 #: header makes a browser give every page its own origin.
-_SANDBOX = (b"content-security-policy", b"sandbox allow-scripts allow-forms")
+_SANDBOX = (
+    b"content-security-policy",
+    b"sandbox allow-scripts allow-forms allow-downloads allow-popups allow-modals",
+)
 
 #: The HTTP status of each error, as `funker.rpc.errors` says. Unknown errors have 500.
 STATUS = {code: error.status for code, error in CODES.items()} | {
@@ -53,14 +55,6 @@ STATUS = {code: error.status for code, error in CODES.items()} | {
 
 _is_header_name = re.compile(r"[-!#$%&'*+.^_`|~\w]+", re.ASCII).fullmatch
 _is_header_value = re.compile(r"[\t\x20-\x7e\x80-\xff]*").fullmatch
-
-Headers = list[tuple[bytes, bytes]]
-
-
-class Response(NamedTuple):
-    status: int
-    headers: Headers
-    body: bytes
 
 
 def respond(
@@ -72,16 +66,15 @@ def respond(
             made = _error_response(request, outcome, tracebacks)
         else:
             made = _answer_response(outcome, is_head=request.is_head)
-            made = made._replace(headers=with_own_cookies(made.headers, request))
     except ProtocolError as error:
         made = _error_response(request, Error(**error.fields()), tracebacks)
-    made.headers.extend(own_headers(request, now))
-    return made
+    return made._replace(headers=for_client(made.headers, request, now))
 
 
-def own_headers(request: Request, now: int) -> Headers:
-    """Return what the gateway adds to each answer. `now` is in nanoseconds since 1970."""
+def for_client(headers: list[Header], request: Request, now: int) -> list[Header]:
+    """Return the headers of any answer as its client gets them. `now` is in ns since 1970."""
     headers = [
+        *cross_origin.readable(kept_below_prefix(headers, request), request),
         (b"x-start-time", b"%d" % request.started),
         (b"x-duration-seconds", b"%f" % ((now - request.started) / 1e9)),
         _SERVED_BY,
@@ -93,11 +86,16 @@ def own_headers(request: Request, now: int) -> Headers:
     return headers
 
 
+def hint_for(error: Error, function: str) -> str:
+    """Return what to do about an error of a request to this function."""
+    return error.hint or _HINTS.get(error.code, "").format(function=error.function or function)
+
+
 def _error_response(request: Request, error: Error, tracebacks: bool) -> Response:
     status = STATUS.get(error.code, 500)
-    function = error.function or request.target.function
-    hint = error.hint or _HINTS.get(error.code, "").format(function=function)
-    headers: Headers = []
+    name = request.target.function
+    hint = hint_for(error, name)
+    headers: list[Header] = []
     if error.code not in CODES or CODES[error.code].fault != "function":
         headers.append(_INTERNAL)
     if error.code == "unauthorized" and not request.credential:
@@ -105,27 +103,13 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
         headers.append((b"www-authenticate", b'Basic realm="funker"'))
     if status in (429, 503):
         headers.append((b"retry-after", b"1"))
+    if request.is_page_view and error.code != "unauthorized" and not tracebacks:
+        page = visitor_pages.beginning(name) + visitor_pages.problem(name, error.code, hint)
+        return text(status, page, headers + visitor_pages.HEADERS, kind=visitor_pages.HTML)
     fields = {"error": error.code, "message": error.message, "hint": hint}
     if tracebacks and error.traceback:
         fields["traceback"] = error.traceback
     return refusal(status, fields, headers, is_plain=request.wants_text)
-
-
-def refusal(
-    status: int,
-    fields: Mapping[str, str],
-    headers: Headers | None = None,
-    *,
-    is_plain: bool = False,
-) -> Response:
-    """Create an error response, as JSON or as text."""
-    if is_plain:
-        kind, body = TEXT, "\n".join(filter(None, (fields["message"], fields["hint"]))) + "\n"
-    else:
-        kind, body = JSON, json.dumps(fields) + "\n"
-    data = body.encode(errors="replace")
-    length = (b"content-length", b"%d" % len(data))
-    return Response(status, [*(headers or ()), (b"content-type", kind.encode()), length], data)
 
 
 def _answer_response(result: Result | Part, *, is_head: bool) -> Response:
@@ -140,7 +124,7 @@ def _answer_response(result: Result | Part, *, is_head: bool) -> Response:
     given = [(name.lower(), value) for name, value in http["headers"]]
     if not any(name == "content-type" for name, _ in given):
         given.append(("content-type", result.content_type))
-    headers: Headers = []
+    headers: list[Header] = []
     for name, value in given:
         if not (_is_header_name(name) and _is_header_value(value)):
             raise ProtocolError(f"the function answered with an invalid header: {name!r}")

@@ -7,12 +7,12 @@ request is in the call's `http`. docs/guides/http.md has the rules for users.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from typing import Any
 
 from funker.gateway.addresses import Target
 from funker.gateway.client_address import ClientAddresses
+from funker.gateway.known_functions import UNKNOWN, Known
 from funker.gateway.passed_headers import PARENT, Header, passed_headers
+from funker.gateway.request_reader import Head
 from funker.rpc.call_encoding import request
 from funker.rpc.defaults import DEADLINE_S
 from funker.rpc.errors import CallError, FunctionNotFound
@@ -47,37 +47,34 @@ class HeadersTooLarge(CallError):
 
 
 class Request:
-    """A request without its body.
+    """A request for a function, without its body.
 
-    `scope` is uvicorn's, `started` is in nanoseconds since 1970. `is_public`: anyone may call the
-    function.
+    `started` is in nanoseconds since 1970.
     """
 
     def __init__(
         self,
-        scope: Mapping[str, Any],
+        head: Head,
         target: Target,
         started: int,
         *,
         clients: ClientAddresses = _UNTRUSTED,
-        is_public: bool = False,
+        known: Known = UNKNOWN,
     ) -> None:
-        self.target = target
+        self.target, self.known = target, known
         self.started = started
-        self.method: str = scope["method"]
-        self.query: bytes = scope["query_string"]
-        path = scope.get("raw_path", b"")
+        self.method, self.path, self.query = head.method, head.path, head.query
         #: All headers of the request. Of several with one name, the last.
-        self.sent: dict[bytes, bytes] = dict(scope["headers"])
+        self.sent: dict[bytes, bytes] = dict(head.headers)
         #: The headers for the function, and the hash of the client's token. Empty: the client sent
         #: no token.
         self.headers, self.credential = passed_headers(
-            scope["headers"],
+            head.headers,
             self.sent,
             clients,
-            peer=(scope.get("client") or [""])[0],
-            prefix=path[: len(path) - len(target.path)],
-            is_public=is_public,
+            peer=head.client,
+            prefix=head.path[: len(head.path) - len(target.path)],
+            is_public=known.is_public,
         )
         #: The trace of the function's own calls.
         self.traceparent = self._header(b"traceparent")
@@ -94,6 +91,11 @@ class Request:
     def prefix(self) -> bytes:
         """The part of the URL's path that the function doesn't see, as the client knows the URL."""
         return dict(self.headers).get(b"x-forwarded-prefix", b"")
+
+    @property
+    def scheme(self) -> str:
+        """`https` if the client uses HTTPS, perhaps to a proxy in front."""
+        return dict(self.headers).get(b"x-forwarded-proto", b"http").decode()
 
     @property
     def length(self) -> int:
@@ -160,6 +162,11 @@ class Request:
     @property
     def is_head(self) -> bool:
         return self.method == "HEAD"
+
+    @property
+    def is_page_view(self) -> bool:
+        """Whether a person opens a web app. Without HTTPS, browsers send no `Sec-Fetch-Mode`."""
+        return self.known.is_app and self.method == "GET" and "text/html" in self._header(b"accept")
 
     @property
     def wants_events(self) -> bool:

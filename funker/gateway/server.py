@@ -29,18 +29,15 @@ import resource
 import signal
 import socket
 import sys
-import time
 from collections.abc import Callable, Mapping
-from types import FrameType
 
-import uvicorn
 import uvloop
 
 from funker.gateway import certificate_names
 from funker.gateway.app import MAX_HELD, App
 from funker.gateway.client_address import ClientAddresses, trusted_proxies
 from funker.gateway.function_list import FunctionList
-from funker.gateway.http_limits import Connection
+from funker.gateway.http_front import Front
 from funker.gateway.tracing import open_tracer
 from funker.gateway.visits import Visits
 from funker.gateway.web_requests import WebRequests
@@ -55,16 +52,6 @@ from funker.spec.values import parse_address, parse_duration
 
 log = logging.getLogger(__name__)
 
-#: Seconds to keep an idle connection open. Proxies in front close idle connections after up to 120
-#: s (Caddy). If the gateway did so first, requests could get lost.
-KEEP_ALIVE_S = 130
-#: Seconds between checks of all connections.
-LOOK_S = 1.0
-#: Seconds for clients to move to another gateway, if there is one: each answer closes its
-#: connection.
-HANDOVER_S = 1
-#: Seconds for current requests to finish on shutdown.
-GOODBYE_S = 8
 #: Bytes that the kernel takes although it can't send them yet. By default it takes megabytes, and
 #: then nothing for a minute, so that a slow client looks like a client that reads nothing.
 UNSENT = 128 * 1024
@@ -72,6 +59,10 @@ _TCP_NOTSENT_LOWAT = 25  # Python names this option since 3.12
 #: Seconds of silence after which the kernel asks whether the client is still there. Routers and
 #: firewalls on the way forget a silent WebSocket after some minutes.
 SILENT_S = 60
+#: Seconds between checks of all connections.
+LOOK_S = 1.0
+#: Connections at a time. Further ones are closed at once.
+MOST = 20_000
 #: File descriptors reserved for other purposes than clients.
 RESERVED_DESCRIPTORS = 100
 #: The largest default number of processes. Functions need the other CPUs.
@@ -144,21 +135,6 @@ class PatientTransport(LoopTransport):
     wait_s = TAKEOVER_WAIT_S
 
 
-class Server(uvicorn.Server):
-    """Ends with the other processes of its crew."""
-
-    def __init__(self, config: uvicorn.Config, crew: Crew) -> None:
-        super().__init__(config)
-        self.crew = crew
-
-    def handle_exit(self, sig: int, frame: FrameType | None) -> None:
-        self.crew.dismiss()
-        super().handle_exit(sig, frame)
-
-    def end(self) -> None:
-        self.should_exit = True
-
-
 async def serve(
     environ: Mapping[str, str], listener: socket.socket, asked_at: socket.socket | None, crew: Crew
 ) -> None:
@@ -170,6 +146,7 @@ async def serve(
     clients = ClientAddresses(
         trusted_proxies(environ.get("FUNKER_TRUSTED_PROXIES", "")),
         caddy_secret(environ.get("FUNKER_CADDY_KEY_FILE", "")),
+        log.warning,
     )
     tracer = open_tracer(environ)
     async with PatientTransport() as router, contextlib.AsyncExitStack() as stack:
@@ -185,59 +162,38 @@ async def serve(
             tracer=tracer,
             max_held=MAX_HELD // crew.size,
         )
-        Connection.web = WebRequests(visits, functions.directory, clients, tracer)
-        server = Server(
-            uvicorn.Config(
-                app,
-                http=Connection,
-                ws="none",
-                interface="asgi3",
-                lifespan="off",
-                loop="asyncio",
-                log_config=None,
-                log_level="error",
-                access_log=False,
-                proxy_headers=False,
-                server_header=False,
-                timeout_keep_alive=KEEP_ALIVE_S,
-                timeout_graceful_shutdown=GOODBYE_S,
-                timeout_lame_duck=HANDOVER_S
-                if environ.get("FUNKER_GATEWAYS", "") not in ("", "1")
-                else 0,
-            ),
-            crew,
-        )
+        web = WebRequests(visits, functions.directory, clients, tracer)
+        front = Front(web, app, most=_most_connections())
+        ended = asyncio.Event()
+        for number in (signal.SIGTERM, signal.SIGINT):
+            asyncio.get_running_loop().add_signal_handler(number, ended.set)
+        crew.watch(ended.set)
+        server = await front.listen(listener)
         if crew.is_first:
             host, port = listener.getsockname()[:2]
             log.info("serving http://%s:%d", f"[{host}]" if ":" in host else host, port)
-        crew.watch(server.end)
         following = asyncio.create_task(functions.follow())
-        watching = asyncio.create_task(_watch(server, following, visits))
-        await server.serve(sockets=[listener])
-        for connection in list(server.server_state.connections):  # answers that take too long
-            connection.transport.abort()
-        for task in (following, watching):
-            task.cancel()
-        await asyncio.wait((following, watching))
+        while not (ended.is_set() or following.done()) and crew.is_whole():
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(ended.wait(), LOOK_S)
+            front.look()
+            visits.report()
+        crew.dismiss()
+        await front.close(server, has_others=environ.get("FUNKER_GATEWAYS", "") not in ("", "1"))
+        following.cancel()
+        await asyncio.wait([following])
         await visits.close()
     if tracer is not None:
         tracer.close()
 
 
-async def _watch(server: Server, following: asyncio.Task[None], visits: Visits) -> None:
-    """Check all connections regularly, and report the requests to web servers.
-
-    Stop the server when the connection to the router is closed, or another process has ended.
-    """
-    while not following.done() and server.crew.is_whole():
-        await asyncio.sleep(LOOK_S)
-        now = time.monotonic()
-        for connection in list(server.server_state.connections):
-            assert isinstance(connection, Connection)
-            connection.look(now)
-        visits.report()
-    server.crew.dismiss()
-    server.end()
+def _most_connections() -> int:
+    """Let the process open as many files as it may, and return the number left for clients."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with contextlib.suppress(ValueError, OSError):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+        soft = hard
+    return MOST if soft == resource.RLIM_INFINITY else min(MOST, soft - RESERVED_DESCRIPTORS)
 
 
 def _listener(text: str, field: str = "FUNKER_HTTP") -> socket.socket:
@@ -269,15 +225,6 @@ def _opened(text: str, field: str) -> socket.socket:
 def main() -> None:
     """The entry point `python -m funker.gateway`."""
     process_log.start("funker-gateway")
-    for number in (signal.SIGTERM, signal.SIGINT):
-        # uvicorn handles the signals while serving, and raises them again afterwards.
-        signal.signal(number, lambda *_: None)
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with contextlib.suppress(ValueError, OSError):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-        soft = hard
-    if soft != resource.RLIM_INFINITY:
-        Connection.most = min(Connection.most, soft - RESERVED_DESCRIPTORS)
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
     try:

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, Protocol
 import httptools
 
 from funker.gateway.passed_headers import Header
+from funker.rpc.served_requests import SWITCHING
 
 #: Seconds for the server to accept a connection.
 CONNECT_S = 5.0
@@ -26,14 +27,13 @@ class ServerAddress(NamedTuple):
 
 
 class Answered(Protocol):
-    """Gets the answer to a request, piece by piece."""
+    """Gets the answer to a request, piece by piece. Names of headers are in lower case."""
 
     def on_head(self, status: int, reason: bytes, headers: list[Header]) -> None: ...
     def on_part(self, data: bytes) -> None: ...
     def on_end(self) -> None: ...
-    def on_pause(self) -> None: ...
-    def on_pause_over(self) -> None: ...
-    def on_lost(self, *, is_whole: bool) -> None: ...
+    def on_lost(self, *, is_whole: bool, problem: str) -> None: ...
+    def on_body(self) -> None: ...
     def flush(self) -> None: ...
 
 
@@ -50,11 +50,17 @@ class ServerConnection(asyncio.Protocol):
         self.is_tunnel = False
         self._key = key
         self.opened: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        #: Whether the server reads more slowly than its request comes.
+        self.is_slow = False
         self._parser = httptools.HttpResponseParser(self)
+        # Small devices end their lines like this. The client gets other line ends anyway.
+        self._parser.set_dangerous_leniencies(lenient_optional_cr_before_lf=True)
+        # Why the answer can't be read.
+        self._problem = ""
         self._headers: list[Header] = []
         self._reason = b""
         # Whether the answer is complete, and whether more followed.
-        self._is_whole = self._has_more = False
+        self._is_whole = self._has_more = self._may_switch = False
         self._keeps_alive = True
 
     @property
@@ -64,9 +70,9 @@ class ServerConnection(asyncio.Protocol):
             return False
         return self._keeps_alive and not self.transport.get_write_buffer_size()
 
-    def begin(self, owner: Answered, data: bytes) -> None:
-        """Send a request, or its beginning."""
-        self.owner, self._is_whole = owner, False
+    def begin(self, owner: Answered, data: bytes, *, may_switch: bool) -> None:
+        """Send a request, or its beginning. `may_switch`: the request asks for a WebSocket."""
+        self.owner, self._is_whole, self._may_switch = owner, False, may_switch
         self.transport.write(data)
 
     def has_news(self) -> bool:
@@ -105,7 +111,8 @@ class ServerConnection(asyncio.Protocol):
                 self.is_tunnel = True
                 if rest := data[upgrade.args[0] :]:
                     owner.on_part(rest)
-            except httptools.HttpParserError:
+            except httptools.HttpParserError as error:
+                self._problem = str(error.__context__ or error)
                 self.transport.abort()
                 return
         if self._is_whole:
@@ -113,22 +120,23 @@ class ServerConnection(asyncio.Protocol):
         else:
             owner.flush()
 
-    def connection_lost(self, _: Exception | None) -> None:
+    def connection_lost(self, error: Exception | None) -> None:
         if not self.opened.done():
             self.opened.set_exception(ConnectionRefusedError())
         if self.owner is not None:
             # An answer without a length ends with the connection.
-            names = {name.lower() for name, _ in self._headers}
-            is_whole = names.isdisjoint((b"content-length", b"transfer-encoding"))
-            self.owner.on_lost(is_whole=is_whole)
+            names = {name for name, _ in self._headers}
+            has_end = names.isdisjoint((b"content-length", b"transfer-encoding"))
+            is_whole = has_end and error is None and not self._problem
+            self.owner.on_lost(is_whole=is_whole, problem=self._problem)
 
     def pause_writing(self) -> None:
-        if self.owner is not None:
-            self.owner.on_pause()
+        self.is_slow = True
 
     def resume_writing(self) -> None:
+        self.is_slow = False
         if self.owner is not None:
-            self.owner.on_pause_over()
+            self.owner.on_body()
 
     # From the parser
 
@@ -140,11 +148,17 @@ class ServerConnection(asyncio.Protocol):
         self._reason += status
 
     def on_header(self, name: bytes, value: bytes) -> None:
+        name = name.lower()
+        if name == b"transfer-encoding" and value.strip().lower() != b"chunked":
+            raise ValueError("it has another Transfer-Encoding than chunked")
         self._headers.append((name, value))
 
     def on_headers_complete(self) -> None:
+        status = self._parser.get_status_code()
+        if not 100 <= status <= 599 or (status == SWITCHING and not self._may_switch):
+            raise ValueError(f"it has the status {status}")
         if self.owner is not None and not self._has_more:
-            self.owner.on_head(self._parser.get_status_code(), self._reason, self._headers)
+            self.owner.on_head(status, self._reason, self._headers)
 
     def on_body(self, body: bytes) -> None:
         if self.owner is not None and not self._has_more:

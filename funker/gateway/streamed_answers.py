@@ -11,8 +11,7 @@ import asyncio
 import json
 import time
 
-from starlette.types import Scope, Send
-
+from funker.gateway.conversation import Conversation
 from funker.gateway.outcome_to_response import respond
 from funker.gateway.request_to_call import EVENT_ID, Request
 from funker.rpc.errors import CallError, ProtocolError, RouterUnavailable
@@ -29,7 +28,7 @@ _NO_BUFFERING = [(b"cache-control", b"no-cache"), (b"x-accel-buffering", b"no")]
 
 
 async def send_stream(
-    reader: LoopAnswerReader, request: Request, scope: Scope, send: Send
+    reader: LoopAnswerReader, request: Request, conversation: Conversation
 ) -> Result | Error:
     """Stream an answer as the response to a request, and return the outcome.
 
@@ -47,27 +46,24 @@ async def send_stream(
     values = dict(headers)
     if isinstance(body, _Events):
         headers += [(name, value) for name, value in _NO_BUFFERING if name not in values]
-    await send({"type": "http.response.start", "status": status, "headers": headers})
+    await conversation.begin(status, headers)
     if request.is_head:
         reader.close()
-        await send({"type": "http.response.body", "body": b""})
+        await conversation.end()
         return Result(id=head.id, content_type=head.content_type, http=head.http)
     if b"content-length" in values:
         body.left = int(values[b"content-length"])
     elif media_type(head.content_type) == EVENTS and b"content-encoding" not in values:
         reader.quiet_s = QUIET_S
     has_body = status not in (204, 304)
-    transport = scope["state"]["connection"].transport
     try:
         try:
             async for data in reader:
-                if transport.is_closing():  # a write has failed, because the client disconnected
-                    await _wait_for_cancellation()
                 more = body.more(data) if data else body.comment()
                 if has_body and more:
-                    await send({"type": "http.response.body", "body": more, "more_body": True})
+                    await conversation.write(more)
         except asyncio.CancelledError:
-            if transport.is_closing():
+            if conversation.is_over:
                 raise
             raise RouterUnavailable("the gateway is shutting down") from None
         if body.left:
@@ -75,19 +71,13 @@ async def send_stream(
     except CallError as error:
         last = body.failed(error)
         if last is None:
-            transport.close()
-            await _wait_for_cancellation()
-        else:
-            await send({"type": "http.response.body", "body": last})
+            conversation.break_off()
+            raise asyncio.CancelledError from error
+        await conversation.end(last)
         return Error(**error.fields())
-    await send({"type": "http.response.body", "body": body.end() if has_body else b""})
+    await conversation.end(body.end() if has_body else b"")
     assert reader.result is not None
     return reader.result
-
-
-async def _wait_for_cancellation() -> None:
-    """Wait until the disconnect cancels this task."""
-    await asyncio.Event().wait()
 
 
 class _Body:

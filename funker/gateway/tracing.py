@@ -13,6 +13,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
+from urllib.parse import unquote
 
 from funker.rpc.call_encoding import request as encoded
 from funker.rpc.errors import FunkerError
@@ -20,7 +21,6 @@ from funker.rpc.messages import Call, Error, Result
 
 if TYPE_CHECKING:
     from opentelemetry.trace import Span
-    from starlette.types import Scope
 
     from funker.gateway.request_to_call import Request
 
@@ -53,16 +53,15 @@ class Tracer:
         self._trace = trace
         self._propagator = tracecontext.TraceContextTextMapPropagator()
 
-    def begin(self, call: Call, scope: Scope) -> tuple[Call, Span]:
+    def begin(self, call: Call, request: Request) -> tuple[Call, Span]:
         """Start a span for a request, and make the call a part of the same trace."""
         context = self._propagator.extract({"traceparent": call.traceparent})
-        method = scope["method"]
         attributes = {
             "faas.trigger": "http",
             "faas.invocation_id": call.id,
-            "http.request.method": method if method in _METHODS else "_OTHER",
-            "url.path": scope["path"],  # the query may contain secrets
-            "url.scheme": scope["scheme"],
+            "http.request.method": request.method if request.method in _METHODS else "_OTHER",
+            "url.path": unquote(request.path.decode("latin-1")),  # the query may contain secrets
+            "url.scheme": request.scheme,
         }
         kind = self._trace.SpanKind.SERVER
         span = self._tracer.start_span(call.function, context, kind, attributes)
@@ -103,9 +102,9 @@ class Tracer:
 class RequestTrace:
     """The span of a request to a web server."""
 
-    def __init__(self, tracer: Tracer, request: Request, scope: Scope) -> None:
+    def __init__(self, tracer: Tracer, request: Request) -> None:
         call = encoded(request.target.function, b"").replace(traceparent=request.traceparent)
-        call, self._span = tracer.begin(call, scope)
+        call, self._span = tracer.begin(call, request)
         self._tracer, self._id = tracer, call.id
         request.traceparent = call.traceparent
 

@@ -71,7 +71,7 @@ class Server:
 class Visit:
     """One slot of a replica's web server."""
 
-    def __init__(self, call: Call, function: _Function) -> None:
+    def __init__(self, call: Call, function: FunctionVisits) -> None:
         self.call = call
         self._function = function
         self.address = ServerAddress("", 0, b"")
@@ -170,7 +170,7 @@ class Visit:
             self._function.visits.router.report(Served(id=self.call.id, body=body))
 
 
-class _Function:
+class FunctionVisits:
     """The visits to one function for the owner of one token."""
 
     def __init__(self, visits: Visits, name: str, credential: str) -> None:
@@ -281,15 +281,15 @@ class Visits:
     def __init__(self, router: LoopTransport, *, patience: float) -> None:
         self.router = router
         self.patience = patience
-        self._functions: dict[tuple[str, str], _Function] = {}
+        self._functions: dict[tuple[str, str], FunctionVisits] = {}
         self._servers: dict[ServerAddress, Server] = {}
         self._is_looking = False
 
-    def of(self, function: str, credential: str) -> _Function:
+    def of(self, function: str, credential: str) -> FunctionVisits:
         """Return the visits to a function. Keep the result only while a request needs it."""
         key = function, credential
         if (found := self._functions.get(key)) is None:
-            found = self._functions[key] = _Function(self, function, credential)
+            found = self._functions[key] = FunctionVisits(self, function, credential)
             if not self._is_looking:
                 self._is_looking = True
                 asyncio.get_running_loop().call_later(KEPT_S, self._look)

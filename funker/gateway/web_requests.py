@@ -1,21 +1,17 @@
-"""Begins the requests that go straight to functions' web servers."""
+"""Finds the requests that go straight to functions' web servers."""
 
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
-
-import httptools
 
 from funker.gateway.client_address import ClientAddresses
+from funker.gateway.client_connection import Received
 from funker.gateway.exchange import Exchange
 from funker.gateway.known_functions import Directory
+from funker.gateway.own_answers import own_answer
 from funker.gateway.request_to_call import Request
 from funker.gateway.tracing import RequestTrace, Tracer
 from funker.gateway.visits import Visits
-
-if TYPE_CHECKING:
-    from funker.gateway.http_limits import Connection
 
 
 class WebRequests:
@@ -31,27 +27,21 @@ class WebRequests:
         self._directory = directory
         self._clients = clients
 
-    def begin(self, connection: Connection) -> Exchange | None:
-        """Begin the request whose headers the connection has read. None: the request is for the
-        ASGI application."""
-        url, headers = httptools.parse_url(connection.url), connection.headers
-        path = url.path.decode("latin-1")
-        target = self._directory.target(headers, path)
+    def exchange(self, received: Received) -> Exchange | None:
+        """Return the way of a request to a web server. None: the function has none, or takes only
+        calls, or the gateway itself answers."""
+        head = received.head
+        path = head.path.decode("latin-1")
+        target = self._directory.target(head.headers, path)
         if target is None or not target.is_certain:
             return None
-        known, upgrade = self._directory.known(target), connection.upgrade
-        if not (known.is_visited or (upgrade and known.may_be_visited)):
+        known = self._directory.known(target)
+        if not (known.is_visited or (head.upgrade and known.may_be_visited)):
             return None
-        if self._directory.hosts.is_page_call(headers, path):
+        if self._directory.hosts.is_page_call(head.headers, path):
             return None
-        scope = connection.scope
-        scope["method"] = connection.parser.get_method().decode()
-        scope["raw_path"], scope["query_string"] = url.path, url.query or b""
-        request = Request(
-            scope, target, time.time_ns(), clients=self._clients, is_public=known.is_public
-        )
-        trace = None
-        if self._tracer is not None:
-            scope["path"] = path
-            trace = RequestTrace(self._tracer, request, dict(scope))
-        return Exchange(connection, request, self._visits, upgrade=upgrade, trace=trace)
+        request = Request(head, target, time.time_ns(), clients=self._clients, known=known)
+        if own_answer(request) is not None:
+            return None
+        trace = RequestTrace(self._tracer, request) if self._tracer is not None else None
+        return Exchange(received, request, self._visits, self._directory, trace)

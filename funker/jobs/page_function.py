@@ -265,6 +265,7 @@ def _settings(known: Mapping[str, Any]) -> dict[str, Any]:
         "timeout_s": (config.get("settings") or {}).get("timeout"),
         "isolation": config.get("isolation"),
         "public": known["public"],
+        "http": known.get("http") or {},
         "schedule": (config.get("triggers") or {}).get("schedule") or "",
         "subscribe": (config.get("triggers") or {}).get("subscribe") or [],
         "variables": sorted(known["env"]),

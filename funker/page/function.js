@@ -33,6 +33,14 @@ export function FunctionPage({ name, query, me }) {
     </div>`;
 }
 
+// Where a function works best in a browser: at its own host name, on the port of this page.
+function addressOf(name, { host, path = "" }) {
+  const { protocol, hostname, port, origin } = location;
+  const isLocal = ["localhost", "127.0.0.1", "[::1]"].includes(hostname);
+  if (!host && !isLocal) return `${origin}/function/${name}/`;
+  return `${protocol}//${host ?? `${name}.localhost`}${port && `:${port}`}${path}/`;
+}
+
 function Facts({ it }) {
   const { settings, callers } = it;
   const links = (names) => names.map((name, n) => html`${n ? ", " : ""}<a href="#/function/${name}">${name}</a>`);
@@ -40,10 +48,12 @@ function Facts({ it }) {
   if (callers.length) facts.push(["Called by", links(callers)]);
   else if (settings) facts.push(["Called by", "no other function lately"]); // other keys don't see all callers
   if (settings) {
-    const { min, max, pinned, timeout_s, isolation, public: isPublic, schedule, subscribe, variables, secrets } = settings;
+    const { min, max, pinned, timeout_s, isolation, public: isPublic, http, schedule, subscribe, variables, secrets } = settings;
+    const url = addressOf(it.name, http);
     facts.push(
       ["Replicas", pinned ? `${it.wanted}, chosen by hand` : min === max ? `${it.running}, always ${min}` : `${it.running}, as needed ${min} to ${max}`],
       ["Over HTTP", isPublic ? "for anyone" : "with a key"],
+      (http.port || http.host) && ["Address", html`<a href=${url} target="_blank" rel="noreferrer">${url.replace(/^https?:\/\/|\/$/g, "")}</a>`],
       schedule && ["Schedule", html`<code>${schedule}</code>`],
       subscribe.length > 0 && ["Events", subscribe.join(", ")],
       ["Time limit", duration(timeout_s * 1000)],

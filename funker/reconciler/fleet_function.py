@@ -532,6 +532,7 @@ def described(
         "reservations": {"memory": spec.reserve_memory, "cpus": spec.reserve_cpu},
         "read_only": function.read_only,
         "public": spec.public,
+        "http": function.http,
         "problem": function.problem or (deploy.problem if deploy else ""),
     }
 

@@ -335,7 +335,7 @@ class _KnownFunction:
 
 
 def _described(function: DeployedFunction) -> dict[str, Any]:
-    limit, share = function.spec.max_body, share_of(function.labels)
+    limit, share, scale = function.spec.max_body, share_of(function.labels), function.spec.scale
     return {
         "names": list(function.names),
         "running": function.running,
@@ -345,6 +345,7 @@ def _described(function: DeployedFunction) -> dict[str, Any]:
         "version": number_in(function.labels),
         "routed": function.routed,
         "problem": function.problem,
+        "sleeps": scale is not None and not scale.min and not function.pinned,
         "http": function.http,
         "triggers": function.spec.triggers.model_dump(mode="json", exclude_defaults=True),
         "calls": function.spec.calls.model_dump(exclude={"record"})

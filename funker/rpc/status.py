@@ -115,6 +115,8 @@ class FunctionStatus:
     arrivals_fast: float = 0.0
     service_s: float | None = None
     recycle_s: float | None = None
+    #: How long the first replica took when the function last woke. None: not measured yet.
+    start_s: float | None = None
     #: Since the last call. None: never called.
     last_call_s: float | None = None
     #: Why the handler can't be loaded. None: no problem is known.
@@ -151,7 +153,9 @@ class FunctionStatus:
     hint: str | None = _reported("")
     #: Whether `problem` is only about settings, which keep no replica from starting.
     warned: bool | None = _reported(False)
-    #: The function's labels for HTTP: `public`, `host` and `path`, if set.
+    #: Whether the function has no replicas while nobody needs it.
+    sleeps: bool | None = _reported(False)
+    #: The function's labels for HTTP: `public`, `host`, `path`, `port` and `origins`, if set.
     http: Mapping[str, Any] | None = _reported({})
     #: The function's labels for schedules and events: fields of `Triggers`, if set.
     triggers: Mapping[str, Any] | None = _reported({})

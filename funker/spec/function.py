@@ -17,7 +17,7 @@ from funker.rpc.defaults import MAX_SLOTS, TIMEOUT_S
 from funker.rpc.key_permissions import ALL
 from funker.spec.attachments import Config, Mount, Network, Secret, Value
 from funker.spec.call_policy import CallPolicy
-from funker.spec.http_address import Address
+from funker.spec.http_address import Address, parse_origins
 from funker.spec.replica_variables import PORT_VARIABLE, check_variables
 from funker.spec.resource_limits import Ulimit, parse_generic_resources, parse_ulimits
 from funker.spec.scale_policy import ScalePolicy
@@ -115,6 +115,8 @@ class FunctionSettings(Value):
     #: Requests for this host name, below this path, go to the function.
     http_host: str = ""
     http_path: str = ""
+    #: Sites whose pages may call the function from a browser.
+    allow_origins: Annotated[tuple[str, ...], BeforeValidator(parse_origins)] = ()
     env: dict[str, str] = Field(default_factory=dict)
     secrets: tuple[Secret, ...] = ()
     configs: tuple[Config, ...] = ()

@@ -3,8 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
+
+from funker.spec.values import SpecError
+
+_is_origin = re.compile(
+    r"\*|[a-z][-+.a-z0-9]*://([-.\w]+|\[[\da-f:]+\])(:\d{1,5})?", re.ASCII
+).fullmatch
 
 
 class Address(NamedTuple):
@@ -27,3 +33,19 @@ class Address(NamedTuple):
 def host_name(text: str) -> str:
     """Return the host name in a label or a `Host` header: in lower case, without a port."""
     return re.sub(r":\d+$", "", text).rstrip(".").lower()
+
+
+def parse_origins(origins: str | Iterable[str]) -> tuple[str, ...]:
+    """Return sites as browsers name them in `Origin`. Commas separate several in one text."""
+    texts = [origins] if isinstance(origins, str) else origins
+    words = [word.strip() for text in texts for word in str(text).split(",") if word.strip()]
+    for word in words:
+        if not _is_origin(_origin(word)):
+            hint = "Write the beginning of the page's address, without a path: https://example.com."
+            raise SpecError("allow-origin", f'"{word}" isn\'t a site', hint=hint)
+    return tuple(dict.fromkeys(map(_origin, words)))
+
+
+def _origin(word: str) -> str:
+    plain = word.lower().removesuffix("/")
+    return plain.removesuffix(":443" if plain.startswith("https:") else ":80")

@@ -15,6 +15,7 @@ A service without `funker.schedule` may have `swarm.cronjob.schedule` instead, w
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
@@ -24,6 +25,7 @@ from funker.rpc.key_permissions import ALL
 from funker.spec.attachments import Value
 from funker.spec.call_policy import CallPolicy
 from funker.spec.function import FunctionSettings
+from funker.spec.http_address import parse_origins
 from funker.spec.scale_policy import ScalePolicy
 from funker.spec.trigger_settings import Triggers
 from funker.spec.values import SpecError, is_port
@@ -46,6 +48,7 @@ _MAY_CALL = "funker.may-call"
 #: Stands for an empty list: engines drop empty labels.
 _NONE = "-"
 _HTTP = "funker.http."
+_ORIGINS = f"{_HTTP}origins"
 #: By label, the path of the setting's field.
 _FIELDS = {each.label: each.field for each in SETTINGS.values() if each.label}
 _CRONJOB = "swarm.cronjob."
@@ -94,15 +97,18 @@ def write_policies(spec: FunctionSettings) -> dict[str, str]:
     }
 
 
-def read_http(labels: Mapping[str, str]) -> dict[str, str | bool | int]:
-    """Return the `public`, `host`, `path` and `port` that the labels set."""
-    http: dict[str, str | bool | int] = {
+def read_http(labels: Mapping[str, str]) -> dict[str, Any]:
+    """Return the `public`, `host`, `path`, `port` and `origins` that the labels set."""
+    http: dict[str, Any] = {
         name: value for name in ("host", "path") if (value := labels.get(_HTTP + name))
     }
     if labels.get(f"{_HTTP}public", "").lower() in ("true", "1", "yes"):
         http["public"] = True
     if port := read_port(labels):
         http["port"] = port
+    with contextlib.suppress(SpecError):  # `read_policies` tells
+        if origins := parse_origins(labels.get(_ORIGINS, "")):
+            http["origins"] = [*origins]
     return http
 
 
@@ -125,6 +131,10 @@ def read_policies(labels: Mapping[str, str]) -> Policies:
         problems.append(
             f"label {PORT_LABEL}: {labels[PORT_LABEL]!r} isn't a port. Write it as 3000"
         )
+    try:
+        parse_origins(labels.get(_ORIGINS, ""))
+    except SpecError as error:
+        problems.append(f"label {_ORIGINS}: {error.problem}. Write it as https://example.com")
     policy = _read(ScalePolicy, labels, scale, problems) if scale else None
     is_pinned = labels.get(PINNED_LABEL, "false").lower() not in ("false", "0")
     return Policies(
@@ -157,6 +167,7 @@ def read_settings(labels: Mapping[str, str]) -> dict[str, Any]:
         "public": bool(http.get("public")),
         "http_host": http.get("host", ""),
         "http_path": http.get("path", ""),
+        "allow_origins": http.get("origins", ()),
     }
 
 

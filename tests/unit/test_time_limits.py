@@ -15,10 +15,11 @@ from funker.backends.swarm.control_plane import stack
 from funker.cli.commands import call
 from funker.gateway import (
     certificate_names,
+    client_connection,
     function_list,
-    http_limits,
+    http_front,
     platform_calls,
-    server,
+    request_reader,
     streamed_answers,
     visits,
 )
@@ -208,7 +209,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "the reconciler answers its last calls"),
         (call_history.CLOSE_S + 2 * jobs_server.GOODBYE_S, killed("jobs"),
             "the jobs' process answers its last calls and releases its lease"),
-        (server.HANDOVER_S + server.GOODBYE_S + visits.GOODBYE_S,
+        (http_front.HANDOVER_S + http_front.GOODBYE_S + http_front.STOP_S + visits.GOODBYE_S,
             min(killed("gateway"), forked_module.GRACE_S),
             "the gateway finishes its requests, with and without Docker"),
         (written("grace_period", CADDY), written("stop_grace_period:", CADDY),
@@ -250,15 +251,15 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "a relay cancels its calls before it is removed"),
     ],
     "HTTP connections": [
-        (CADDY_IDLE, server.KEEP_ALIVE_S,
+        (CADDY_IDLE, client_connection.KEEP_ALIVE_S,
             "Caddy sends no request over a connection that the gateway closes"),
         (streamed_answers.QUIET_S, NGINX_SILENT,
             "nginx sees that an answer goes on"),
         (http_server_handler.KEPT_S, SERVER_UNUSED,
             "no request meets a web server that closes its connection"),
-        (http_limits.STALLED_S, HOLD_S,
+        (client_connection.STALLED_S, HOLD_S,
             "the gateway drops a client that doesn't read, and not the replica"),
-        (http_limits.REQUEST_S, HOLD_S,
+        (request_reader.REQUEST_S, HOLD_S,
             "nor does the replica drop a client that doesn't send"),
     ],
     "deploys": [

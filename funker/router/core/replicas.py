@@ -140,6 +140,9 @@ class FunctionPool:
         self.replicas: dict[bytes, Replica] = {}
         #: When a replica last joined or failed to load; None: never.
         self.joined_at: float | None = None
+        #: Since when a function without replicas has been waking, and how long it took last time.
+        self.woken_at: float | None = None
+        self.start_s: float | None = None
         self.load_failures = LoadFailures()
         #: Functions that wait for each other, if this function is among them.
         self.circle: Circle | None = None
@@ -167,6 +170,7 @@ class FunctionPool:
             arrivals_fast=round(demand.rate(FAST_WINDOW, now), 6),
             service_s=_rounded(demand.service.value),
             recycle_s=_rounded(demand.recycle.value),
+            start_s=_rounded(self.start_s),
             last_call_s=None if demand.last_at is None else _rounded(now - demand.last_at),
             failing=failure.message if failure else None,
             circle=self.circle.functions if self.circle else (),
@@ -233,10 +237,14 @@ class Replicas:
         pool = self.pools.get(function)
         return pool is not None and function in self.wanted and not pool.starting
 
-    def learn(self, wanted: Mapping[str, int], policies: Mapping[str, CallPolicy]) -> None:
+    def learn(
+        self, wanted: Mapping[str, int], policies: Mapping[str, CallPolicy], now: float
+    ) -> None:
         self.wanted, self._policies = wanted, policies
         for function, pool in self.pools.items():
-            pool.wanted = wanted.get(function, 0)
+            was_asleep, pool.wanted = not pool.wanted, wanted.get(function, 0)
+            if was_asleep:
+                pool.woken_at = now if pool.wanted and not pool.replicas else None
             if pool.policy != (new := self.policy(function)):
                 pool.policy = new
                 self.unblocked.add(pool)
@@ -260,6 +268,8 @@ class Replicas:
         replica = self._rows[peer] = Replica(peer, ready, pool, now)
         pool.replicas[peer] = replica
         pool.joined_at = now
+        if pool.woken_at is not None:
+            pool.start_s, pool.woken_at = now - pool.woken_at, None
         pool.slots, pool.visits = replica.slots, ready.visits
         if is_new and ready.once:
             pool.demand.joined(ready.replica, now)

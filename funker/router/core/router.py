@@ -360,7 +360,7 @@ class Router:
         for replica in self._replicas:
             if not replica.leaving and not self.access.may_serve(replica.peer, replica.function):
                 self._replicas.leave(replica, replica.calls)  # the replica's key is no longer valid
-        self._replicas.learn(catalogue.wanted, catalogue.policies)
+        self._replicas.learn(catalogue.wanted, catalogue.policies, now)
         self._lookup.unrouted = catalogue.unrouted
         self._lookup.jobs_problem = catalogue.jobs_problem
         self._resolve_unknown(now)

@@ -30,10 +30,10 @@ PATIENCE = 30.0
 
 
 #: Answers `/raw?BYTES` with these bytes, and anything else with the request that it got. The header
-#: `x-then: close` of a request closes the connection after the answer. `/long?5+3` answers with 5
-#: bytes, and a little later with 3 more.
+#: `x-then: close` or `reset` of a request ends the connection after the answer. `/bytewise?BYTES`
+#: sends each byte alone. `/long?5+3` answers with 5 bytes, and a little later with 3 more.
 WEB_SERVER = """
-import json, os, re, socketserver, sys, time
+import json, os, re, socket, socketserver, struct, sys, time
 from urllib.parse import unquote_to_bytes
 
 class Requests(socketserver.StreamRequestHandler):
@@ -63,6 +63,11 @@ class Requests(socketserver.StreamRequestHandler):
             path, _, query = target.partition("?")
             if path == "/raw":
                 self.wfile.write(unquote_to_bytes(query))
+            elif path == "/bytewise":
+                self.request.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                for byte in unquote_to_bytes(query):
+                    self.wfile.write(bytes([byte]))
+                    time.sleep(0.001)
             elif path == "/long":
                 sizes = [int(size) for size in query.split("+")]
                 head = b"HTTP/1.1 200 OK\\r\\ncontent-length: %d\\r\\n\\r\\n" % sum(sizes)
@@ -81,7 +86,11 @@ class Requests(socketserver.StreamRequestHandler):
                 text = json.dumps(got).encode()
                 self.wfile.write(b"HTTP/1.1 200 OK\\r\\ncontent-length: %d\\r\\n\\r\\n" % len(text))
                 self.wfile.write(text)
-            if named.get("x-then") == "close":
+            if named.get("x-then") == "reset":
+                linger = struct.pack("ii", 1, 0)
+                self.request.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+                os.close(self.request.detach())
+            if named.get("x-then"):
                 return
 
 class Server(socketserver.ThreadingTCPServer):
@@ -105,10 +114,10 @@ class Gateway:
     """A gateway's process, and requests to it."""
 
     def __init__(self, environment: Mapping[str, str], **settings: float) -> None:
-        """`settings` shorten constants for tests: `{"http_limits.REQUEST_S": 1}`."""
+        """`settings` shorten constants for tests: `{"request_reader.REQUEST_S": 1}`."""
         self.port = free_port()
         changes = "".join(f"{name} = {value}; " for name, value in settings.items())
-        modules = "http_limits, server, streamed_answers"
+        modules = "client_connection, http_front, request_reader, server, streamed_answers"
         code = f"from funker.gateway import {modules}; {changes}server.main()"
         self.process = Popen(
             [sys.executable, "-W", "error", "-c", code],
@@ -174,7 +183,7 @@ def function(hub: Hub, serve: Callable[..., Served]) -> Callable[..., Served]:
 
 @pytest.fixture
 def start(hub: Hub, environment: dict[str, str]) -> Iterator[Callable[..., Gateway]]:
-    """Start a gateway: start(FUNKER_…="…", **{"http_limits.REQUEST_S": 1})."""
+    """Start a gateway: start(FUNKER_…="…", **{"request_reader.REQUEST_S": 1})."""
     started: list[Gateway] = []
 
     def begin(**settings: Any) -> Gateway:
@@ -232,11 +241,15 @@ def web(function: Callable[..., Served]) -> Callable[..., Served]:
     """Start a replica with a web server: web(**variables)."""
 
     def begin(**variables: str) -> Served:
-        command = json.dumps(["python3", "-c", WEB_SERVER])
-        own = {"FUNKER_ISOLATION": "none", "FUNKER_SERVER_PORT": str(free_port())}
-        return function("", name="web", FUNKER_COMMAND=command, **own, **variables)
+        return function("", name="web", **web_settings(), **variables)
 
     return begin
+
+
+def web_settings() -> dict[str, str]:
+    """Return the variables of a replica with `WEB_SERVER`."""
+    command, port = json.dumps(["python3", "-c", WEB_SERVER]), str(free_port())
+    return {"FUNKER_COMMAND": command, "FUNKER_ISOLATION": "none", "FUNKER_SERVER_PORT": port}
 
 
 def await_visits(gateway: Gateway) -> None:

@@ -85,7 +85,8 @@ def test_a_function_s_page_has_its_own_origin(
     for path in ("/function/page", "/function/page/any"):
         policies = gateway(path).headers.get_all("content-security-policy")
         # A browser applies all policies, so the strictest one wins.
-        assert policies[-1] == "sandbox allow-scripts allow-forms"
+        assert policies[-1].startswith("sandbox allow-scripts allow-forms")
+        assert "allow-same-origin" not in policies[-1]
 
 
 def test_a_function_s_cookies_return_to_it_alone(
@@ -282,7 +283,7 @@ def test_invalid_requests_do_no_harm(
 ) -> None:
     function(ADD, **EIGHT)
     report(hub, add={})
-    gateway = start(**{"http_limits.REQUEST_S": 1})
+    gateway = start(**{"request_reader.REQUEST_S": 1})
     good = (
         b"POST /function/add/x?y HTTP/1.1\r\nHost: a\r\nContent-Type: application/json"
         b"\r\nX-Call-Id: b\r\nTransfer-Encoding: chunked\r\nConnection: close, te"
@@ -312,7 +313,7 @@ def test_invalid_requests_do_no_harm(
 
 
 def test_a_request_that_arrives_too_slowly_is_refused(start: Callable[..., Gateway]) -> None:
-    gateway = start(**{"http_limits.REQUEST_S": 1})
+    gateway = start(**{"request_reader.REQUEST_S": 1})
     head = b"POST /function/add HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n"
     for begin in (b"", head[:-2], head):
         with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
@@ -333,7 +334,7 @@ def test_an_upload_may_take_long_if_it_makes_progress(
     start: Callable[..., Gateway], function: Callable[..., Served]
 ) -> None:
     function("def handle(body): return len(body)", **EIGHT)
-    gateway = start(**{"http_limits.REQUEST_S": 1, "http_limits.PROGRESS": 1000})
+    gateway = start(**{"request_reader.REQUEST_S": 1, "request_reader.PROGRESS": 1000})
     head = b"POST /function/add HTTP/1.1\r\nHost: a\r\nContent-Type: image/png\r\n"
     with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
         client.sendall(head + b"Content-Length: 30000\r\n\r\n")
@@ -348,7 +349,7 @@ def test_a_pipelined_request_does_not_time_out(
     start: Callable[..., Gateway], function: Callable[..., Served], news: News
 ) -> None:
     served = function(SLOW, **EIGHT)
-    gateway = start(**{"http_limits.REQUEST_S": 1})
+    gateway = start(**{"request_reader.REQUEST_S": 1})
     go = served.directory / "go"
     body = json.dumps({"until": str(go)}).encode()
     with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
@@ -385,7 +386,7 @@ def test_an_unread_answer_is_abandoned(
     start: Callable[..., Gateway], function: Callable[..., Served]
 ) -> None:
     function("def handle(): return b'x' * 15_000_000", **EIGHT)
-    gateway = start(**{"http_limits.STALLED_S": 1})
+    gateway = start(**{"client_connection.STALLED_S": 1})
     with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
         client.sendall(b"GET /function/add HTTP/1.1\r\nHost: a\r\n\r\n")
         until(lambda: b"200 OK" in client.recv(20, socket.MSG_PEEK))
@@ -396,7 +397,7 @@ def test_an_unread_answer_is_abandoned(
 
 @pytest.mark.release
 def test_the_number_of_connections_is_limited(start: Callable[..., Gateway]) -> None:
-    gateway = start(**{"http_limits.Connection.most": 20})
+    gateway = start(**{"server.MOST": 20})
     idle = [socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) for _ in range(30)]
     assert [client.recv(1) for client in idle[20:]] == [b""] * 10
     for client in idle:
@@ -424,7 +425,7 @@ def test_shutdown_ends_slow_requests_with_an_error(
     start: Callable[..., Gateway], function: Callable[..., Served], news: News
 ) -> None:
     function(SLOW, **EIGHT)
-    gateway = start(**{"server.GOODBYE_S": 0.1})
+    gateway = start(**{"http_front.GOODBYE_S": 0.1})
     connection = gateway.connect()
     connection.request("GET", "/function/add")
     news.wait()
@@ -432,7 +433,7 @@ def test_shutdown_ends_slow_requests_with_an_error(
     response = connection.getresponse()
     assert (response.status, response.headers["retry-after"]) == (503, "1")
     _, said = gateway.process.communicate(timeout=PATIENCE)
-    assert said.decode().startswith("Cancel 1 running task(s)")
+    assert "1 requests take too long" in said.decode()
 
 
 def _answer(client: socket.socket) -> bytes:

@@ -266,7 +266,7 @@ def test_a_websocket_may_pause_for_any_time(
     web: Callable[..., Served], start: Callable[..., Gateway]
 ) -> None:
     web()
-    limits = {"http_limits.REQUEST_S": 1, "http_limits.STALLED_S": 1, "server.LOOK_S": 0.1}
+    limits = {"request_reader.REQUEST_S": 1, "client_connection.STALLED_S": 1, "server.LOOK_S": 0.1}
     gateway = start(**limits)
     await_visits(gateway)
     with _websocket(gateway) as chat, _websocket(gateway) as unread:
@@ -371,7 +371,7 @@ def test_a_client_may_read_slowly(
     web: Callable[..., Served], start: Callable[..., Gateway]
 ) -> None:
     web()
-    gateway = start(**{"http_limits.STALLED_S": 1, "server.LOOK_S": 0.1})
+    gateway = start(**{"client_connection.STALLED_S": 1, "server.LOOK_S": 0.1})
     await_visits(gateway)
     with socket.socket() as client:
         client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)

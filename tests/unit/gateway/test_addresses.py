@@ -80,7 +80,7 @@ def test_each_function_has_a_host_name_below_localhost(
     known = hosts(add={"host": "mine.localhost", "path": "/v1"}, mine={}, shop_price={}, Upper={})
     host, slash, path = url.partition("/")
     found = known.target([(b"host", host.encode())], slash + path)
-    assert found == (target and Target(*target, own_host=True, is_certain=host != "ad.localhost"))
+    assert (found and found[:4]) == (target and (*target, True, host != "ad.localhost"))
 
 
 @pytest.mark.parametrize(

@@ -232,3 +232,14 @@ def test_the_address_that_a_proxy_appends_is_the_client_s(headers: list[tuple[st
     learned = told(CLIENT, *headers)
     assert learned["x-real-ip"] == learned["x-forwarded-for"] == CLIENT
     assert "x-forwarded-prefix" not in learned
+
+
+def test_the_operator_hears_once_of_a_proxy_that_isn_t_trusted():
+    warnings = []
+    clients = ClientAddresses(trusted_proxies("10.0.0.1"), b"", warnings.append)
+    for peer in ("10.0.0.1", "10.0.0.2", "10.0.0.2", "8.8.8.8"):
+        clients.forwarded(peer, [(b"x-forwarded-for", b"%d.1.1.1" % len(warnings))])
+    clients.forwarded("10.0.0.3", [(b"host", b"a")])
+    assert [each.partition("run: ")[2] for each in warnings] == [
+        "FUNKER_TRUSTED_PROXIES=10.0.0.2 funker up"
+    ]

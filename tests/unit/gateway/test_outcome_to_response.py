@@ -9,6 +9,7 @@ import pytest
 
 from funker.gateway.addresses import target_of
 from funker.gateway.outcome_to_response import STATUS, Response, respond
+from funker.gateway.request_reader import Head
 from funker.gateway.request_to_call import Request
 from funker.rpc.errors import CODES
 from funker.rpc.messages import Error, Result
@@ -23,8 +24,7 @@ def a_request(method: str = "POST", **headers: str) -> Request:
         for name, value in headers.items()
     ]
     path = b"/function/add"
-    scope = {"method": method, "query_string": b"", "headers": named, "raw_path": path}
-    return Request(scope, target_of(path.decode()), STARTED)
+    return Request(Head(method, path, headers=named), target_of(path.decode()), STARTED)
 
 
 def answered(outcome: Result | Error, *, tracebacks: bool = False, **headers: str) -> Response:

@@ -9,6 +9,7 @@ import pytest
 
 from funker.gateway.addresses import target_of
 from funker.gateway.passed_headers import credential_of
+from funker.gateway.request_reader import Head
 from funker.gateway.request_to_call import MAX_CALL_HEADER, HeadersTooLarge, Request
 from funker.rpc.errors import FunctionNotFound
 from funker.rpc.messages import Call, encode
@@ -21,13 +22,9 @@ def a_request(
     path: str = "/function/add", query: str = "", method: str = "POST", **headers: str
 ) -> Request:
     named = {name.replace("_", "-"): value for name, value in headers.items()}
-    scope = {
-        "method": method,
-        "query_string": query.encode(),
-        "client": ("10.0.0.9", 5),
-        "headers": [(name.encode(), value.encode("latin-1")) for name, value in named.items()],
-    }
-    return Request(scope, target_of(path), STARTED)
+    headers = [(name.encode(), value.encode("latin-1")) for name, value in named.items()]
+    head = Head(method, path.encode(), query.encode(), headers, client="10.0.0.9")
+    return Request(head, target_of(path), STARTED)
 
 
 def a_call(body: bytes = b"", path: str = "/function/add", **rest: str) -> Call:
@@ -67,6 +64,7 @@ def test_a_call_contains_the_function_s_part_of_the_request() -> None:
             ["x-forwarded-for", "10.0.0.9"],
             ["x-real-ip", "10.0.0.9"],
             ["forwarded", "for=10.0.0.9;host=shop.example.com;proto=http"],
+            ["x-forwarded-prefix", "/function/add"],
             ["x-call-id", "mine"],
             ["x-start-time", str(STARTED)],
             ["traceparent", "00-1-2-01"],

@@ -8,6 +8,7 @@ from typing import Any
 
 from funker.gateway import streamed_answers
 from funker.gateway.addresses import target_of
+from funker.gateway.request_reader import Head
 from funker.gateway.request_to_call import Request
 from funker.rpc.framed_parts import framed
 from funker.rpc.loop_answer_reader import LoopAnswerReader
@@ -17,27 +18,21 @@ FIRST = Part(id="1d" * 16, content_type=TEXT, body=framed(b"one"))
 
 
 def test_a_gateway_that_shuts_down_reports_an_error() -> None:
-    sent: list[dict[str, Any]] = []
+    sent: list[bytes] = []
 
-    async def send(message: Any) -> None:
-        sent.append(message)
+    async def send(*data: Any) -> None:
+        sent.extend(data)
 
     async def ended() -> Any:
-        transport = SimpleNamespace(is_closing=lambda: False)
-        scope = {
-            "method": "GET",
-            "query_string": b"",
-            "headers": [(b"accept", b"text/event-stream")],
-            "state": {"connection": SimpleNamespace(transport=transport)},
-        }
+        conversation: Any = SimpleNamespace(begin=send, write=send, end=send, is_over=False)
+        head = Head("GET", headers=[(b"accept", b"text/event-stream")])
         reader = LoopAnswerReader(FIRST, lambda _: None)
         reader.end(FIRST)
-        request = Request(scope, target_of("/function/chat"), 0)
-        task = asyncio.create_task(streamed_answers.send_stream(reader, request, scope, send))
+        request = Request(head, target_of("/function/chat"), 0)
+        task = asyncio.create_task(streamed_answers.send_stream(reader, request, conversation))
         await asyncio.sleep(0.01)
-        task.cancel()  # like uvicorn on shutdown
+        task.cancel()
         return await task
 
     assert asyncio.run(ended()).code == "router_unavailable"
-    assert b"event: error" in sent[-1]["body"]
-    assert not sent[-1].get("more_body")
+    assert b"event: error" in sent[-1]

@@ -204,6 +204,7 @@ def test_a_snapshot_has_functions_and_keys(watched: Watched) -> None:
                 "http": {"host": "shop.example.com"},
                 "triggers": {"subscribe": ["orders.*"]},
                 "warned": False,
+                "sleeps": False,
                 "hint": "",
                 "calls": {
                     "idempotent": True,

@@ -105,3 +105,17 @@ class Reader(User):
             part = line.recv(9999)
             assert part, f"the news ended instead of {text!r}"
             read += part
+
+
+class LateVisitor(User):
+    """Opens an app that has fallen asleep, and does what a browser does until the app shows."""
+
+    every = 30.0
+
+    def arrive(self) -> None:
+        self._site = self.app("museum", "--min", "0", "--idle", "5s")
+
+    def turn(self) -> None:
+        with self.promise(runs=None):
+            while (page := self.at(self._site).ask("GET", "/", Accept="text/html")).status != 200:
+                assert page.body.endswith(b"<script>location.reload()</script>"), page.body[-300:]

@@ -65,6 +65,7 @@ def test_a_snapshot_has_names_and_reports() -> None:
         "version": 0,
         "digest": "",
         "warned": False,
+        "sleeps": False,
     }
 
 
@@ -88,6 +89,7 @@ def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
     policy["max_body"] = 16 * 1024 * 1024
     expected = {"wanted": 0, "running": 0, "image": "", "routed": True, "problem": "", "hint": ""}
     expected |= {"http": {}, "triggers": {}, "created": 0.0, "version": 0, "warned": False}
+    expected |= {"sleeps": False}
     expected |= {"digest": ""}
     expected |= {"names": (), "policy": policy, "scaling": None}
     assert repeated(reports, "add") == expected

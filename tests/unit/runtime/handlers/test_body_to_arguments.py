@@ -9,6 +9,7 @@ from typing import Any, BinaryIO
 import pytest
 
 from funker.gateway.addresses import Target
+from funker.gateway.request_reader import Head
 from funker.gateway.request_to_call import Request
 from funker.rpc.messages import BYTES, JSON
 from funker_runtime.handlers.body_to_arguments import FORM
@@ -84,8 +85,7 @@ def the_type(request: Any) -> Any:
 def answer(function: Callable[..., Any], method: str, kind: str | None, body: bytes) -> Any:
     """Return the function's answer to a request."""
     headers = [(b"content-type", kind.encode())] if kind else []
-    scope = {"method": method, "query_string": b"", "headers": headers}
-    call = Request(scope, Target("f", ""), 0).call(body)
+    call = Request(Head(method, headers=headers), Target("f", ""), 0).call(body)
     return json.loads(invoke(prepared(function), worker_link.call_header(call), body)[1])
 
 

@@ -1,9 +1,11 @@
-"""Keeps the cookies of functions below /function/ apart, although they share a host name. Pure.
+"""Keeps cookies and redirects with a function that has only a part of a host name's paths. Pure.
 
-A browser returns a cookie to each URL whose host and path fit, and most apps set theirs for `/`.
+Most apps believe that they are at `/`: they set cookies for all paths, and redirect to `/login`.
 """
 
 from __future__ import annotations
+
+import re
 
 from funker.gateway.passed_headers import Header
 from funker.gateway.request_to_call import Request
@@ -11,12 +13,39 @@ from funker.rpc.key_permissions import ASYNC
 
 #: Browsers ignore longer attributes of a cookie (RFC 6265bis, 5.6).
 _LONGEST = 1024
+#: A URL's scheme and host, the host, the path, and the rest.
+_url = re.compile(rb"(https?://([^/?#]*)|)(/(?!/)[^?#]*)(.*)", re.IGNORECASE).fullmatch
+
+
+def kept_below_prefix(headers: list[Header], request: Request) -> list[Header]:
+    """Return the headers of a function's answer for its client. Names are in lower case."""
+    if len(request.path) == len(request.target.path):
+        return headers
+    if request.known.is_app:
+        headers = [
+            (name, redirected(value, request)) if name == b"location" else (name, value)
+            for name, value in headers
+        ]
+    return with_own_cookies(headers, request)
+
+
+def redirected(location: bytes, request: Request) -> bytes:
+    """Return a `Location` that leads back to the app, unless it leads to a function already."""
+    url, prefix, seen = _url(location), request.prefix, request.target.path.encode("latin-1")
+    if url is None or url[2] not in (None, dict(request.headers).get(b"x-forwarded-host")):
+        return location
+    outer = prefix[: len(prefix) - len(request.path) + len(seen)]  # of a proxy in front
+    taken = tuple(b"%b%b/" % (outer, each.encode()) for each in request.target.neighbours)
+    # Servers add a slash to the name of a directory, which is never a neighbour's.
+    if (url[3] + b"/").startswith(taken) and url[3] != seen + b"/":
+        return location
+    return url[1] + prefix + url[3] + url[4]
 
 
 def with_own_cookies(headers: list[Header], request: Request) -> list[Header]:
     """Return the headers of an answer with cookies that only this function gets.
 
-    Names are in lower case. A function at a host name or path of its own chooses for itself.
+    A function at a host name or path of its own chooses for itself.
     """
     if request.target.own_host or all(name != b"set-cookie" for name, _ in headers):
         return headers

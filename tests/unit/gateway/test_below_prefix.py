@@ -1,20 +1,22 @@
-"""Cookies of functions that share a host name."""
+"""Cookies and redirects of functions that share a host name."""
 
 from __future__ import annotations
 
 import pytest
 
 from funker.gateway.addresses import Target, target_of
+from funker.gateway.below_prefix import kept_below_prefix, with_own_cookies
+from funker.gateway.known_functions import Directory
 from funker.gateway.passed_headers import Header
+from funker.gateway.request_reader import Head
 from funker.gateway.request_to_call import Request
-from funker.gateway.shared_host import with_own_cookies
 from funker.rpc.key_permissions import ASYNC
+from funker.rpc.status import FunctionStatus
 
 
 def returned(cookie: str, url: str, target: Target | None = None) -> list[Header]:
     """Return the headers of an answer that sets a cookie."""
-    scope = {"method": "GET", "query_string": b"", "headers": [], "raw_path": url.encode()}
-    request = Request(scope, target or target_of(url), 0)
+    request = Request(Head("GET", url.encode()), target or target_of(url), 0)
     headers = [(b"content-type", b"text/html"), (b"set-cookie", cookie.encode())]
     return with_own_cookies(headers, request)
 
@@ -66,3 +68,40 @@ def test_a_function_at_a_host_name_or_path_of_its_own_chooses_for_itself() -> No
 def test_a_job_s_result_sets_no_cookies() -> None:
     result = returned("a=1", "/async-function/1/result", Target(ASYNC, "/1/result"))
     assert result == [(b"content-type", b"text/html")]
+
+
+@pytest.mark.parametrize(
+    ("url", "location", "expected"),
+    [
+        ("a/function/shop/docs", "/docs/", "/function/shop/docs/"),
+        ("a/function/shop/", "/?next=/a#b", "/function/shop/?next=/a#b"),
+        ("a/function/shop/", "http://a/login", "http://a/function/shop/login"),
+        ("a/function/shop/", "/metrics", "/function/shop/metrics"),
+        ("a/function/shop/", "/function/shop/login", ""),
+        ("a/function/shop/", "/function/other", ""),
+        ("a/function/shop/", "https://b/login", ""),
+        ("a/function/shop/", "//b/login", ""),
+        ("a/function/shop/", "login", ""),
+        ("a/function/handler/", "/thanks", ""),
+        ("alone/cart/", "/login", "/cart/login"),
+        ("alone/cart/", "/cart", ""),
+        ("alone/cart/", "/cartoons", "/cart/cartoons"),
+        ("shared/till/", "/login", ""),
+        ("shared/till/docs", "/docs/", "/till/docs/"),
+        ("shared/docs", "/login", ""),
+    ],
+)
+def test_a_redirect_that_would_lead_nowhere_leads_back_to_the_app(url, location, expected):
+    apps = {
+        "shop": {"host": "shared"},
+        "till": {"host": "shared", "path": "/till"},
+        "cart": {"host": "alone", "path": "/cart"},
+    }
+    directory = Directory()
+    directory.learn({name: FunctionStatus(http={"port": 1, **http}) for name, http in apps.items()})
+    host, path = url[: url.index("/")], url[url.index("/") :]
+    head = Head("GET", path.encode(), headers=[(b"host", host.encode())])
+    target = directory.target(head.headers, path)
+    request = Request(head, target, 0, known=directory.known(target))
+    headers = kept_below_prefix([(b"location", location.encode())], request)
+    assert headers == [(b"location", (expected or location).encode())]

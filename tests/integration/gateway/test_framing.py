@@ -1,0 +1,178 @@
+"""The rules of RFC 9112 for answers and connections, with raw bytes at both ends of a gateway."""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Iterator
+from urllib.parse import quote
+
+import pytest
+
+from tests.integration.gateway.conftest import PATIENCE, Gateway, await_visits, web_settings
+from tests.integration.rpc.conftest import Hub
+
+OK = b"HTTP/1.1 200 OK\r\n"
+TWO = OK + b"content-length: 2\r\n\r\nok"
+CHUNKED = OK + b"transfer-encoding: chunked\r\n"
+CLOSE = b"connection: close\r\n\r\n"
+FAILED = b"HTTP/1.1 502 Bad Gateway"
+#: Headers that the gateway adds to every answer.
+OWN = re.compile(rb"(date|x-[-\w]+|content-security-policy): .*\r\n")
+CHUNK = re.compile(rb"(?<=\r\n)[1-9a-f]\r\n(\w+)\r\n")
+
+
+@pytest.fixture(scope="module")
+def gateway(tmp_path_factory, shared_environment, serve_all) -> Iterator[Gateway]:
+    place = tmp_path_factory.mktemp("hub")
+    hub = Hub(place, shared_environment, f"ipc://{place}/router")
+    hub.start()
+    key = {"FUNKER_KEY_FILE": str(hub.client_file)}
+    serve_all("", name="web", **key, **web_settings())
+    serve_all("def handle():\n yield 'a'\n yield 'b'", name="parts", **key, FUNKER_ISOLATION="none")
+    gateway = Gateway({**shared_environment, **key, "FUNKER_GATEWAY_PROCESSES": "1"})
+    await_visits(gateway)
+    yield gateway
+    gateway.stop()
+    hub.stop()
+
+
+def connect(gateway: Gateway) -> socket.socket:
+    return socket.create_connection(("127.0.0.1", gateway.port), timeout=PATIENCE)
+
+
+def received(client: socket.socket) -> bytes:
+    """Return all until the connection ends, without own headers, and with chunks joined."""
+    data = OWN.sub(b"", b"".join(iter(lambda: client.recv(65536), b"")))
+    return CHUNK.sub(rb"\1", data)
+
+
+def request(answer: bytes, first: str = "GET %s HTTP/1.1", *lines: str, path: str = "raw") -> bytes:
+    """Return a request to which the server answers with these bytes."""
+    target = f"/function/web/{path}?{quote(answer)}"
+    return "\r\n".join([first % target, "Host: a", *lines, "", ""]).encode()
+
+
+@pytest.mark.parametrize("path", ["raw", "bytewise"])
+@pytest.mark.parametrize(
+    ("rule", "first", "answer", "expected"),
+    [
+        ("2.2: bare LF", "", b"HTTP/1.1 200 OK\ncontent-length: 2\n\nok", TWO[:-4] + CLOSE + b"ok"),
+        ("2.3: our own version", "", b"HTTP/1.0" + TWO[8:], TWO[:-4] + CLOSE + b"ok"),
+        ("4: no reason", "", b"HTTP/1.1 204 \r\n\r\n", b"HTTP/1.1 204 No Content\r\n" + CLOSE),
+        ("4: an invalid status", "", b"HTTP/1.1 999 X\r\ncontent-length: 0\r\n\r\n", FAILED),
+        ("5.2: folded lines", "", OK + b"a: b\r\n c\r\n" + TWO[len(OK) :], FAILED),
+        ("6.1: unknown codings", "", OK + b"transfer-encoding: gzip\r\n\r\nok", FAILED),
+        (
+            "6.1: no chunks for HTTP/1.0",
+            "GET %s HTTP/1.0",
+            CHUNKED + b"\r\n2\r\nok\r\n0\r\n\r\n",
+            OK + CLOSE + b"ok",
+        ),
+        ("6.3: HEAD has no body", "HEAD %s HTTP/1.1", TWO, TWO[:-4] + CLOSE),
+        (
+            "6.3: 304 has no body",
+            "",
+            b"HTTP/1.1 304 X\r\ncontent-length: 9\r\n\r\n",
+            b"HTTP/1.1 304 X\r\ncontent-length: 9\r\n" + CLOSE,
+        ),
+        ("6.3: a length and chunks", "", CHUNKED + b"content-length: 2\r\n\r\n0\r\n\r\n", FAILED),
+        ("6.3: two lengths", "", OK + b"content-length: 3\r\n" + TWO[len(OK) :], FAILED),
+        ("6.3: until the end", "", OK + b"\r\nok", CHUNKED + CLOSE + b"ok0\r\n\r\n"),
+        (
+            "7.1.2: trailers",
+            "",
+            CHUNKED + b"\r\n2\r\nok\r\n0\r\na: b\r\n\r\n",
+            CHUNKED + CLOSE + b"ok0\r\n\r\n",
+        ),
+        ("8: too few chunks", "", CHUNKED + b"\r\n2\r\nok\r\n", CHUNKED + CLOSE + b"ok"),
+        ("8: too few bytes", "", TWO[:-1], TWO[:-4] + CLOSE + b"o"),
+        ("8: half a head", "", OK, FAILED),
+        (
+            "RFC 9110, 7.6.1: headers of the connection",
+            "",
+            OK + b"connection: a\r\na: b\r\nkeep-alive: c\r\n" + TWO[len(OK) :],
+            TWO[:-4] + CLOSE + b"ok",
+        ),
+        (
+            "RFC 9110, 7.8: no change without an offer",
+            "",
+            b"HTTP/1.1 101 X\r\nconnection: upgrade\r\nupgrade: a\r\n\r\n",
+            FAILED,
+        ),
+        (
+            "RFC 9110, 15.2: interim answers",
+            "",
+            b"HTTP/1.1 103 X\r\n\r\n" + TWO,
+            b"HTTP/1.1 103 X\r\n\r\n" + TWO[:-4] + CLOSE + b"ok",
+        ),
+        (
+            "RFC 9110, 15.2: none for HTTP/1.0",
+            "GET %s HTTP/1.0",
+            b"HTTP/1.1 103 X\r\n\r\n" + TWO,
+            TWO[:-4] + CLOSE + b"ok",
+        ),
+    ],
+    ids=lambda value: value if isinstance(value, str) and ": " in value else "",
+)
+def test_an_answer_is_framed_for_its_client(gateway, path, rule, first, answer, expected):
+    lines = ("Connection: close", "X-Then: close")
+    with connect(gateway) as client:
+        client.sendall(request(answer, first or "GET %s HTTP/1.1", *lines, path=path))
+        got = received(client)
+    assert got.startswith(FAILED) if expected is FAILED else got == expected
+
+
+def test_an_error_says_what_is_wrong_with_an_answer(gateway):
+    failed = gateway("/function/web/raw?" + quote(OK + b"content-length: 2\r\n" * 2 + b"\r\nok"))
+    assert "no valid HTTP: Duplicate Content-Length" in failed.json()["message"]
+
+
+def test_an_answer_that_ends_with_a_reset_never_looks_complete(gateway):
+    """RFC 9112, 8."""
+    with connect(gateway) as client:
+        client.sendall(request(OK + b"\r\nok", "GET %s HTTP/1.1", "X-Then: reset"))
+        assert not received(client).endswith(b"0\r\n\r\n")
+    with connect(gateway) as client:
+        client.sendall(request(OK + b"\r\nok", "GET %s HTTP/1.0", "X-Then: reset"))
+        with pytest.raises(ConnectionResetError):
+            received(client)
+
+
+def test_every_answer_has_one_date(gateway):
+    """RFC 9110, 6.6.1."""
+    dated = "/function/web/raw?" + quote(OK + b"date: then\r\n" + TWO[len(OK) :])
+    assert gateway(dated).headers.get_all("date") == ["then"]
+    for answer in (gateway("/function/web/"), gateway("/healthz"), gateway("/", host="a/b")):
+        assert [date[-3:] for date in answer.headers.get_all("date")] == ["GMT"]
+
+
+def test_requests_in_a_row_are_answered_in_order_until_an_invalid_one(gateway):
+    """RFC 9112, 9.3.2, with both ways of answering."""
+    own = b"GET /healthz HTTP/1.1\r\nHost: a\r\n\r\n"
+    with connect(gateway) as client:
+        client.sendall(request(TWO) + own + request(TWO) + b"GET / HTTP/1.1\r\n\r\n" + own)
+        assert re.findall(rb"HTTP/1.1 (\d+)", received(client)) == [b"200"] * 3 + [b"400"]
+
+
+@pytest.mark.parametrize("path", ["web/sleep?0.2", "parts"])
+def test_a_client_that_has_ended_its_half_gets_its_answer(gateway, path):
+    """RFC 9112, 9.6."""
+    with connect(gateway) as client:
+        client.sendall(f"GET /function/{path} HTTP/1.1\r\nHost: a\r\n\r\n".encode())
+        client.shutdown(socket.SHUT_WR)
+        assert received(client).startswith(b"HTTP/1.1 20")
+
+
+def test_http_1_0_needs_no_host_and_gets_no_chunks(gateway):
+    """RFC 9112, 3.2 and 6.1."""
+    for path, part in (("web/", b'"host: localhost"'), ("parts", b"\r\n\r\nab")):
+        with connect(gateway) as client:
+            client.sendall(f"GET /function/{path} HTTP/1.0\r\n\r\n".encode())
+            assert part in received(client)
+
+
+@pytest.mark.parametrize("connection", ["keep-alive", "close"])
+def test_a_refused_upload_gets_its_error_instead_of_a_reset(gateway, connection):
+    """RFC 9112, 9.6."""
+    assert gateway("/function/web/refuse", bytes(40 << 20), Connection=connection).status == 413

@@ -1,0 +1,131 @@
+"""People open web apps in a browser: apps that sleep, that can't start, and below /function/."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import re
+import urllib.error
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from tests.integration.page.conftest import chromium  # noqa: F401
+from tests.journeys.conftest import LocalHome
+from tests.journeys.hosting import until_status
+from tests.journeys.website import until
+from tests.ports import free_port
+
+#: Serves its directory, starts when the file `go` exists, and fails if this file says so.
+APP = """
+import http.server, os, pathlib, sys, time
+
+while not (go := pathlib.Path(os.environ["GO"])).exists():
+    time.sleep(0.05)
+if go.read_text():
+    sys.exit(go.read_text())
+pathlib.Path("written.bin").write_text("beside the code")
+handler = http.server.SimpleHTTPRequestHandler
+http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), handler).serve_forever()
+"""
+INDEX = '<title>shop</title><a href="docs">Docs</a> <a href="written.bin" download>Save</a>'
+FETCH = """([url, authorization]) => fetch(url, {method: "PUT", headers: {authorization}})
+    .then((answer) => answer.text(), (error) => error.name)"""
+
+
+def status_of(home: LocalHome, method: str, function: str, **headers: str) -> int:
+    """The gateway hears of a deploy a moment after the command."""
+    with contextlib.closing(http.client.HTTPConnection(home.url.removeprefix("http://"))) as client:
+        client.request(method, f"/function/{function}", headers=headers)
+        return client.getresponse().status
+
+
+@pytest.fixture
+def page(chromium):  # noqa: F811
+    with chromium.new_context() as context:
+        yield context.new_page()
+
+
+@pytest.fixture
+def go(tmp_path: Path) -> Path:
+    (tmp_path / "go").touch()
+    return tmp_path / "go"
+
+
+@pytest.fixture
+def deploy(local_home: LocalHome, go: Path) -> Callable[..., str]:
+    def run(name: str, *options: str) -> str:
+        """Deploy the app, and return the address that the command prints."""
+        source = local_home.write("", name, app_py=APP, index_html=INDEX)
+        (source / "docs").mkdir()
+        (source / "docs" / "index.html").write_text("<title>docs</title>")
+        server = ("--port", str(free_port()), "--command", "python3 app.py", "-e", f"GO={go}")
+        told = local_home.funker.ok("deploy", "--public", source, *server, *options).stderr
+        until(lambda: status_of(local_home, "GET", name, Accept="text/html") == 307, "the gateway")
+        return re.findall(r"http://\S+", told)[0]
+
+    return run
+
+
+def test_a_page_shows_the_start_and_then_the_app(local_home, deploy, go, page: Page):
+    url = deploy("nap", "--min", "0", "--idle", "1s")
+    assert url.startswith("http://nap.localhost:")
+    monitor = urllib.request.Request(
+        f"{local_home.url}/function/nap/", None, {"User-Agent": "Gatus"}
+    )
+    for words in ("This may take a moment|This takes about", r"This takes about \d+ s"):
+        until_status(local_home, "nap", lambda nap: not nap.replicas and not nap.wanted)
+        go.unlink()
+        page.goto("about:blank")
+        assert page.goto(f"{url}/?a=b#part", wait_until="commit").status == 503
+        expect(page.get_by_role("status")).to_contain_text(re.compile(words))
+        with urllib.request.urlopen(monitor) as answer:
+            assert answer.read() == b"nap is asleep\n"
+        go.touch()
+        expect(page).to_have_title("shop")
+        assert page.url == f"{url}/?a=b#part"
+
+    until_status(local_home, "nap", lambda nap: not nap.replicas and not nap.wanted)
+    go.unlink()
+    page.goto(url, wait_until="commit")
+    expect(page.get_by_role("status")).to_be_visible()
+    hurried = urllib.request.Request(monitor.full_url, None, {"X-Timeout": "1s"})
+    with pytest.raises(urllib.error.HTTPError) as refused:
+        urllib.request.urlopen(hurried)
+    assert "the app is starting" in refused.value.read().decode()
+    go.with_name("new").write_text("no database")
+    go.with_name("new").rename(go)
+    expect(page.get_by_role("alert")).to_contain_text("This app can't start.")
+    expect(page.get_by_role("status")).to_be_hidden()
+
+
+def test_links_redirects_and_downloads_work_below_function(local_home, deploy, page: Page):
+    deploy("files")
+    page.goto(f"{local_home.url}/function/files")
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Save").click()
+    assert download.value.path().read_text() == "beside the code"
+    page.get_by_role("link", name="Docs").click()
+    expect(page).to_have_url(f"{local_home.url}/function/files/docs/")
+    expect(page).to_have_title("docs")
+
+
+def test_a_page_of_an_allowed_site_calls_a_function_with_a_token(local_home, deploy, page: Page):
+    site = deploy("site")
+    source = local_home.write("def handle(x): return 2 * x", "double")
+    local_home.funker.ok("deploy", source, "--isolation", "none", "--allow-origin", f"{site}/")
+    told = local_home.funker.ok("keys", "create", "site", "--call", "double").stderr
+    url, token = (
+        f"{local_home.url}/function/double?x=21",
+        "Bearer " + re.findall(r"funker_\S+", told)[0],
+    )
+    preflight = {"Origin": site, "Access-Control-Request-Method": "PUT"}
+    until(lambda: status_of(local_home, "OPTIONS", "double", **preflight) == 204, "the gateway")
+    page.goto(site)
+    assert page.evaluate(FETCH, [url, token]) == "42"
+    assert "unauthorized" in page.evaluate(FETCH, [url, "Bearer wrong"])
+    page.goto(site.replace("site.localhost", "localhost") + "/healthz")
+    assert page.evaluate(FETCH, [url, token]) == "TypeError"
