@@ -21,8 +21,10 @@ from funker.gateway.addresses import OWN_PATHS, Headers, Target, host_of, target
 from funker.gateway.client_address import ClientAddresses
 from funker.gateway.conversation import Conversation, run_asgi
 from funker.gateway.function_list import FunctionList
+from funker.gateway.known_functions import UNKNOWN
 from funker.gateway.outcome_to_response import respond
 from funker.gateway.own_answers import own_answer
+from funker.gateway.request_reader import Head
 from funker.gateway.request_to_call import URL_HINT, Request
 from funker.gateway.response import refusal
 from funker.gateway.shared_answers import SharedAnswers
@@ -110,8 +112,7 @@ class App:
             _separate(conversation)
         headers = conversation.head.headers
         target = self._directory.target(headers, path)
-        if not (target.is_certain if target else self._is_own(headers, path)):
-            # The host name may be new. Otherwise the client gets a 404.
+        if self._may_be_new(target, conversation.head):
             if not await self._functions.read_again() and target is None:
                 await conversation.answer(*refusal(503, _NO_LIST, [(b"retry-after", b"1")]))
                 return
@@ -189,6 +190,15 @@ class App:
         outcome = await self._router.begin_routed(call, body=body)
         self._shared.keep(call, outcome)
         return outcome
+
+    def _may_be_new(self, target: Target | None, head: Head) -> bool:
+        """Whether the right answer may depend on a deploy that the gateway hasn't heard of."""
+        if target is None:
+            return not self._is_own(head.headers, head.path.decode("latin-1"))
+        if not target.is_certain or self._directory.known(target) is not UNKNOWN:
+            return not target.is_certain
+        # The router finds a new function, but only the gateway knows what browsers need.
+        return head.method == "OPTIONS" or b"text/html" in dict(head.headers).get(b"accept", b"")
 
     def _is_own(self, headers: Headers, path: str) -> bool:
         """Whether the gateway itself answers, so that the host name can't be a function's."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import http.client
 import re
 import urllib.error
 import urllib.request
@@ -16,7 +14,6 @@ from playwright.sync_api import Page, expect
 from tests.integration.page.conftest import chromium  # noqa: F401
 from tests.journeys.conftest import LocalHome
 from tests.journeys.hosting import until_status
-from tests.journeys.website import until
 from tests.ports import free_port
 
 #: Serves its directory, starts when the file `go` exists, and fails if this file says so.
@@ -34,13 +31,6 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), handler)
 INDEX = '<title>shop</title><a href="docs">Docs</a> <a href="written.bin" download>Save</a>'
 FETCH = """([url, authorization]) => fetch(url, {method: "PUT", headers: {authorization}})
     .then((answer) => answer.text(), (error) => error.name)"""
-
-
-def status_of(home: LocalHome, method: str, function: str, **headers: str) -> int:
-    """The gateway hears of a deploy a moment after the command."""
-    with contextlib.closing(http.client.HTTPConnection(home.url.removeprefix("http://"))) as client:
-        client.request(method, f"/function/{function}", headers=headers)
-        return client.getresponse().status
 
 
 @pytest.fixture
@@ -64,7 +54,6 @@ def deploy(local_home: LocalHome, go: Path) -> Callable[..., str]:
         (source / "docs" / "index.html").write_text("<title>docs</title>")
         server = ("--port", str(free_port()), "--command", "python3 app.py", "-e", f"GO={go}")
         told = local_home.funker.ok("deploy", "--public", source, *server, *options).stderr
-        until(lambda: status_of(local_home, "GET", name, Accept="text/html") == 307, "the gateway")
         return re.findall(r"http://\S+", told)[0]
 
     return run
@@ -122,8 +111,6 @@ def test_a_page_of_an_allowed_site_calls_a_function_with_a_token(local_home, dep
         f"{local_home.url}/function/double?x=21",
         "Bearer " + re.findall(r"funker_\S+", told)[0],
     )
-    preflight = {"Origin": site, "Access-Control-Request-Method": "PUT"}
-    until(lambda: status_of(local_home, "OPTIONS", "double", **preflight) == 204, "the gateway")
     page.goto(site)
     assert page.evaluate(FETCH, [url, token]) == "42"
     assert "unauthorized" in page.evaluate(FETCH, [url, "Bearer wrong"])
