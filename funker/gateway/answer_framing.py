@@ -46,9 +46,9 @@ class AnswerFraming:
         names = [name for name, _ in headers]
         if status == 204:  # RFC 9110, 8.6
             headers = [pair for pair in headers if pair[0] != b"content-length"]
-        lines = self._first(status, reason, headers)
         if b"date" not in names:
-            lines += b"date: " + date + b"\r\n"
+            headers = [(b"date", date), *headers]
+        lines = self._first(status, reason, headers)
         if status == SWITCHING:
             return lines + b"connection: upgrade\r\nupgrade: " + self._head.upgrade + b"\r\n\r\n"
         self._has_body = status not in (204, 304) and self._head.method != "HEAD"

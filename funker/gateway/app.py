@@ -21,7 +21,6 @@ from funker.gateway.addresses import OWN_PATHS, Headers, Target, host_of, target
 from funker.gateway.client_address import ClientAddresses
 from funker.gateway.conversation import Conversation, run_asgi
 from funker.gateway.function_list import FunctionList
-from funker.gateway.known_functions import UNKNOWN
 from funker.gateway.outcome_to_response import respond
 from funker.gateway.own_answers import own_answer
 from funker.gateway.request_reader import Head
@@ -195,7 +194,7 @@ class App:
         """Whether the right answer may depend on a deploy that the gateway hasn't heard of."""
         if target is None:
             return not self._is_own(head.headers, head.path.decode("latin-1"))
-        if not target.is_certain or self._directory.known(target) is not UNKNOWN:
+        if not target.is_certain or self._directory.known(target).status.http is not None:
             return not target.is_certain
         # The router finds a new function, but only the gateway knows what browsers need.
         return head.method == "OPTIONS" or b"text/html" in dict(head.headers).get(b"accept", b"")

@@ -64,6 +64,7 @@ class ReplicaProcess:
                     "TMPDIR": str(self._files.scratch),
                     **environment,
                     "FUNKER_REPLICA": self.name,
+                    "FUNKER_SCRATCH": str(self._files.scratch),
                     "FUNKER_LISTEN": self._files.endpoint,
                     "FUNKER_LIFELINE": str(theirs.fileno()),
                 },

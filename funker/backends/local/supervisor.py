@@ -214,6 +214,8 @@ class Supervisor:
         candidate = pool.proven not in ("", record.revision)
         own = runtime_files.environment(self._runtime, image.interpreter, os.environ)
         given = environment(record.spec)
+        # The calls of a sandbox can't write to their function's files anyway.
+        writes = not record.spec.read_only and record.spec.isolation != "process"
         return {
             **own,
             "FUNKER_HANDLER": image.handler,
@@ -230,9 +232,7 @@ class Supervisor:
             "FUNKER_ROUTER": self._state.router_endpoint,
             "FUNKER_KEY_FILE": str(self._state.function_key(record.spec.name)),
             "FUNKER_CANDIDATE": "1" if candidate else "",
-            "FUNKER_COPY_OF": ""
-            if record.spec.read_only
-            else str(self._state.code / record.snapshot),
+            "FUNKER_COPY_OF": str(self._state.code / record.snapshot) if writes else "",
         }
 
     def _stop(self, function: Function, stop: Stop) -> None:

@@ -49,6 +49,7 @@ _TOLD = (
     "arrivals_fast",
     "service_s",
     "recycle_s",
+    "start_s",
     "waiting_s",
     "last_call_s",
     "recent",

@@ -121,7 +121,7 @@ def _serve(find: worker.Finder, default_name: str) -> NoReturn:
     if snapshot := os.environ.get("FUNKER_COPY_OF"):
         from funker_runtime import own_files
 
-        own_files.enter_copy(snapshot)
+        own_files.enter_copy(snapshot, os.environ["FUNKER_SCRATCH"])
     token = ""
     try:
         options = settings(os.environ)

@@ -116,7 +116,8 @@ class Gateway:
     def __init__(self, environment: Mapping[str, str], **settings: float) -> None:
         """`settings` shorten constants for tests: `{"request_reader.REQUEST_S": 1}`."""
         self.port = free_port()
-        changes = "".join(f"{name} = {value}; " for name, value in settings.items())
+        # Reading a constant first fails if the constant has moved.
+        changes = "".join(f"{name}; {name} = {value}; " for name, value in settings.items())
         modules = "client_connection, http_front, request_reader, server, streamed_answers"
         code = f"from funker.gateway import {modules}; {changes}server.main()"
         self.process = Popen(

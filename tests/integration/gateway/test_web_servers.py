@@ -16,7 +16,7 @@ from urllib.parse import quote
 import pytest
 
 from tests.integration.conftest import Served
-from tests.integration.gateway.conftest import PATIENCE, Gateway, await_visits, report
+from tests.integration.gateway.conftest import PATIENCE, Gateway, await_visits, report, until
 from tests.integration.rpc.conftest import Hub
 
 
@@ -293,7 +293,7 @@ def test_a_gateway_that_stops_ends_websockets_at_once_and_long_answers_later(
         gateway.process.terminate()
         assert client.recv(1) == b""
     gateway.stop()
-    gateway = start(**{"server.GOODBYE_S": 1})
+    gateway = start(**{"http_front.GOODBYE_S": 1})
     await_visits(gateway)
     with socket.create_connection(("127.0.0.1", gateway.port), timeout=PATIENCE) as client:
         client.sendall(b"GET /function/web/flood HTTP/1.1\r\nhost: a\r\n\r\n")
@@ -407,7 +407,9 @@ def test_one_of_several_gateways_leaves_without_losing_a_request(
     web: Callable[..., Served], start: Callable[..., Gateway]
 ) -> None:
     web()
-    leaving, staying = (start(FUNKER_GATEWAYS="2", **{"server.HANDOVER_S": 5}) for _ in range(2))
+    leaving, staying = (
+        start(FUNKER_GATEWAYS="2", **{"http_front.HANDOVER_S": 5}) for _ in range(2)
+    )
     for gateway in (leaving, staying):
         await_visits(gateway)
     is_known, is_over = threading.Event(), threading.Event()
@@ -429,10 +431,10 @@ def test_one_of_several_gateways_leaves_without_losing_a_request(
 
     def await_more(news: Sequence[object]) -> None:
         count = len(news)
-        while len(news) < count + 100:
-            time.sleep(0.01)
+        until(lambda: len(news) >= count + 100)
 
-    with ThreadPoolExecutor() as threads:
+    with ThreadPoolExecutor() as threads, contextlib.ExitStack() as ending:
+        ending.callback(is_over.set)
         clients = [threads.submit(client) for _ in range(8)]
         await_more(answers)
         leaving.process.terminate()
