@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import difflib
 import functools
 import json
 import os
@@ -68,7 +69,7 @@ def tasks(engine: Engine) -> dict[str, str]:
 
 
 def ends(engine: Engine) -> str:
-    """Return why tasks have ended, as the swarm and their logs tell."""
+    """Return why tasks have ended, as the swarm, their logs and changes of their specs tell."""
     told = []
     for task in engine.api.tasks(filters={"desired-state": "shutdown"}):
         service = engine.services.get(task["ServiceID"])
@@ -76,6 +77,11 @@ def ends(engine: Engine) -> str:
         told.append(
             f"{service.name}: {task['Status']}, {service.attrs.get('UpdateStatus')}\n{said}"
         )
+        before, now = (
+            json.dumps(spec, indent=1).splitlines()
+            for spec in (task["Spec"], service.attrs["Spec"]["TaskTemplate"])
+        )
+        told += difflib.unified_diff(before, now, "the task", "the service", n=1, lineterm="")
     return "\n".join(told)
 
 
