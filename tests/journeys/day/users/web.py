@@ -113,7 +113,7 @@ class LateVisitor(User):
     every = 30.0
 
     def arrive(self) -> None:
-        self._site = self.app("museum", "--min", "0", "--idle", "5s")
+        self._site = self.app("museum", "--min", "0", "--idle", "5s", "-e", "RELEASE=1")
 
     def turn(self) -> None:
         with self.promise(runs=None):
