@@ -68,7 +68,7 @@ def caddy(
 
 @pytest.fixture(autouse=True)
 def _nothing_up(funker: Funker) -> Iterator[None]:
-    """Start and end without a controller. Other modules begin with `up --reset`."""
+    """Start and end without a controller."""
     funker.ok("down", "-y")
     yield
     funker.ok("down", "-y")
@@ -79,7 +79,9 @@ def test_functions_and_the_page_get_certificates_from_the_chosen_certifier(
 ) -> None:
     image = {"FUNKER_CADDY_IMAGE": caddy}
     words = ("--acme", DIRECTORY, "--email", "ada@example.com", "--page-host", "funker.example")
-    changes = funker.ok("up", *words, env=image).stdout
+    # The swarm remembers options of other modules. `stack_deploy` below would undo them, and so
+    # restart the gateway for `--http`, or the reconciler for `--remote-deploy`.
+    changes = funker.ok("up", "--reset", *words, env=image).stdout
     assert "created the secret funker-caddy-key\n" in changes
     assert "created the service funker_caddy\n" in changes
     told, _, address = changes.splitlines()[-1].rpartition(" ")
