@@ -168,6 +168,13 @@ class Guest:
                 return message
         raise TimeoutError(f"no {' or '.join(kind.kind for kind in kinds)}")
 
+    def gets_no_call(self, milliseconds):
+        """Whether no call comes for so long. On a busy machine, signs of life may come first."""
+        while self.socket.poll(milliseconds):
+            if isinstance(decode(self.socket.recv_multipart()), Call):
+                return False
+        return True
+
     def ask(self, what, **fields):
         """Ask until there is an answer. A dying router loses questions."""
         for number in itertools.islice(self._numbers, 100):

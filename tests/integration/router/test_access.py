@@ -259,7 +259,7 @@ def test_no_alias_takes_the_name_of_funkers_own_functions(hub, people):
     admin.calls("funker.fleet")
     fleet.serves(b"true")
     assert admin.receive(Result).body == b"true"
-    assert not mail.socket.poll(100)
+    assert mail.gets_no_call(100)
     assert refused(hub) == 1
 
 
