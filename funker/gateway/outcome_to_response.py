@@ -34,7 +34,7 @@ _NO_TOKEN = (
     "Send `Authorization: Bearer TOKEN` (see `funker keys create`), or deploy with `--public`."  # noqa: S105
 )
 
-#: list[Header] of an answer that the gateway sets itself.
+#: Headers of an answer that the gateway sets itself.
 _NOT_ANSWERED = frozenset(name.decode() for name in HOP_BY_HOP) | {"content-length"}
 
 #: Tells clients of OpenFaaS that the gateway answers, not the function.
