@@ -25,7 +25,7 @@ from funker.images.image_plan import (
     repository,
 )
 from funker.images.language_versions import UV
-from funker.images.languages.programs import INTERPRETERS, JAVASCRIPT
+from funker.images.languages.programs import INTERPRETERS, JAVASCRIPT, interpreter_of
 from funker.images.languages.step import Step
 from funker.images.own_dockerfile import command_lines, finish_dockerfile, handler_lines, port_lines
 from funker.images.runtime_dockerfile import APT_INSTALL, COMPILE, INSTALL_PACKAGES, UID
@@ -61,7 +61,7 @@ _CHECK_TYPESCRIPT = (
 
 
 def base_language(source: Source) -> str:
-    is_node = source.runtime == "node" or source.command[:1] in JAVASCRIPT
+    is_node = source.runtime == "node" or interpreter_of(source.command) in JAVASCRIPT
     return "node" if is_node else "python"
 
 
@@ -105,7 +105,7 @@ def _dockerfile(source: Source, runtime_tag: str) -> str:
     if source.packages:
         packages.append(f"RUN {APT_INSTALL.format(shlex.join(source.packages))}")
     lines = [f"FROM {runtime_tag}", *packages]
-    if needed := INTERPRETERS.get("".join(source.command[:1])):
+    if needed := INTERPRETERS.get(interpreter_of(source.command)):
         lines.append(f"RUN {_install_missing(needed)}")
     build, python, top = source.build, source.python, _source_directory(source)
     if build is not None:

@@ -111,7 +111,8 @@ def _source(
     command, build, check = entry.command, None, ""
     python = python_packages.packages(tree, local, is_alone=entry.runtime != "python")
     notices = python.warnings
-    if entry.runtime == "node" or (command[:1] in programs.JAVASCRIPT and not _has_modules(tree)):
+    starts_node = programs.interpreter_of(command) in programs.JAVASCRIPT
+    if entry.runtime == "node" or (starts_node and not _has_modules(tree)):
         javascript = javascript_packages.packages(tree, local)
         build, notices = javascript.step, (*notices, *javascript.warnings)
     elif command:

@@ -47,7 +47,7 @@ LANGUAGES = (
 )
 
 #: The commands that start a program in JavaScript.
-JAVASCRIPT = (("node",), ("npm",), ("npx",))
+JAVASCRIPT = ("node", "npm", "npx")
 #: The program of each interpreter, and its Debian package. `perl` may exist without half of its
 #: modules, `corelist` doesn't.
 INTERPRETERS: Mapping[str, Mapping[str, str]] = {
@@ -104,6 +104,16 @@ class Program(NamedTuple):
     warnings: tuple[str, ...] = ()
 
 
+def interpreter_of(command: Sequence[str]) -> str:
+    """Return the program that a command starts, also from a shell: `sh -c 'exec node app.js'`."""
+    if [*command[:2]] not in (["sh", "-c"], ["bash", "-c"]):
+        return "".join(command[:1])
+    started = re.findall(
+        r"(?:^|[;&|]|\bexec )\s*(?:\w+=\S*\s+)*(?!exec )([\w-]+)", "".join(command[2:3])
+    )
+    return next((word for word in started if word in (*JAVASCRIPT, *INTERPRETERS)), command[0])
+
+
 def program_of(file: str) -> tuple[str, ...]:
     """Return the command that runs a single file, or () if unknown."""
     language = next((known for known in LANGUAGES if file.endswith(known.suffix)), None)
@@ -134,7 +144,7 @@ def program(tree: Tree, command: Sequence[str], local: Sequence[str]) -> Program
     first, *rest = command
     script = next((word for word in rest if tree.own(word) in tree), "")
     check = _CHECKS[first].format(shlex.quote(script)) if script and first in _CHECKS else ""
-    if first == "php" and _wants_composer(tree):
+    if interpreter_of(command) == "php" and _wants_composer(tree):
         step = _step(tree, _COMPOSER, {"composer": "composer unzip"}, by_hand=_COMPOSER)
         return Program((*command,), step, check)
     if first == "ruby" and _wants_gems(tree) and _GEMS not in command:

@@ -318,3 +318,17 @@ def test_a_package_around_the_function_may_be_its_library(tmp_path: Path) -> Non
     source = read_source(write(tmp_path, files) / "f")
     assert {file.path for file in source.files if file.kind == "file"} == {*files}
     assert source.inside == "f"
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "node server.js",
+        "sh -c 'exec node server.js --port $PORT'",
+        "bash -c 'cd . && DEBUG=1 npx next start'",
+    ],
+)
+def test_packages_are_installed_however_a_command_starts_node(tmp_path, command):
+    write(tmp_path / "shop", {"server.js": "", "package.json": WANTS})
+    assert "npm install" in read_source(tmp_path / "shop", command=command).build.command
+    assert read_source(tmp_path / "shop", command="sh -c 'echo node'").build is None
