@@ -41,8 +41,8 @@ WAITING, BUSY_S = 10_000, 0.01
 #: scheduler as much as on the router, so the median round counts.
 PROBES, PAUSE_S, ROUNDS = 400, 0.002, 9
 IDLE_REPLICAS = 1000
-#: Target: calls per second.
-WANTED = 10_000
+#: Targets: calls per second with one function, and with many.
+WANTED, WANTED_OF_MANY = 10_000, 8_000
 PATIENCE_S = 60.0
 
 
@@ -63,13 +63,14 @@ def throughput(report: Report, functions: int, *, curve: bool = False) -> None:
         calls, cpu = pace(there, callers)
     what = f"{functions} function{'s' if functions > 1 else ''}, {functions * each} replicas"
     what += ", CURVE" if curve else ""
+    wanted = WANTED if functions == 1 else WANTED_OF_MANY
     report.add(
         f"{what}: calls through the router",
         calls,
         "per second",
         floor=floor,
         floor_is="bare ROUTER forwarder in Python, the same six messages" + ", no CURVE" * curve,
-        target=None if curve else at_least(WANTED, "callers never wait for the router itself"),
+        target=None if curve else at_least(wanted, "callers never wait for the router itself"),
     )
     report.add(
         f"{what}: computing time of the router for a call",

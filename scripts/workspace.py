@@ -101,6 +101,25 @@ def environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     return {**kept, "PATH": path, "VIRTUAL_ENV": str(VENV), **(extra or {})}
 
 
+@contextmanager
+def compiled() -> Iterator[tuple[str, ...]]:
+    """Compile a copy of the clone, as for a released image.
+
+    Yields the beginning of a command that runs there. Raises LabError.
+    """
+    permission.ensure_commands({"gcc": "gcc", "python3-config": "python3-dev"})
+    with tempfile.TemporaryDirectory(prefix="funker-compiled-") as copy:
+        if copy_files(copy) or child("python", str(SCRIPTS / "compile"), copy):
+            raise LabError("the router and the gateway can't be compiled, see above")
+        yield ("env", "-C", copy, f"PYTHONPATH={copy}:{copy}/runtime/python")
+
+
+def copy_files(target: str) -> int:
+    """Copy the files that git knows into a directory, and return an exit code."""
+    copying = 'git ls-files -z | xargs -0 cp --parents --target-directory "$0"'
+    return child("bash", "-o", "pipefail", "-c", copying, target)
+
+
 def child(*command: str, env: Mapping[str, str] | None = None) -> int:
     """Run the command in the clone, print its output, and return its exit code.
 

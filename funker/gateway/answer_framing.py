@@ -80,9 +80,9 @@ class AnswerFraming:
 
     def _first(self, status: int, reason: bytes, headers: list[Header]) -> bytes:
         begin, self._begins_with = self._begins_with, VERSION
-        lines = [b"%b%d %b\r\n" % (begin, status, reason or _reason(status))]
-        lines += [b"%b: %b\r\n" % pair for pair in headers]
-        return b"".join(lines)
+        lines = [b"%b%d %b" % (begin, status, reason or _reason(status))]
+        lines += [name + b": " + value for name, value in headers]
+        return b"\r\n".join(lines) + b"\r\n"
 
 
 @functools.cache

@@ -42,6 +42,14 @@ _STARTING = (
     "Try again in a moment. With `--min 1` the app never sleeps, and FUNKER_HTTP_TIMEOUT of "
     "`funker up` lets requests wait longer."
 )
+#: Random names for requests. Asking the kernel for each would take 2 µs.
+_labels: list[str] = []
+
+
+def _new_label() -> str:
+    if not _labels:
+        _labels.extend(os.urandom(16 * 128).hex(" ", 16).split())
+    return _labels.pop()
 
 
 class Exchange(Answerer):
@@ -70,7 +78,7 @@ class Exchange(Answerer):
         self._server: ServerConnection | None = None
         self._visit: Visit | None = None
         self._connecting: asyncio.Task[None] | None = None
-        request.label = request.label or os.urandom(16).hex()
+        request.label = request.label or _new_label()
         self._function = visits.of(request.target.function, request.credential)
 
     def start(self) -> None:
@@ -154,7 +162,7 @@ class Exchange(Answerer):
         if request.query:
             path += b"?" + request.query
         lines = [b"%b %b HTTP/1.1" % (request.method.encode(), path)]
-        lines += [b"%b: %b" % pair for pair in request.function_headers()]
+        lines += [name + b": " + value for name, value in request.function_headers()]
         if b"host" not in request.sent:  # HTTP/1.0 needs none
             lines.append(b"host: localhost")
         if self._is_chunked:

@@ -52,7 +52,7 @@ def passed_headers(
     """Return what a function gets, except the headers in `RENEWED`. `sent` has the last value of
     each header, `peer` is the address of the connection, `prefix` the beginning
     of the URL's path that the function doesn't see. Names are in lower case."""
-    dropped, whose = hop_by_hop(sent.get(b"connection", b"")) | RENEWED, ""
+    dropped, whose = _not_passed(sent.get(b"connection", b"")), ""
     if authorization := sent.get(b"authorization"):
         whose = _credential(authorization.decode("latin-1"), is_public=is_public)
         if whose or not is_public:
@@ -66,6 +66,11 @@ def passed_headers(
 def hop_by_hop(connection: bytes) -> frozenset[bytes]:
     """Return the names of the headers that belong to one connection, from its `Connection`."""
     return HOP_BY_HOP | ({each.strip() for each in connection.lower().split(b",")} - _KEPT)
+
+
+@functools.lru_cache(256)
+def _not_passed(connection: bytes) -> frozenset[bytes]:
+    return hop_by_hop(connection) | RENEWED
 
 
 def _credential(authorization: str, *, is_public: bool) -> str:

@@ -12,7 +12,6 @@ import asyncio
 import json
 import time
 from collections import deque
-from collections.abc import AsyncIterator
 from typing import Protocol
 
 from funker.gateway.server_connection import ServerAddress, ServerConnection, connect
@@ -21,7 +20,7 @@ from funker.rpc.defaults import HELD_UP_S
 from funker.rpc.errors import CallError, FunctionCrashed, ProtocolError, ReplicaLost
 from funker.rpc.framed_parts import PartReader
 from funker.rpc.loop_answer_reader import LoopAnswerReader
-from funker.rpc.loop_transport import LoopTransport
+from funker.rpc.loop_transport import LoopTransport, empty_until
 from funker.rpc.messages import Call, Error, Served
 from funker.rpc.part_flow import WINDOW
 from funker.rpc.served_requests import Receipt, ServedRequests
@@ -95,7 +94,7 @@ class Visit:
 
     async def run(self, router: LoopTransport) -> None:
         """Begin the visit, and return after its end. Raises `CallError`."""
-        outcome = await router.begin_routed(self.call, body=self._until_end())
+        outcome = await router.begin_routed(self.call, body=empty_until(self._end))
         if isinstance(outcome, Error):
             raise outcome.exception()
         if not isinstance(outcome, LoopAnswerReader):
@@ -112,10 +111,6 @@ class Visit:
         self.begin_s, self.pause_s = timeout, max_stream
         self.begun_at = time.monotonic()
         self._function.on_begun(self)
-
-    async def _until_end(self) -> AsyncIterator[bytes]:
-        await self._end.wait()
-        yield b""
 
     def end(self) -> None:
         """Return the slot."""

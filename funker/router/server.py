@@ -20,7 +20,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import islice
 from pathlib import Path
 
@@ -384,7 +384,7 @@ class RouterServer:
                 return status.to_json()
             case "calls":
                 records = self._log.last(query.function)
-                seen = (record for record in records if may_see(record.function))
+                seen = filter(lambda record: may_see(record.function), records)
                 return [record.to_json() for record in islice(seen, query.limit or None)]
             case "call":
                 record = self._core.record(query.id) or self._log.find(query.id)
@@ -477,12 +477,19 @@ def _json_reply(number: int, value: object) -> Reply:
     return Reply(number=number, body=json.dumps(value).encode())
 
 
+def _on_signals(stop: Callable[[], None]) -> None:
+    def handle(_number: int, _frame: object) -> None:
+        stop()
+
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, handle)
+
+
 def main() -> None:
     """Run `python -m funker.router`; see `settings`."""
     process_log.start("funker-router")
     told = threading.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: told.set())
+    _on_signals(told.set)
     try:
         chosen = settings(os.environ)
         if chosen.routers > 1:
@@ -495,8 +502,7 @@ def main() -> None:
     except (FunkerError, zmq.ZMQError) as error:
         log.error(error)
         sys.exit(1)
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: server.stop())
+    _on_signals(server.stop)
     if told.is_set():
         return
     if chosen.routers > 1:

@@ -358,6 +358,12 @@ class _LoopBodyPump:
             self._give_up()
 
 
+async def empty_until(end: asyncio.Event) -> AsyncIterator[bytes]:
+    """Be the body of a call that has to stay open until `end`."""
+    await end.wait()
+    yield b""
+
+
 async def _read(chunks: Iterable[bytes]) -> AsyncIterator[bytes]:
     """Read an iterable that may block."""
     found = iter(chunks)

@@ -250,8 +250,6 @@ class CallLog:
         call.
         """
         entries = self._functions.get(function, ()) if function else self._by_id.values()
-        return (
-            entry.render()
-            for entry in reversed(entries)
-            if function or not is_reserved(entry.record.function)
-        )
+        for entry in reversed(entries):
+            if function or not is_reserved(entry.record.function):
+                yield entry.render()
