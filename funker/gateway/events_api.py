@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import hashlib
 import json
 import re
 from collections.abc import Mapping
@@ -50,6 +51,12 @@ def read_events(headers: Mapping[str, str], body: bytes, *, type: str = "") -> l
     return [event]
 
 
+def _id_for(key: str, event: Mapping[str, Any], place: int) -> str:
+    """Return an id that the same event gets again if its request is repeated with the same key."""
+    said = {name: value for name, value in event.items() if name != "time"}
+    return hashlib.sha256(json.dumps([key, place, said], sort_keys=True).encode()).hexdigest()[:32]
+
+
 def _attribute(header: str) -> str:
     """Decode a header: quoted or not, with either kind of escapes, or as UTF-8."""
     if len(header) > 1 and header[0] == header[-1] == '"':
@@ -66,6 +73,8 @@ async def publish(request: Request) -> Response:
     try:
         body, type = await body_of(request), request.path_params.get("type", "")
         events = read_events(request.headers, body, type=type)
+        if key := request.headers.get("idempotency-key"):
+            events = [{"id": _id_for(key, each, at), **each} for at, each in enumerate(events)]
         environment = request.query_params.get("environment")
         options = {"environment": environment} if environment else {}
         answer = await ask(request, "funker.jobs", "publish", events=events, **options)

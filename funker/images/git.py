@@ -16,6 +16,7 @@ import difflib
 import os
 import time
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -57,6 +58,7 @@ def open_source(
     if isinstance(address, Git):
         root = checkout(address, update=update)
         source = _read(address, root, name=name or address.name, read=read)
+        source = replace(source, commit=root.name[:7])
     else:
         source = read(address, name=name)
     for line in source.warnings:

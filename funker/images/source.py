@@ -52,6 +52,7 @@ class Source:
     runtime: Runtime = "python"
     command: tuple[str, ...] = ()  # of an `exec` source; empty if the Dockerfile sets it
     port: int | None = None  # of a web server
+    commit: str = ""  # of a source from a git address
 
     def subscriptions(self) -> list[str]:
         """Return the patterns of events to which the handler's file subscribes."""

@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import IO, Literal, TypeVar
 
+from funker.images import dockerignore
 from funker.images.errors import SourceError
 from funker.spec.text_files import TextError, read_bytes, read_text
 
@@ -73,11 +74,9 @@ def select_files(root: Path, *, ignored: Iterable[str] = ()) -> tuple[SourceFile
 
     A link out of the directory is replaced with its target.
     """
-    from docker.utils.build import exclude_paths  # slow to import
-
-    patterns = [*ALWAYS_IGNORED, *ignored, *_ignore_patterns(root / ".dockerignore")]
-    selected = sorted(exclude_paths(str(root), patterns))
-    described = (describe(root / path, path.replace(os.sep, "/")) for path in selected)
+    own = _ignore_patterns(root / ".dockerignore")
+    selected = sorted(dockerignore.kept(root, [*ALWAYS_IGNORED, *ignored], own))
+    described = (describe(root / path, path) for path in selected)
     files = [each for file in described if file is not None for each in _followed(file, root)]
     return tuple(sorted(files, key=lambda file: file.path))
 
@@ -131,6 +130,6 @@ def _followed(file: SourceFile, root: Path) -> Iterator[SourceFile]:
     yield file
 
 
-def _ignore_patterns(dockerignore: Path) -> list[str]:
-    lines = text_of(dockerignore).splitlines() if dockerignore.is_file() else []
+def _ignore_patterns(file: Path) -> list[str]:
+    lines = text_of(file).splitlines() if file.is_file() else []
     return [line.strip() for line in lines if line.strip() and not line.startswith("#")]

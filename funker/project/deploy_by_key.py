@@ -11,8 +11,9 @@ from collections.abc import Callable, Mapping
 from funker.backends.base import Backend, Deployment
 from funker.backends.errors import DeployFailed
 from funker.deploy import open_source, prepared, warnings_of
+from funker.images.source import Source
 from funker.progress import announce, steps_of
-from funker.project.deployer import TakenBack, of_image
+from funker.project.deployer import TakenBack, about_of, of_image
 from funker.project.reader import Wanted
 from funker.rpc.call_encoding import answer, request
 from funker.rpc.errors import FunctionError, Unauthorized
@@ -37,6 +38,7 @@ class KeyDeployer:
         environ: Mapping[str, str],
         about: About,
         is_named: bool,
+        update: bool = False,
     ) -> None:
         """`workshop` opens the backend that builds. Raises `FunkerError` for an invalid key
         file."""
@@ -49,6 +51,7 @@ class KeyDeployer:
         self._workshop = workshop
         self._about = about
         self._is_named = is_named
+        self._update = update
 
     def deploy(self, wanted: Wanted) -> Deployment:
         """Raises `TakenBack`, or another `FunkerError`."""
@@ -58,7 +61,10 @@ class KeyDeployer:
                 "Write `external: true` here. An operator creates it and deploys the function once."
             )
             raise SpecError(kind, f"the content of {name} can't be deployed with a key", hint=hint)
-        config, image_name, warnings = self._of_image(wanted.config)
+        with steps_of(wanted.name):
+            source = open_source(wanted.config, update=self._update) if wanted.config.source else None
+            config, image_name = self._of_image(wanted.config, source)
+        warnings = warnings_of(wanted.config, source)
         fields = {
             "do": "deploy",
             "config": config.model_dump(mode="json", exclude_defaults=True),
@@ -67,7 +73,7 @@ class KeyDeployer:
             "said": wanted.settings,
             "named": self._is_named,
             "message": self._about.message,
-            "commit": self._about.commit,
+            "commit": about_of(source, self._about).commit,
             "wait": True,
         }
         announce(f"{config.name}: the controller deploys it")
@@ -83,18 +89,14 @@ class KeyDeployer:
     def close(self) -> None:
         self._router.close()
 
-    def _of_image(self, config: FunctionConfig) -> tuple[FunctionConfig, str, tuple[str, ...]]:
-        """Build the image. Return the function with it, the image's name for people, and
-        warnings."""
-        if config.source is None:
-            return config.changed(base=None, registry=None), config.image or "", ()
+    def _of_image(self, config: FunctionConfig, source: Source | None) -> tuple[FunctionConfig, str]:
+        """Build the image. Return the function with it, and the image's name for people."""
+        if source is None:
+            return config.changed(base=None, registry=None), config.image or ""
         if not config.registry:
             hint = "Add a registry that accepts your images: `--registry ghcr.io/me`."
             raise SpecError(
                 "registry", "the swarm needs a registry to get the image from", hint=hint
             )
-        with steps_of(config.name):
-            source = open_source(config)
-            spec = prepared(config, source, self._workshop())
-            warnings = warnings_of(config, source)
-        return of_image(spec).changed(checks=config.checks), spec.image_name, warnings
+        spec = prepared(config, source, self._workshop())
+        return of_image(spec).changed(checks=config.checks), spec.image_name

@@ -104,7 +104,8 @@ class Deployer:
         """Deploy a function, from `opened` if its source is open already. Raises `TakenBack`, or as
         a deploy."""
         with self._open(wanted.config, opened) as source:
-            done = self.deploy_spec(self.spec_for(wanted, source), wanted.config.checks)
+            spec, about = self.spec_for(wanted, source), about_of(source, self.about)
+            done = self.deploy_spec(spec, wanted.config.checks, about)
             return replace(done, warnings=(*done.warnings, *warnings_of(wanted.config, source)))
 
     def spec_for(self, wanted: Wanted, source: Source | None) -> FunctionSpec:
@@ -112,7 +113,7 @@ class Deployer:
         spec, _ = self._spec(wanted, source)
         return spec
 
-    def deploy_spec(self, spec: FunctionSpec, checks: Sequence[str] = ()) -> Deployment:
+    def deploy_spec(self, spec: FunctionSpec, checks: Sequence[str] = (), about: About | None = None) -> Deployment:
         """Deploy a spec. Raises as `deploy`."""
         seen = Seen(self.before.get(spec.name), self.is_guarded)
         self._require_own(spec, seen.spec)
@@ -120,9 +121,9 @@ class Deployer:
         if seen.spec is not None and (same := self._unchanged(spec, seen.spec)):
             return same
         self._check(spec, seen)
-        return self._carry_out(spec, seen, checks)
+        return self._carry_out(spec, seen, checks, about or self.about)
 
-    def _carry_out(self, spec: FunctionSpec, seen: Seen, checks: Sequence[str]) -> Deployment:
+    def _carry_out(self, spec: FunctionSpec, seen: Seen, checks: Sequence[str], about: About) -> Deployment:
         """Replace the function, after any checks, or give a canary a share of the calls."""
         tried = canary_of(spec.name)
         is_canary = bool(self.share) and seen.spec is not None
@@ -133,8 +134,8 @@ class Deployer:
                 announce(f"calling the new version: {'; '.join(checks)}")
                 self.check(self.backend, spec.name, tried, checks)
             if is_canary:
-                return self._give_share(spec)
-            done = self.backend.deploy(spec, about=self.about, seen=seen, permit=self.permit)
+                return self._give_share(spec, about)
+            done = self.backend.deploy(spec, about=about, seen=seen, permit=self.permit)
         except BaseException:
             if is_tried:
                 with contextlib.suppress(FunctionNotFound):
@@ -144,11 +145,11 @@ class Deployer:
             self.backend.remove(tried, wait=False)
         return done
 
-    def _give_share(self, spec: FunctionSpec) -> Deployment:
+    def _give_share(self, spec: FunctionSpec, about: About) -> Deployment:
         """Return when the canary has all its replicas, or when the controller has decided."""
         before = self._newest(spec.name)
         try:
-            self.backend.deploy(as_canary(spec, self.share, self.about))
+            self.backend.deploy(as_canary(spec, self.share, about))
         except FunkerError:
             if self._newest(spec.name) == before:
                 raise
@@ -293,6 +294,11 @@ class Deployer:
                 yield opened
             else:
                 yield open_source(config, update=self.update)
+
+
+def about_of(source: Source | None, about: About) -> About:
+    """Return what to store with a version. A source from a git address has its own commit."""
+    return replace(about, commit=source.commit) if source and source.commit else about
 
 
 def _by_name(spec: FunctionSpec) -> str:

@@ -6,6 +6,7 @@ text.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -84,6 +85,8 @@ class Document:
                 hint = "Quote values that contain a colon and a space."
             if "'{'" in problem:
                 hint = "Within braces, quote values like `${NAME}`."
+            if mark and _has_unquoted_sign(text.splitlines()[mark.line : mark.line + 1]):
+                hint = 'Quote values that begin with a sign, like "*/5 * * * *" or "@daily".'
             if _NO_BREAK_SPACE in text:
                 line = text.partition(_NO_BREAK_SPACE)[0].count("\n") + 1
                 hint = (
@@ -162,3 +165,8 @@ class Document:
 
 def _place(node: Node) -> Place:
     return Place(node.start_mark.line + 1, node.start_mark.column + 1)
+
+
+def _has_unquoted_sign(lines: list[str]) -> bool:
+    """Whether a value begins with a character that means something else to YAML."""
+    return any(re.search(r"(?:: |- |\[|, ) *[*@`%]", line) for line in lines)

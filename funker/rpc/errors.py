@@ -5,7 +5,7 @@ calling again is safe because the function certainly didn't start:
 
     at fault       code
     the caller     payload_too_large, unauthorized, function_not_found, ambiguous_function,
-                   cancelled
+                   cancelled, bad_request
     the function   function_error, function_timeout, function_crashed, init_failed
     the platform   replica_lost, queue_full, deadline_exceeded, protocol_error, router_unavailable
 
@@ -105,6 +105,17 @@ class FunctionError(CallError):
     code = "function_error"
     exit_code = 1
     fault = "function"
+
+
+class BadRequest(FunctionError):
+    """Raised when the body of an HTTP request contradicts its content type, like invalid JSON.
+
+    Correct the request. The handler didn't run.
+    """
+
+    code = "bad_request"
+    status = 400
+    fault = "caller"
 
 
 class FunctionTimeout(CallError):
@@ -254,7 +265,7 @@ class RouterUnavailable(CallError):
 
 
 #: The class of each code.
-CODES: dict[str, type[CallError]] = {cls.code: cls for cls in CallError.__subclasses__()}
+CODES: dict[str, type[CallError]] = {cls.code: cls for cls in (*CallError.__subclasses__(), BadRequest)}
 
 
 def call_error(code: str, message: str, **details: Any) -> CallError:

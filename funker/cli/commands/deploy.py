@@ -125,6 +125,10 @@ def deploy(
     words = [word for word in (path, *(name or ())) if word is not None]
     settings = flags.settings() | ({"checks": check} if check else {})
     found = None if image else project_of(file, environment, words, settings)
+    if found is None and (prune or environment):
+        flag = "--prune" if prune else "--environment"
+        hint = "`funker init` writes one."
+        raise UsageError(f"{flag} needs a project, and there is no funker.yaml", hint=hint)
     if key:
         from funker.project.deploy_by_key import KeyDeployer
 
@@ -145,6 +149,7 @@ def deploy(
             environ=session.environ,
             about=about,
             is_named=not found or bool(found[1]),
+            update=update,
         )
         with contextlib.closing(by_key):
             raise typer.Exit(deploy_each(by_key.deploy, chosen, form))
@@ -167,10 +172,6 @@ def deploy(
         deployer.together = {*left, *(function.name for function in chosen)}
         code = carry_out(deployer, chosen, left, form)
         raise typer.Exit(watch(backend, deployer.canaries, share) if deployer.canaries else code)
-    if prune or environment:
-        flag = "--prune" if prune else "--environment"
-        hint = "`funker init` writes one."
-        raise UsageError(f"{flag} needs a project, and there is no funker.yaml", hint=hint)
     wanted = _function_to_deploy(words, settings, image=image, flags=flags)
     place = wanted.config.source
     source = build.opened(wanted.config, update=update) if place else None

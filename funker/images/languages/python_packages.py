@@ -46,6 +46,17 @@ _LISTED = (
     'listed="$({})" && echo "$listed" '
     "| uv pip install --index-strategy unsafe-best-match --requirements -"
 )
+#: Gives uv the indexes of pip's variables and files, such as a company's, unless uv has its own.
+_LIKE_PIP = 'eval "$(PIP_QUIET=0 python3 -m pip config list | sed -n {})"'.format(
+    " ".join(
+        rf"-e 's/\\n/ /g; s/^[a-z:]*\.{name}=\(.*\)/: ${{{variable}:=\1}}; export {variable}/p'"
+        for name, variable in (
+            ("index-url", "UV_INDEX_URL"),
+            ("extra-index-url", "UV_EXTRA_INDEX_URL"),
+            ("trusted-host", "UV_INSECURE_HOST"),
+        )
+    )
+)
 #: The command that installs the packages of each lock file, without development packages.
 _LOCKS: Mapping[str, str] = {
     # This format includes the index of each package.
@@ -110,8 +121,10 @@ def packages(tree: Tree, local: Sequence[str], *, is_alone: bool = False) -> Pac
 def _step(
     command: str, directory: str, reads: frozenset[str] | None, variables: Iterable[str]
 ) -> Step:
+    # A lock file of uv names each package's index, and counts as outdated with another.
+    searches = "uv " in command and "pylock" not in command
     return Step(
-        command=command,
+        command=f"{_LIKE_PIP} && {command}" if searches else command,
         by_hand=command.removeprefix("python3 -m "),
         failure="the requirements can't be installed",
         directory=directory,

@@ -12,6 +12,7 @@ from funker.router.core.demand import Histogram
 from funker.router.core.fast_codec import server_error
 from funker.rpc.call_minutes import MINUTE_S, RECENT_MIN, CallMinute, place_of, quantile_ms
 from funker.rpc.errors import (
+    BadRequest,
     Cancelled,
     FunctionCrashed,
     FunctionError,
@@ -73,7 +74,7 @@ class Totals:
         self.queued.add(queue_ms / 1000, number)
         if record.replica:
             self.runs[outcome].add(run_ms / 1000, number)
-        if outcome in ("ok", Cancelled.code):  # callers may leave for reasons of their own
+        if outcome in ("ok", Cancelled.code, BadRequest.code):  # not the function's failure
             error = server_error(header) or None
         else:
             error = record.message or outcome

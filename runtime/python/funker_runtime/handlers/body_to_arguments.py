@@ -17,6 +17,12 @@ MULTIPART = "multipart/form-data"
 VARARGS, VARKEYWORDS = 0x04, 0x08
 
 
+class BadBody(ValueError):
+    """Raised for the body of an HTTP request that contradicts the content type."""
+
+    code = "bad_request"
+
+
 class Parameters:
     """A handler's parameters, as far as the meaning of a body depends on them.
 
@@ -109,8 +115,17 @@ def argument(call: Mapping[str, Any], body: bytes, takes: Parameters) -> Any:
     same goes for forms and JSON-based formats with fields unknown to the handler. A parameter for a
     file gets the field of the same name, or else the whole body.
 
-    Raises `ValueError` if the body contradicts the content type.
+    Raises `ValueError` if the body contradicts the content type, for HTTP a `BadBody`.
     """
+    try:
+        return _argument(call, body, takes)
+    except ValueError as error:
+        if call.get("http"):
+            raise BadBody(str(error)) from None
+        raise
+
+
+def _argument(call: Mapping[str, Any], body: bytes, takes: Parameters) -> Any:
     kind = media_type(call["content_type"])
     if takes.files:
         return _as_file(call, body, kind, takes)

@@ -10,6 +10,7 @@ from typing import Any
 from funker.rpc.errors import CallError
 from funker.rpc.messages import clip
 from funker_runtime.handlers.answer_encoding import TooLarge, is_permanent
+from funker_runtime.handlers.body_to_arguments import BadBody
 from funker_runtime.handlers.handler import ForeignError
 
 #: Characters of an exception's text, which may be a whole document.
@@ -42,7 +43,7 @@ def describe(error: BaseException) -> dict[str, Any]:
         text = "(its text raised an exception in turn)"
     if type(error).__module__.partition(".")[0] == "funker_runtime":
         report = {"message": text, "exception_type": name, "traceback": ""}
-        return {**report, "code": error.code} if isinstance(error, TooLarge) else report
+        return {**report, "code": error.code} if isinstance(error, TooLarge | BadBody) else report
     if isinstance(error, CallError) and not _names(text, error.function):
         text = f"{error.function}: {text}"  # the called function
     message = _beginning(f"{name}: {text}" if text else name)

@@ -157,7 +157,10 @@ def is_async(handler: Handler) -> bool:
 def _call_function(handler: Callable[..., Any], call: Mapping[str, Any], body: bytes) -> Any:
     # This comparison is enough for most calls. A fresh process pays for touching anything else.
     if body and call["content_type"] == JSON:
-        value = from_json(body)
+        try:
+            value = from_json(body)
+        except ValueError:
+            value = argument(call, body, parameters_of(handler))  # raises the right error
     else:
         value = argument(call, body, parameters_of(handler))
     return handler(**value) if isinstance(value, dict) else handler(value)

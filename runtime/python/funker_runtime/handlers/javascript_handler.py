@@ -15,7 +15,7 @@ JSON, followed by `size` bytes of body.
 reason for an invalid body. `json` is true for a JSON body, null if the body itself is the argument,
 and otherwise the argument as JSON text. `files` gives the places of a form's files in the argument
 and in the body. `form` says which handlers get the form as sent: "multipart" those with a request,
-"flags" all.
+"flags" all. `isRequest` says that the call came over HTTP.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ class JavaScript(CompanionProcess):
         http = request_of(call)
         return {
             "directory": os.getcwd(),  # noqa: PTH109 - pathlib costs 5 ms of the start
-            "given": given,
+            "given": {**given, "isRequest": bool(call.get("http"))},
             "request": {
                 **http,
                 "headers": {**Headers(http["headers"])},

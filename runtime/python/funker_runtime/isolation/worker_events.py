@@ -18,7 +18,8 @@ OUTPUT_S = 0.2
 WARM_ROUNDS = 3
 
 #: The error codes of a worker.
-FUNCTION_ERROR, PAYLOAD_TOO_LARGE = "function_error", "payload_too_large"
+#: What a worker may say instead of `function_error`.
+OTHER_CODES = ("payload_too_large", "bad_request")
 #: Above every plausible number of microseconds and bytes: ten years, a petabyte.
 _MAX_FIGURE = 10**15
 
@@ -57,7 +58,7 @@ def event_from(
         text, kind, traceback = map(error.get, ("message", "exception_type", "traceback"))
         if type(text) is str and type(kind) is str and type(traceback) is str:
             log(traceback)
-            code = PAYLOAD_TOO_LARGE if error.get("code") == PAYLOAD_TOO_LARGE else FUNCTION_ERROR
+            code = error["code"] if error.get("code") in OTHER_CODES else "function_error"
             return Raised(
                 text, kind, traceback, slot, process, code, error.get("permanent") is True
             )

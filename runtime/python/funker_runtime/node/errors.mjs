@@ -23,7 +23,8 @@ function parts(error) {
   const type = typeName(error)
   const text = textOf(error)
   if (error instanceof HandlerError || error instanceof ValueError) {
-    return {message: text, exception_type: type, traceback: '', permanent: error instanceof AnswerError}
+    const permanent = error instanceof AnswerError
+    return {message: text, exception_type: type, traceback: '', permanent, code: error.code}
   }
   return {
     message: beginning(text ? `${type}: ${text}` : type) + (error?.advice ?? ''),

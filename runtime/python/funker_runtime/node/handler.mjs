@@ -11,6 +11,7 @@ const HTML_TYPE = 'text/html; charset=utf-8'
 const BYTES_TYPE = 'application/octet-stream'
 /** How an HTML page begins, as in answer_encoding.py. */
 const PAGE = /^\s*<(!doctype html|html|head|title|body|h1|div|table)[>\s]/i
+const STRING_OR_LONG = /"[^"\\]*(?:\\.[^"\\]*)*"|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/g
 
 /** Thrown for a name that leads to no function. The message says which part is wrong. */
 export class HandlerError extends Error {
@@ -101,6 +102,7 @@ export async function invoke(handler, given, request, signal) {
     const isWhole = given.form === 'flags' || (given.form === 'multipart' && handler.length > 1)
     if (isWhole && value !== request.body) value = withFields(request.body, value)
   } catch (error) {
+    if (given.isRequest && error instanceof ValueError) error.code = 'bad_request'
     if (handler.length < 2) throw error
     value = request.body // the handler can judge the body, with the request at hand
   }
@@ -147,7 +149,7 @@ function argument({json, files = [], refused}, body) {
   if (json === null) return body
   let value
   try {
-    value = JSON.parse(json === true ? new TextDecoder('utf-8', {fatal: true}).decode(body) : json)
+    value = parse(json === true ? new TextDecoder('utf-8', {fatal: true}).decode(body) : json)
   } catch (error) {
     throw new ValueError(`the body isn't valid JSON: ${error.message}`)
   }
@@ -157,6 +159,14 @@ function argument({json, files = [], refused}, body) {
     else value[field][index] = file
   }
   return value
+}
+
+/** Parses JSON. Whole numbers that would lose digits become text, such as long ids. */
+function parse(text) {
+  const value = JSON.parse(text)
+  if (!/\d{16}/.test(text)) return value
+  const isKept = (token) => token[0] === '"' || Number.isSafeInteger(Number(token))
+  return JSON.parse(text.replace(STRING_OR_LONG, (token) => (isKept(token) ? token : `"${token}"`)))
 }
 
 /** Returns the form as sent, with its fields as properties. */
