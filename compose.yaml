@@ -112,6 +112,8 @@ services:
       <<: *log
       # 1: callers of `funker.fleet` may deploy and remove functions, and store secrets.
       FUNKER_REMOTE_DEPLOY: ${FUNKER_REMOTE_DEPLOY:-}
+      # Previews of branches get host names below this one.
+      FUNKER_PREVIEW_HOST: ${FUNKER_PREVIEW_HOST:-}
       # The base image of functions, and the registry that their images are pushed to.
       FUNKER_BASE: ${FUNKER_BASE:-}
       FUNKER_REGISTRY: ${FUNKER_REGISTRY:-}

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from funker.rpc.client import Function, call, function, stream, submit
     from funker.rpc.errors import (
         AmbiguousFunction,
+        BadRequest,
         CallError,
         Cancelled,
         DeadlineExceeded,
@@ -63,6 +64,7 @@ __version__ = "0.2.0"
 
 __all__ = [
     "AmbiguousFunction",
+    "BadRequest",
     "CallError",
     "Cancelled",
     "DeadlineExceeded",

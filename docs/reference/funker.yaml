@@ -111,5 +111,8 @@ environments:                     # `funker deploy --environment staging`
     # shared: [resize]            # functions that it has from production
     functions:
       thumbnail: {replicas: 1}
+  preview:                        # `funker deploy --environment preview/42`
+    expires: 14d                  # after the last deploy, or `never`
+    # cleanup: drop-schema        # a function to call before the removal
 
 x-anything: keys that begin with x- are yours, for YAML's anchors

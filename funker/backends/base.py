@@ -229,6 +229,9 @@ class Backend(Protocol):
     def page_host(self) -> str:
         """Return the host name that `up --page-host` gave the page, or an empty string."""
 
+    def preview_host(self) -> str:
+        """Return the domain that `up --preview-host` gave previews, or an empty string."""
+
     # -- the controller ------------------------------------------------------------------------
 
     def up(self, given: Mapping[str, str], *, reset: bool = False) -> list[str]:

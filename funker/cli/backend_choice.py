@@ -126,6 +126,8 @@ class Session:
 
         Raises `BackendError`.
         """
+        if self._backend_name is BackendName.LOCAL:  # the controller is on this machine
+            return self.backend()
         from funker.backends.swarm.backend import Swarm
 
         return Swarm(self.engine())

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from funker.cli.function_url import urls_of
 from funker.images.handler_arguments import arguments_of, required, takes_body
+from funker.spec.function_url import urls_of
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend

@@ -130,7 +130,7 @@ ProjectEnvironment = Annotated[
         "--environment",
         envvar="FUNKER_ENVIRONMENT",
         metavar="NAME",
-        help="An environment of the project's file.",
+        help="An environment of the project's file, or `preview/BRANCH`.",
     ),
 ]
 

@@ -14,6 +14,7 @@ from funker.rpc.errors import FunctionNotFound
 if TYPE_CHECKING:
     from funker.cli.backend_choice import Session
     from funker.project.reader import Project
+    from funker.spec import FunctionSpec
 
 
 def project_of(
@@ -47,15 +48,47 @@ def project_of(
     return project, tuple(words) if names is None else names
 
 
+def whole_name(environment: str, file: Path | None) -> str:
+    """See `reader.whole_name`."""
+    from funker.project import reader
+
+    return reader.whole_name(environment, file or reader.find(Path()))
+
+
 def deployed_in(
     environment: str, file: Path | None, session: Session, names: Sequence[str]
-) -> tuple[list[str], set[str]]:
-    """Return the names of an environment's deployed functions, and the secrets and configs of all
-    versions.
+) -> dict[str, FunctionSpec]:
+    """Return an environment's deployed functions: those with `names`, or else all.
 
-    `names` limits the functions. Raises `UsageError` for an environment that shares production's
-    functions.
+    Raises `UsageError` unless the name means exactly one environment.
     """
+    from funker.project.deployed_environment import functions_of
+    from funker.spec.own_names import read
+
+    if whole := whole_name(environment, file):
+        deployed = functions_of(whole, session.backend().deployed())
+        suffix, *others = sorted(
+            {own.suffix for each in deployed.values() if (own := read(each.labels))} or {""}
+        )
+        if others:
+            hint = "Go to the project's directory, and set the variable in the suffix."
+            raise UsageError(f"{whole} exists with {suffix} and {others[0]}", hint=hint)
+    else:
+        deployed, suffix = _of_file(environment, file, session)
+    chosen = {}
+    for name in names or sorted(deployed):
+        full = name if name in deployed else name + suffix
+        if full not in deployed:
+            hint = f"It has {', '.join(deployed) or 'none'}."
+            raise FunctionNotFound(f"{environment} has no function {name}", hint=hint)
+        chosen[full] = deployed[full]
+    return chosen
+
+
+def _of_file(
+    environment: str, file: Path | None, session: Session
+) -> tuple[dict[str, FunctionSpec], str]:
+    """Return the deployed functions of an environment in the project's file, and their suffix."""
     found = project_of(file, environment)
     if found is None:
         hint = "Go to the project's directory, or add `--file`."
@@ -67,17 +100,5 @@ def deployed_in(
         )
         raise UsageError(problem, hint="Name the functions to remove: `funker rm NAME...`.")
     session.prefer(project.context)
-    backend = session.backend()
-    deployed = {
-        name: spec for name, spec in backend.deployed().items() if project.has_deployed(spec)
-    }
-    chosen = []
-    for name in names or sorted(deployed):
-        full = name if name in deployed else name + project.suffix
-        if full not in deployed:
-            hint = f"It has {', '.join(deployed) or 'none'}."
-            raise FunctionNotFound(f"{environment} has no function {name}", hint=hint)
-        chosen.append(full)
-    kept = [version.spec for name in chosen for version in backend.versions(name)]
-    specs = [*(deployed[name] for name in chosen), *filter(None, kept)]
-    return chosen, {each.source for spec in specs for each in (*spec.secrets, *spec.configs)}
+    deployed = session.backend().deployed().items()
+    return {name: spec for name, spec in deployed if project.has_deployed(spec)}, project.suffix

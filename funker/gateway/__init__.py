@@ -29,7 +29,9 @@ streamed_answers     sends an answer on while the function still produces it
 web_requests         requests that go straight to functions' web servers:
 exchange             one such request and its answer
 waking_page          waits in its place while the app starts
-visitor_pages        what people see meanwhile, and after errors (pure)
+visitor_pages        what people see meanwhile, after errors, and to sign in (pure)
+sign_in_api          `/.funker/`: signs people in to apps, and out
+sessions             their cookie (pure)
 visits               slots of web servers, from the router
 server_connection    a connection to such a server
 platform_calls       requests that ask the controller something

@@ -26,7 +26,9 @@ from funker.gateway.own_answers import own_answer
 from funker.gateway.request_reader import Head
 from funker.gateway.request_to_call import URL_HINT, Request
 from funker.gateway.response import refusal
+from funker.gateway.sessions import Sessions
 from funker.gateway.shared_answers import SharedAnswers
+from funker.gateway.sign_in_api import answer_for
 from funker.gateway.tracing import Tracer
 from funker.rpc.caller_settings import max_body
 from funker.rpc.errors import CallError, PayloadTooLarge, QueueFull, call_error
@@ -88,6 +90,7 @@ class App:
         tracebacks: bool,
         functions: FunctionList,
         clients: ClientAddresses,
+        sessions: Sessions,
         tracer: Tracer | None = None,
         max_held: int = MAX_HELD,
     ) -> None:
@@ -96,7 +99,7 @@ class App:
         self._patience = patience
         self._tracebacks = tracebacks
         self._max_body = max_body()
-        self._functions, self._clients = functions, clients
+        self._functions, self._clients, self._sessions = functions, clients, sessions
         self._directory = functions.directory
         # Bytes of the bodies of all current requests and answers.
         self._held, self._max_held = 0, max_held
@@ -127,7 +130,17 @@ class App:
 
     async def _call(self, target: Target, conversation: Conversation) -> None:
         known, now = self._directory.known(target), time.time_ns()
-        request = Request(conversation.head, target, now, clients=self._clients, known=known)
+        request = Request(
+            conversation.head,
+            target,
+            now,
+            clients=self._clients,
+            known=known,
+            sessions=self._sessions,
+        )
+        if request.is_at_door:
+            await conversation.answer(*await answer_for(request, self._router, self._sessions))
+            return
         if (own := own_answer(request)) is not None:
             await conversation.answer(*own)
             return

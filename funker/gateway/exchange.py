@@ -163,6 +163,8 @@ class Exchange(Answerer):
             path += b"?" + request.query
         lines = [b"%b %b HTTP/1.1" % (request.method.encode(), path)]
         lines += [name + b": " + value for name, value in request.function_headers()]
+        if self._visit is not None and self._visit.caller:
+            lines.append(b"x-forwarded-user: " + self._visit.caller)
         if b"host" not in request.sent:  # HTTP/1.0 needs none
             lines.append(b"host: localhost")
         if self._is_chunked:

@@ -22,6 +22,7 @@ _HINTS = {
     "unauthorized": "The token may not call this function. `funker keys ls` lists permissions.",
     "function_not_found": "`funker ls` lists the functions.",
     "queue_full": "Try again after the seconds in Retry-After.",
+    "bad_request": "Send a body that fits its Content-Type.",
     "function_error": "`funker logs {function}` has the traceback.",
     "function_crashed": "`funker logs {function}` has its last output.",
     "init_failed": "`funker logs {function}` has the reason.",
@@ -81,6 +82,8 @@ def for_client(headers: list[Header], request: Request, now: int) -> list[Header
     ]
     if request.label and request.target.function != ASYNC:  # `funker.async` sets the header itself
         headers.append((b"x-call-id", request.label.encode()))
+    if request.has_session:  # unlike `Authorization`, a cookie doesn't keep shared caches away
+        headers.append((b"cache-control", b"private"))
     if not request.target.own_host:
         headers.append(_SANDBOX)
     return headers
@@ -98,9 +101,15 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
     headers: list[Header] = []
     if error.code not in CODES or CODES[error.code].fault != "function":
         headers.append(_INTERNAL)
-    if error.code == "unauthorized" and not request.credential:
+    if error.code == "unauthorized" and (request.has_session or not request.credential):
+        # Browsers send this header exactly where they keep the cookie.
+        mode = request.sent.get(b"sec-fetch-mode") if request.has_door else None
+        if mode == b"navigate":
+            return visitor_pages.refused(request)
+        # With `Basic`, a browser would ask for a password, even for a script's request.
+        challenge = b"Bearer" if mode or request.has_session else b"Basic"
         status, hint = 401, _NO_TOKEN
-        headers.append((b"www-authenticate", b'Basic realm="funker"'))
+        headers.append((b"www-authenticate", challenge + b' realm="funker"'))
     if status in (429, 503):
         headers.append((b"retry-after", b"1"))
     if request.is_page_view and error.code != "unauthorized" and not tracebacks:

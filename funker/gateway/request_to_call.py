@@ -13,6 +13,7 @@ from funker.gateway.client_address import ClientAddresses
 from funker.gateway.known_functions import UNKNOWN, Known
 from funker.gateway.passed_headers import PARENT, Header, passed_headers
 from funker.gateway.request_reader import Head
+from funker.gateway.sessions import Sessions
 from funker.rpc.call_encoding import request
 from funker.rpc.defaults import DEADLINE_S
 from funker.rpc.errors import CallError, FunctionNotFound
@@ -35,6 +36,7 @@ _is_label = re.compile(r"[!-~]{1,128}").fullmatch
 
 #: For requests from anywhere, without a trusted proxy.
 _UNTRUSTED = ClientAddresses((), b"")
+_NOBODYS = Sessions()
 
 
 class HeadersTooLarge(CallError):
@@ -60,26 +62,32 @@ class Request:
         *,
         clients: ClientAddresses = _UNTRUSTED,
         known: Known = UNKNOWN,
+        sessions: Sessions = _NOBODYS,
     ) -> None:
         self.target, self.known = target, known
         self.started = started
         self.method, self.path, self.query = head.method, head.path, head.query
         #: All headers of the request. Of several with one name, the last.
         self.sent: dict[bytes, bytes] = dict(head.headers)
-        #: The headers for the function, and the hash of the client's token. Empty: the client sent
-        #: no token.
-        self.headers, self.credential = passed_headers(
-            head.headers,
+        headers, session = head.headers, ""
+        if b"cookie" in self.sent:
+            headers, session = sessions.taken_out(headers, started / 1e9)
+            session = session if target.own_host and not known.is_public else ""
+        self.headers, token = passed_headers(
+            headers,
             self.sent,
             clients,
             peer=head.client,
             prefix=head.path[: len(head.path) - len(target.path)],
-            is_public=known.is_public,
+            is_public=known.is_public or bool(session),  # `Authorization` may be the app's own
         )
+        #: The hash of the client's token. Empty: the client has sent none, and isn't signed in.
+        self.credential = token or session
+        self.has_session = bool(session) and not token
         #: The trace of the function's own calls.
         self.traceparent = self._header(b"traceparent")
         #: The call whose function sends the request. Strangers can't say this.
-        self.parent = self._header(PARENT) if self.credential else ""
+        self.parent = self._header(PARENT) if token else ""
         label = self._header(b"x-call-id")
         #: The caller's own name for the call, or else the call's id.
         self.label = label if _is_label(label) else ""
@@ -167,6 +175,15 @@ class Request:
     def is_page_view(self) -> bool:
         """Whether a person opens a web app. Without HTTPS, browsers send no `Sec-Fetch-Mode`."""
         return self.known.is_app and self.method == "GET" and "text/html" in self._header(b"accept")
+
+    @property
+    def has_door(self) -> bool:
+        """Whether people can sign in here: to an app that isn't public, at its own host name."""
+        return self.known.is_app and self.target.own_host and not self.known.is_public
+
+    @property
+    def is_at_door(self) -> bool:
+        return self.has_door and self.target.path in ("/.funker/sign-in", "/.funker/sign-out")
 
     @property
     def wants_events(self) -> bool:

@@ -38,6 +38,7 @@ from funker.gateway.app import MAX_HELD, App
 from funker.gateway.client_address import ClientAddresses, trusted_proxies
 from funker.gateway.function_list import FunctionList
 from funker.gateway.http_front import Front
+from funker.gateway.sessions import Sessions
 from funker.gateway.tracing import open_tracer
 from funker.gateway.visits import Visits
 from funker.gateway.web_requests import WebRequests
@@ -45,6 +46,7 @@ from funker.rpc import freed_memory, process_log
 from funker.rpc.caddy_key import caddy_secret
 from funker.rpc.defaults import DEADLINE_S
 from funker.rpc.errors import FunkerError
+from funker.rpc.key_files import client_keys
 from funker.rpc.loop_transport import LoopTransport
 from funker.rpc.router_session import TAKEOVER_WAIT_S
 from funker.spec.http_address import host_name
@@ -148,7 +150,8 @@ async def serve(
         caddy_secret(environ.get("FUNKER_CADDY_KEY_FILE", "")),
         log.warning,
     )
-    tracer = open_tracer(environ)
+    tracer, keys = open_tracer(environ), client_keys(environ)
+    sessions = Sessions(keys.secret if keys else b"")
     async with PatientTransport() as router, contextlib.AsyncExitStack() as stack:
         functions = FunctionList(router, host_name(environ.get("FUNKER_PAGE_HOST", "")))
         await stack.enter_async_context(certificate_names.answering(asked_at, functions))
@@ -159,10 +162,11 @@ async def serve(
             tracebacks=tracebacks,
             functions=functions,
             clients=clients,
+            sessions=sessions,
             tracer=tracer,
             max_held=MAX_HELD // crew.size,
         )
-        web = WebRequests(visits, functions.directory, clients, tracer)
+        web = WebRequests(visits, functions.directory, clients, sessions, tracer)
         front = Front(web, app, most=_most_connections())
         ended = asyncio.Event()
         for number in (signal.SIGTERM, signal.SIGINT):

@@ -1,6 +1,7 @@
-"""What a person sees in the place of a web app: while the app starts, and if it can't answer. Pure.
+"""What a person sees in the place of a web app. Pure.
 
-All paths at an app's host name belong to the app, so a page links to no other file.
+There are pages to sign in, for an app that starts, and for one that can't answer. All paths at an
+app's host name belong to the app, so a page links to no other file.
 """
 
 from __future__ import annotations
@@ -13,20 +14,23 @@ from html import escape
 from pathlib import Path
 
 from funker.gateway.passed_headers import Header
+from funker.gateway.request_to_call import Request
+from funker.gateway.response import Response, text
 
 HTML = "text/html; charset=utf-8"
 # `<meta http-equiv="refresh">` only scrolls if the address has a part after #.
 _RELOAD = b"location.reload()"
 #: Ends the page of a starting app: the browser asks again.
 AGAIN = b"</main><script>%b</script>" % _RELOAD
-HEADERS: list[Header] = [
-    (b"cache-control", b"no-store"),
-    (
-        b"content-security-policy",
-        b"default-src 'none'; style-src 'unsafe-inline'; script-src 'sha256-%b'"
-        % base64.b64encode(sha256(_RELOAD).digest()),
-    ),
-]
+
+
+def _headers(script: bytes, more: bytes = b"") -> list[Header]:
+    policy = b"default-src 'none'; style-src 'unsafe-inline'; script-src 'sha256-%b'%b"
+    digest = base64.b64encode(sha256(script).digest())
+    return [(b"cache-control", b"no-store"), (b"content-security-policy", policy % (digest, more))]
+
+
+HEADERS = _headers(_RELOAD)
 #: What people read instead of an error's code.
 _PROBLEMS = {"init_failed": "This app can't start.", "queue_full": "This app is busy."}
 #: Seconds after which a start of unknown length counts as long, and the least for a known one.
@@ -53,7 +57,8 @@ def beginning(title: str) -> str:
     return (
         '<!doctype html><html lang="en"><meta charset="utf-8">'
         '<meta name="viewport" content="width=device-width">'
-        f"<title>{escape(title)}</title><style>{_style()}</style><main>"
+        f"<title>{escape(title)}</title>"
+        f"<style>{_file('tokens.css')}{_file('visitor.css')}</style><main>"
     )
 
 
@@ -68,7 +73,36 @@ def problem(name: str, code: str, hint: str) -> str:
     )
 
 
+def refused(request: Request) -> Response:
+    """Return the page for a browser that isn't signed in, at the address that it has asked for."""
+    words = "Your access has ended." if request.has_session else "Sign in to open this app."
+    if request.method != "GET":
+        words = "You aren't signed in any more, so the form wasn't sent."
+    page = sign_in(request, 401, words)
+    return page._replace(headers=[*page.headers, (b"www-authenticate", b'Bearer realm="funker"')])
+
+
+def sign_in(request: Request, status: int, words: str) -> Response:
+    name, script = escape(request.target.function), _file("visitor-sign-in.js")
+    facts = {
+        "app": request.prefix.decode("latin-1") + "/",
+        "method": request.method,
+        "words": words,
+        "direct": "1" if request.sent.get(b"sec-fetch-site") == b"none" else "",
+    }
+    data = "".join([f' data-{key}="{escape(value)}"' for key, value in facts.items()])
+    page = beginning(f"Sign in to {request.target.function}") + (
+        f'<h1>{name}</h1><p id="words">{escape(words)}</p><form{data}><div>'
+        '<label for="token">Token</label>'
+        '<input id="token" type="password" autocomplete="current-password" required>'
+        '<p class="soft">Without a token, ask for a link from <code>funker invite</code>.</p></div>'
+        '<p id="error" class="bad" role="alert"></p><button name="enter">Sign in</button></form>'
+        f"</main><script>{script}</script>"
+    )
+    more = b"; connect-src 'self'; form-action 'none'; frame-ancestors 'none'"
+    return text(status, page, _headers(script.encode(), more), kind=HTML)
+
+
 @functools.cache
-def _style() -> str:
-    files = Path(__file__).parent.parent / "page"
-    return "".join((files / name).read_text() for name in ("tokens.css", "visitor.css"))
+def _file(name: str) -> str:
+    return (Path(__file__).parent.parent / "page" / name).read_text("utf-8")

@@ -9,6 +9,7 @@ passes the router, and all others wait there like any call.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import time
 from collections import deque
@@ -17,7 +18,7 @@ from typing import Protocol
 from funker.gateway.server_connection import ServerAddress, ServerConnection, connect
 from funker.rpc.call_encoding import request
 from funker.rpc.defaults import HELD_UP_S
-from funker.rpc.errors import CallError, FunctionCrashed, ProtocolError, ReplicaLost
+from funker.rpc.errors import CallError, FunctionCrashed, ProtocolError, ReplicaLost, Unauthorized
 from funker.rpc.framed_parts import PartReader
 from funker.rpc.loop_answer_reader import LoopAnswerReader
 from funker.rpc.loop_transport import LoopTransport, empty_until
@@ -77,6 +78,8 @@ class Visit:
         self.server = Server()
         #: Seconds until the server's answer begins, and for each pause of the answer.
         self.begin_s = self.pause_s = 0.0
+        #: The name of the key whose owner sends the requests. Empty: anybody.
+        self.caller = b""
         #: The open connection to the server, if any.
         self.connection: ServerConnection | None = None
         #: When the visit began, and when its last request ended.
@@ -105,8 +108,9 @@ class Visit:
                 self._begin(**json.loads(terms))
 
     def _begin(
-        self, host: str, port: int, key: str, timeout: float, max_stream: float, **_: object
+        self, host: str, port: int, key: str, timeout: float, max_stream: float, **more: object
     ) -> None:
+        self.caller = str(more.get("caller") or "").encode()
         self.address = ServerAddress(host, port, key.encode())
         self.begin_s, self.pause_s = timeout, max_stream
         self.begun_at = time.monotonic()
@@ -176,6 +180,7 @@ class FunctionVisits:
         #: The visits that haven't begun, in order.
         self._asked: dict[Visit, None] = {}
         self.open: set[Visit] = set()
+        self._checking: asyncio.Task[None] | None = None
 
     def take(self, visitor: Visitor) -> Visit | None:
         """Return a free visit. None: `visitor` hears later."""
@@ -267,7 +272,21 @@ class FunctionVisits:
             if now >= visit.unused_since + KEPT_S:
                 visit.end()
         self._free = kept
+        is_old = any([now > visit.begun_at + AGE_S for visit in self.open])  # noqa: C419
+        if is_old and self._credential and (self._checking is None or self._checking.done()):
+            self._checking = asyncio.create_task(self._check_key())
         return bool(kept or self._waiting or self._asked or self.open)
+
+    async def _check_key(self) -> None:
+        """End requests that last, like WebSockets, if their key is gone."""
+        with contextlib.suppress(CallError):
+            router = self.visits.router
+            found = await router.query("function", function=self._name, credential=self._credential)
+            if found.get("code") == Unauthorized.code:
+                for visit in [*self.open]:
+                    if visit.connection is not None:
+                        visit.connection.transport.abort()
+        await asyncio.sleep(AGE_S)
 
 
 class Visits:

@@ -10,6 +10,7 @@ from funker.gateway.exchange import Exchange
 from funker.gateway.known_functions import Directory
 from funker.gateway.own_answers import own_answer
 from funker.gateway.request_to_call import Request
+from funker.gateway.sessions import Sessions
 from funker.gateway.tracing import RequestTrace, Tracer
 from funker.gateway.visits import Visits
 
@@ -20,8 +21,10 @@ class WebRequests:
         visits: Visits,
         directory: Directory,
         clients: ClientAddresses,
+        sessions: Sessions,
         tracer: Tracer | None = None,
     ) -> None:
+        self._sessions = sessions
         self._visits = visits
         self._tracer = tracer
         self._directory = directory
@@ -40,8 +43,15 @@ class WebRequests:
             return None
         if self._directory.hosts.is_page_call(head.headers, path):
             return None
-        request = Request(head, target, time.time_ns(), clients=self._clients, known=known)
-        if own_answer(request) is not None:
+        request = Request(
+            head,
+            target,
+            time.time_ns(),
+            clients=self._clients,
+            known=known,
+            sessions=self._sessions,
+        )
+        if request.is_at_door or own_answer(request) is not None:
             return None
         trace = RequestTrace(self._tracer, request) if self._tracer is not None else None
         return Exchange(received, request, self._visits, self._directory, trace)

@@ -6,6 +6,7 @@ git_command          runs git
 git_cache            keeps fetched repositories
 source               what a function consists of
 source_files         which files belong to a source, and which are ignored
+dockerignore         the files that the patterns of a `.dockerignore` leave
 workspaces           what a function needs from the directories around it
 languages            what each language's own files ask for
 language_versions    which Python, Node.js and tools functions get, and which are too old

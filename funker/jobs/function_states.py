@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Any, NamedTuple
 
+from funker.function_names import Environment, Environments
 from funker.health.pace import UNKNOWN, Counts, Pace
 from funker.health.troubles import Trouble, troubles
 from funker.jobs.database import BadStore
@@ -45,12 +46,17 @@ class States(NamedTuple):
     lines: Mapping[str, list[float | None]] = {}
     #: By function and kind of trouble: the functions that have this trouble because of the first.
     affected: Mapping[tuple[str, str], list[str]] = {}
+    environments: Environments = Environments()
 
     def describe(self, name: str, sees: Sees) -> dict[str, Any]:
         """Return a function as JSON, without the names of functions that the asker doesn't see."""
         status, found = self.functions[name], self.troubles.get(name, ())
-        recent = status.recent
+        recent, own = status.recent, self.environments.of(name)
+        preview = (
+            {"preview": own.whole_name, "expires": own.expires} if own and own.is_preview else {}
+        )
         return {
+            **preview,
             "name": name,
             "level": level(found),
             "troubles": [self._shown(name, each, sees) for each in found],
@@ -137,7 +143,8 @@ class FunctionStates:
         for name, theirs in found.items():
             for each in theirs:
                 affected.setdefault((each.cause, each.kind), []).append(name)
-        return States(now, functions, found, dict(paces), self._lines(now), affected)
+        environments = Environments(map(Environment.from_json, status.environments))
+        return States(now, functions, found, dict(paces), self._lines(now), affected, environments)
 
     async def _read_store(
         self, now: float, present: Mapping[str, Present], *, is_whole: bool

@@ -299,6 +299,24 @@ class Cancel(_OneJob):
         return job_json.describe(job)
 
 
+class CancelWaiting(JobsRequest):
+    """Cancel all waiting jobs of functions that have gone, without callbacks."""
+
+    do = "cancel_waiting"
+    functions: tuple[str, ...] = Field(max_length=1000)
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        caller = None if await jobs.sees_all(call.caller) else call.caller
+
+        def cancel(store: Store) -> list[str]:
+            ids = [id for f in self.functions for id in store.ids(f, State.WAITING, caller=caller)]
+            return [id for id in ids if store.cancel(id, time.time())]
+
+        for id in (cancelled := await jobs.store_thread.run(cancel)):
+            jobs.runner.notify_ended(id)
+        return {"cancelled": len(cancelled)}
+
+
 class _ManyJobs(JobsRequest):
     """Jobs by their `ids`, or all jobs of a `function` in a `state`."""
 

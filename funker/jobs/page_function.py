@@ -28,8 +28,9 @@ from funker.jobs.store_thread import StoreThread
 from funker.rpc.call_contents import CallContents
 from funker.rpc.call_encoding import answer, request
 from funker.rpc.call_minutes import MINUTE_S, RECENT_MIN, CallMinute, quantile_ms
-from funker.rpc.errors import CallError, FunctionNotFound, FunkerError
-from funker.rpc.key_permissions import FLEET, JOBS, covers
+from funker.rpc.errors import CallError, FunctionNotFound, FunkerError, Unauthorized
+from funker.rpc.http_tokens import FOR_APP
+from funker.rpc.key_permissions import CONTROL, FLEET, JOBS, covers
 from funker.rpc.loop_transport import LoopTransport
 from funker.rpc.messages import Call, Result
 from funker.rpc.status import CallRecord
@@ -140,8 +141,26 @@ class Invite(PageRequest):
     do = "invite"
     token: str = Field(min_length=1, max_length=200, repr=False)
 
-    async def answer(self, page: Page, asker: Asker) -> object:  # noqa: ARG002
+    async def answer(self, page: Page, asker: Asker) -> object:
+        if self.token.startswith(FOR_APP):
+            raise Unauthorized(f"the key {asker.name} may not invite people to apps")
         code = await page.store_thread.run(lambda store: sign_in_codes.add(store, self.token))
+        return {"code": code}
+
+
+class InviteToApp(PageRequest):
+    """Return a code that signs a key's owner in to an app, once. Only for the command line."""
+
+    do = "invite_to_app"
+    #: The SHA-256 of the key's token.
+    credential: str = Field(pattern="^[0-9a-f]{64}$")
+    lasts: float = Field(gt=0, le=30 * 86_400)
+
+    async def answer(self, page: Page, asker: Asker) -> object:
+        if asker.name not in ("", CONTROL):
+            raise Unauthorized(f"the key {asker.name} may not invite people to apps")
+        text = FOR_APP + self.credential
+        code = await page.store_thread.run(lambda store: sign_in_codes.add(store, text, self.lasts))
         return {"code": code}
 
 
@@ -347,5 +366,5 @@ class NoSuchCall(FunkerError):
 
 
 REQUESTS: Mapping[str, type[PageRequest]] = {
-    kind.do: kind for kind in (Me, Invite, Functions, Function, Calls, OneCall)
+    kind.do: kind for kind in (Me, Invite, InviteToApp, Functions, Function, Calls, OneCall)
 }

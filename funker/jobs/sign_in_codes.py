@@ -1,6 +1,6 @@
-"""Codes for the page: each gives the token of a key once.
+"""Codes for the page and for web apps: each gives a key's token, or its SHA-256, once.
 
-A token is stored for a minute, and only in a form that nobody can read without the code.
+That text is stored only in a form that nobody can read without the code.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ from funker.jobs.schema import metadata
 
 #: Seconds for which a code works, and most codes at a time.
 LASTS_S, MAX_CODES = 60.0, 100
+#: Most codes that work for longer. They don't count as others.
+MAX_INVITATIONS = 10_000
 
 _codes = sa.Table(
     "sign_in_codes",
@@ -26,16 +28,18 @@ _codes = sa.Table(
 )
 
 
-def add(database: Database, token: str) -> str:
-    """Store a token, and return the code for it."""
+def add(database: Database, token: str, lasts: float = LASTS_S) -> str:
+    """Store a token for so many seconds, and return the code for it."""
     code = secrets.token_urlsafe(24)
     row = {"id": _id(code), "sealed": _sealed(token.encode(), code)}
     now = time.time()
     with database.transaction() as connection:
         connection.execute(_codes.delete().where(_codes.c.expires_at < now))
-        newest = sa.select(_codes.c.id).order_by(_codes.c.expires_at.desc()).limit(MAX_CODES - 1)
-        connection.execute(_codes.delete().where(_codes.c.id.not_in(newest)))
-        connection.execute(_codes.insert().values(**row, expires_at=now + LASTS_S))
+        is_long = _codes.c.expires_at > now + LASTS_S
+        kind, most = (is_long, MAX_INVITATIONS) if lasts > LASTS_S else (~is_long, MAX_CODES)
+        newest = sa.select(_codes.c.id).where(kind).order_by(_codes.c.expires_at.desc())
+        connection.execute(_codes.delete().where(kind, _codes.c.id.not_in(newest.limit(most - 1))))
+        connection.execute(_codes.insert().values(**row, expires_at=now + lasts))
     return code
 
 

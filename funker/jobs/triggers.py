@@ -110,11 +110,7 @@ class TriggeredJobs:
             for number, fields in enumerate(events)
         ]
         await self._refresh()
-        reached = self.environments.named(environment)
-        if environment and not reached:
-            hint = "Leave it out for production. An environment exists only with functions."
-            raise SpecError("environment", f"there is no environment {environment}", hint=hint)
-        reached = reached or self.environments.reached_from(call.service, call.caller)
+        reached = self._reached(environment, call)
         hearing = {
             name: triggers
             for name, triggers in self._functions.items()
@@ -149,6 +145,22 @@ class TriggeredJobs:
             }
             for event in read
         ]
+
+    def _reached(self, environment: str, call: Call) -> list[Environment]:
+        """Return the environments that get a publisher's events. Raises `SpecError`."""
+        named = self.environments.named(environment)
+        if environment and not named:
+            hint = "Leave it out for production. An environment exists only with functions."
+            raise SpecError("environment", f"there is no environment {environment}", hint=hint)
+        # Only the key is certain. A caller may claim any service.
+        if (own := self.environments.of(call.caller)) and own.is_preview:
+            if named and own not in named:
+                raise SpecError("environment", f"the events of {own.name} stay there")
+            return [own]
+        if len(named) > 1 and named[0].is_preview:
+            hint = f"Name the project, too: {named[0].whole_name}."
+            raise SpecError("environment", f"several projects have {environment}", hint=hint)
+        return named or self.environments.reached_from(call.service, call.caller)
 
     async def _refresh(self) -> None:
         """Ask the router for new functions, since its own updates are rare."""

@@ -1,7 +1,7 @@
 // All functions: those that need somebody first, each with the reason in a sentence.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { useAnswer } from "./api.js";
-import { count, duration, percent, rate } from "./figures.js";
+import { count, duration, percent, rate, until } from "./figures.js";
 import { html } from "./html.js";
 import { NothingYet } from "./nothing-yet.js";
 import { Spark } from "./spark.js";
@@ -49,10 +49,10 @@ export function FunctionsPage({ me }) {
   const all = value.functions;
   if (!all.length) return me.may.all ? html`<${None} />` : html`<h1>Functions</h1><p class="empty">Your key may call none of them.</p>`;
   const wanted = filter.toLowerCase();
-  const fits = (it) => it.name.toLowerCase().includes(wanted) || it.troubles.some((each) => each.says.toLowerCase().includes(wanted));
-  const found = (wanted ? all.filter(fits) : [...all]).sort(ORDERS[order]);
+  const fits = (it) => it.name.toLowerCase().includes(wanted) || it.preview?.toLowerCase() === wanted || it.troubles.some((each) => each.says.toLowerCase().includes(wanted));
+  const found = (wanted ? all.filter(fits) : withPreviewsAsOne(all, setFilter)).sort(ORDERS[order]);
   const open = (event) => {
-    if (event.key === "Enter" && found.length) location.hash = `#/function/${found[0].name}`;
+    if (event.key === "Enter" && found.length && !found[0].show) location.hash = `#/function/${found[0].name}`;
   };
   return html`
     <div class="head">
@@ -66,6 +66,24 @@ export function FunctionsPage({ me }) {
     ${found.length
       ? html`<${Table} found=${found} order=${order} setOrder=${setOrder} />`
       : html`<p class="empty">No function has “${filter}” in its name or state.</p>`}`;
+}
+
+// Ten previews mustn't hide production. Each is one line at the end, which opens to show its functions.
+function withPreviewsAsOne(all, setFilter) {
+  const groups = new Map();
+  for (const it of all) if (it.preview) groups.set(it.preview, [...(groups.get(it.preview) ?? []), it]);
+  const lines = [...groups].map(([name, functions]) => {
+    const sum = (figure) => functions.reduce((total, it) => total + it[figure], 0);
+    const troubled = functions.filter(isTroubled), { expires } = functions[0];
+    const says = `${sum("wanted") ? "Preview" : "Preview, asleep"}${expires ? `. Goes ${until(expires)}` : ""}`;
+    const troubles = troubled.map((it) => ({ level: it.level, cause: it.name, says: `${it.troubles[0].says}: ${it.name}` }));
+    return {
+      ...Object.fromEntries(["rate", "calls", "errors", "running", "wanted"].map((figure) => [figure, sum(figure)])),
+      name, line: [], level: troubled[0]?.level ?? (sum("wanted") ? "ok" : "idle"), show: () => setFilter(name),
+      troubles: [...troubles, { level: "soft", says }],
+    };
+  });
+  return [...all.filter((it) => !it.preview), ...lines];
 }
 
 function headline(all) {
@@ -104,7 +122,9 @@ function Row({ it, place }) {
   const isSlow = it.troubles.some((each) => each.kind === "slow");
   return html`
     <div role="row" aria-rowindex=${place} class="row is-${it.level}">
-      <span role="cell" class="name"><a href="#/function/${it.name}" title=${it.name}>${it.name}</a></span>
+      <span role="cell" class="name">${it.show
+        ? html`<button class="plain" title="Show the functions of ${it.name}" onClick=${it.show}>${it.name}</button>`
+        : html`<a href="#/function/${it.name}" title=${it.name}>${it.name}</a>`}</span>
       <span role="cell" class="state"><${States} troubles=${it.troubles} /></span>
       <span role="cell" class="rate">${it.rate ? rate(it.rate) : "–"}</span>
       <span role="cell" class="errors ${it.errors && it.level === "bad" ? "failing" : ""}">${it.errors ? percent(share(it)) : it.calls ? "0" : "–"}</span>

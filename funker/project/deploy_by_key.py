@@ -1,4 +1,4 @@
-"""Deploys without the swarm's engine, with a key that may call `funker.fleet:deploy`.
+"""Deploys without the swarm's engine, with a key that may call `funker.fleet:deploy` or `:preview`.
 
 Any other engine can build the images. A registry passes them on to the swarm.
 """
@@ -6,7 +6,8 @@ Any other engine can build the images. A registry passes them on to the swarm.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
 
 from funker.backends.base import Backend, Deployment
 from funker.backends.errors import DeployFailed
@@ -16,12 +17,13 @@ from funker.progress import announce, steps_of
 from funker.project.deployer import TakenBack, about_of, of_image
 from funker.project.reader import Wanted
 from funker.rpc.call_encoding import answer, request
-from funker.rpc.errors import FunctionError, Unauthorized
+from funker.rpc.errors import FunctionError, FunctionNotFound, Unauthorized
 from funker.rpc.fallback import open_transport
 from funker.rpc.key_files import keys_in
-from funker.rpc.key_permissions import DEPLOY
+from funker.rpc.key_permissions import DEPLOY, PREVIEW
 from funker.spec import FunctionConfig, SpecError
-from funker.spec.version_history import About
+from funker.spec.own_names import is_preview
+from funker.spec.version_history import NOTHING_SAID, About
 
 #: Seconds for a deploy. Nodes may have to pull an image.
 _PATIENCE_S = 600.0
@@ -36,8 +38,8 @@ class KeyDeployer:
         *,
         workshop: Callable[[], Backend],
         environ: Mapping[str, str],
-        about: About,
-        is_named: bool,
+        about: About = NOTHING_SAID,
+        is_named: bool = False,
         update: bool = False,
     ) -> None:
         """`workshop` opens the backend that builds. Raises `FunkerError` for an invalid key
@@ -55,14 +57,18 @@ class KeyDeployer:
 
     def deploy(self, wanted: Wanted) -> Deployment:
         """Raises `TakenBack`, or another `FunkerError`."""
-        if wanted.contents:
-            kind, name = next(iter(wanted.contents))
+        used = {("secret", each.source) for each in wanted.config.secrets}
+        used |= {("config", each.source) for each in wanted.config.configs}
+        if own := used & {*wanted.contents}:
+            kind, name = min(own)
             hint = (
                 "Write `external: true` here. An operator creates it and deploys the function once."
             )
             raise SpecError(kind, f"the content of {name} can't be deployed with a key", hint=hint)
         with steps_of(wanted.name):
-            source = open_source(wanted.config, update=self._update) if wanted.config.source else None
+            source = (
+                open_source(wanted.config, update=self._update) if wanted.config.source else None
+            )
             config, image_name = self._of_image(wanted.config, source)
         warnings = warnings_of(wanted.config, source)
         fields = {
@@ -77,19 +83,31 @@ class KeyDeployer:
             "wait": True,
         }
         announce(f"{config.name}: the controller deploys it")
-        call = request(DEPLOY, json.dumps(fields, default=str).encode(), timeout=_PATIENCE_S)
+        done = self._ask(PREVIEW if is_preview(config.labels) else DEPLOY, fields)
+        return Deployment(**{**done, "warnings": (*done["warnings"], *warnings)})
+
+    def remove_preview(self, whole_name: str, keep: Sequence[str] = ()) -> dict[str, list[str]]:
+        """Return the answer of `RmPreview`. Raises `FunkerError`."""
+        return self._ask(PREVIEW, {"do": "rm", "environment": whole_name, "keep": keep})
+
+    def _ask(self, part: str, fields: Mapping[str, Any]) -> dict[str, Any]:
+        call = request(part, json.dumps(fields, default=str).encode(), timeout=_PATIENCE_S)
         try:
-            done = answer(self._router.run(call))
+            return dict(answer(self._router.run(call)))
         except FunctionError as error:
             is_kept = error.exception_type == TakenBack.__name__
             raised = TakenBack if is_kept else DeployFailed
             raise raised(error.message, hint=error.hint) from None
-        return Deployment(**{**done, "warnings": (*done["warnings"], *warnings)})
+        except FunctionNotFound as error:
+            error.hint = "The controller may be older than this command: run `funker up` there."
+            raise
 
     def close(self) -> None:
         self._router.close()
 
-    def _of_image(self, config: FunctionConfig, source: Source | None) -> tuple[FunctionConfig, str]:
+    def _of_image(
+        self, config: FunctionConfig, source: Source | None
+    ) -> tuple[FunctionConfig, str]:
         """Build the image. Return the function with it, and the image's name for people."""
         if source is None:
             return config.changed(base=None, registry=None), config.image or ""

@@ -28,13 +28,13 @@ from funker.project.contents import with_contents
 from funker.project.reader import Project, Wanted
 from funker.rpc.errors import FunctionNotFound, FunkerError
 from funker.rpc.status import RouterStatus
-from funker.spec import Config, FunctionConfig, FunctionSpec, Secret
+from funker.spec import Config, FunctionConfig, FunctionSpec, Secret, previews
 from funker.spec.canary import as_canary
 from funker.spec.content import Kind
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_own
 from funker.spec.own_names import LABEL as OWN_NAMES
-from funker.spec.own_names import PROJECT_LABEL
+from funker.spec.own_names import PROJECT_LABEL, is_preview
 from funker.spec.parameters import LABEL as SIGNATURE
 from funker.spec.settings_as_written import Difference, differences, written
 from funker.spec.version_history import NOTHING_SAID, About, find_given_up, is_same
@@ -113,7 +113,9 @@ class Deployer:
         spec, _ = self._spec(wanted, source)
         return spec
 
-    def deploy_spec(self, spec: FunctionSpec, checks: Sequence[str] = (), about: About | None = None) -> Deployment:
+    def deploy_spec(
+        self, spec: FunctionSpec, checks: Sequence[str] = (), about: About | None = None
+    ) -> Deployment:
         """Deploy a spec. Raises as `deploy`."""
         seen = Seen(self.before.get(spec.name), self.is_guarded)
         self._require_own(spec, seen.spec)
@@ -123,7 +125,9 @@ class Deployer:
         self._check(spec, seen)
         return self._carry_out(spec, seen, checks, about or self.about)
 
-    def _carry_out(self, spec: FunctionSpec, seen: Seen, checks: Sequence[str], about: About) -> Deployment:
+    def _carry_out(
+        self, spec: FunctionSpec, seen: Seen, checks: Sequence[str], about: About
+    ) -> Deployment:
         """Replace the function, after any checks, or give a canary a share of the calls."""
         tried = canary_of(spec.name)
         is_canary = bool(self.share) and seen.spec is not None
@@ -224,7 +228,15 @@ class Deployer:
         ]
 
     def _require_own(self, spec: FunctionSpec, before: FunctionSpec | None) -> None:
-        """Raises `NameTaken` for another project's function, unless the user named the function."""
+        """Raises `NameTaken` for another project's function, unless the user named the function.
+
+        A preview never takes the place of another function.
+        """
+        if before and is_preview(spec.labels):
+            whose = before.labels.get(PROJECT_LABEL, "no project")
+            if whose != spec.labels[PROJECT_LABEL]:
+                hint = "Name previews by the numbers of their requests, which never collide."
+                raise NameTaken(f"{spec.name} belongs to {whose}", hint=hint)
         whose, mine = (
             each.labels.get(PROJECT_LABEL, "").partition("/")[0] if each else ""
             for each in (before, spec)
@@ -267,8 +279,11 @@ class Deployer:
         labels = wanted.config.labels | last_deploy.label(wanted.settings)
         if wanted.project:
             labels[PROJECT_LABEL] = wanted.project
+        config = wanted.config.changed(labels=labels)
+        if config.address and is_preview(labels):
+            config = config.changed(**previews.at(config.address, self.backend.preview_host()))
         config, new = with_contents(
-            wanted.config.changed(labels=labels),
+            config,
             wanted.contents,
             self._keep,
             source,

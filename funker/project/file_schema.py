@@ -63,6 +63,11 @@ def schema() -> dict[str, Any]:
             "context": {"type": "string", "description": "The docker context of the swarm."},
             "suffix": {"type": "string", "description": "Appended to the functions' names."},
             "shared": _LIST | {"description": "Functions used from production."},
+            "expires": {
+                "type": "string",
+                "description": "How long the environment stays after its last deploy: 14d, never.",
+            },
+            "cleanup": {"type": "string", "description": "The function to call before removal."},
             "defaults": settings,
             "functions": functions,
         },

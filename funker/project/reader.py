@@ -11,6 +11,7 @@
 
 Settings are applied in this order; later ones win: the defaults, the file in the function's own
 directory, the function's entry, the environment's defaults, its entry there, and options.
+A preview, like `preview/42`, has the settings of the entry `preview`, if there is one.
 docs/guides/projects.md explains the file to users.
 """
 
@@ -20,15 +21,17 @@ import difflib
 import json
 import os
 import re
+import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Annotated, Any, NamedTuple, TypeVar
 
-from pydantic import Field
+from pydantic import BeforeValidator, Field
 
 from funker.function_settings import SETTINGS, field_of
 from funker.images.source_address import is_git
+from funker.project import preview_settings
 from funker.project.contents import Content, contents_of
 from funker.project.document import Document, FileError, Path_
 from funker.project.layers import Fields, merged, parse_item
@@ -40,6 +43,7 @@ from funker.spec import (
     SpecError,
     Triggers,
     parse_env_file,
+    previews,
 )
 from funker.spec.attachments import Config, Mount, Network, Secret, Value, nearest
 from funker.spec.dotenv import parse_dotenv
@@ -48,7 +52,7 @@ from funker.spec.own_names import OwnNames, is_in
 from funker.spec.settings_as_written import settled
 from funker.spec.substitution import substituted
 from funker.spec.text_files import MAX_SETTINGS, read_text
-from funker.spec.values import check_name
+from funker.spec.values import MAX_LIFE_S, check_name, parse_duration
 
 #: Part of a text that may be empty on purpose.
 _HAS_DEFAULT = re.compile(r"\$\{\w+:?[-+]")
@@ -65,6 +69,10 @@ V = TypeVar("V", bound=Value)
 _PARTS: dict[str, type[Value]] = {"scale": ScalePolicy, "calls": CallPolicy, "triggers": Triggers}
 
 
+def _life(text: str) -> float:
+    return 0.0 if text == "never" else parse_duration(text, field="expires", most=MAX_LIFE_S)
+
+
 class _Environment(Value):
     """The settings of one environment."""
 
@@ -74,6 +82,10 @@ class _Environment(Value):
     suffix: str = ""
     #: Functions without a copy in this environment. Calls reach production's.
     shared: tuple[str, ...] = ()
+    #: Seconds from the last deploy to the removal. 0: never. None: as usual.
+    expires: Annotated[float | None, BeforeValidator(_life)] = None
+    #: The function to call before the removal. Only environments that name it have it.
+    cleanup: str = ""
     defaults: dict[str, Any] | None = None
     functions: dict[str, Any] = Field(default_factory=dict)
 
@@ -119,6 +131,12 @@ class Project(NamedTuple):
     functions: tuple[Wanted, ...]
     #: Problems that aren't errors, such as variables that aren't set.
     warnings: tuple[str, ...]
+    #: The label of the functions, in an environment with a suffix.
+    own_names: OwnNames | None = None
+
+    @property
+    def is_preview(self) -> bool:
+        return bool(self.own_names and self.own_names.branch)
 
     def has_deployed(self, function: FunctionSpec) -> bool:
         """Whether the function belongs to the project, in this environment.
@@ -188,35 +206,47 @@ def read_project(
     path: Path, environ: Mapping[str, str], *, environment: str = "", flags: Fields | None = None
 ) -> Project:
     """Read a project, optionally in an environment. Raises `FileError`, `TextError`."""
-    document, variables = _open(path, environ)
+    entry, branch = _entry_and_branch(environment, path)
+    slug = previews.slug(branch) if branch else ""
+    document, variables = _open(path, {**environ, "FUNKER_PREVIEW": slug})
     file = _model(document, _File, ())
     if file.name:
         _named(document, ("name",), file.name)
+    elif branch:
+        raise FileError(f"{path}: previews need the project's name", hint="Add one: `name: shop`.")
     place: Path_ = ()
     around = _Environment()
-    if environment:
-        if environment not in file.environments:
-            hint = _near(environment, file.environments)
-            raise FileError(f"{path} has no environment {environment}", hint=hint)
-        place = ("environments", environment)
-        around = _model(document, _Environment, place)
-        for key in around.functions:
-            if key not in file.functions:
-                where = (*place, "functions", key)
-                hint = _near(key, file.functions)
-                raise document.mistake(where, "the project has no such function", hint=hint)
-        _check_shared(document, (*place, "shared"), file, around)
-        _check_suffix(document, (*place, "suffix"), around.suffix)
+    if environment and (entry in file.environments or entry != previews.PREVIEW):
+        place = ("environments", entry)
+        around = _environment(document, file, entry)
+    is_production = entry == previews.PREVIEW and not (around.suffix or around.context)
+    if not branch and (is_production or entry != environment):  # a variable may be empty
+        hint = f"Write `--environment {entry}/BRANCH`."
+        raise FileError(f"{path}: which branch's {entry}?", hint=hint)
+    if branch:
+        life = previews.LIFE_S if around.expires is None else around.expires
+        around = around.model_copy(update={"suffix": f"{around.suffix}-{slug}", "expires": life})
+    for name in ("shared", "expires", "cleanup"):
+        if getattr(around, name) and not around.suffix:
+            problem = "without a `suffix` the environment's functions are production's"
+            hint = f"Remove `{name}`, or add a `suffix`."
+            raise document.mistake((*place, name), problem, hint=hint)
+    # Production must never have the function that drops a database.
+    cleanups = [
+        each.get("cleanup") for each in file.environments.values() if isinstance(each, dict)
+    ]
+    left_out = {*around.shared, *(str(name) for name in cleanups if name != around.cleanup)}
     names = OwnNames(
-        file.name,
-        environment,
-        around.suffix,
-        names=tuple(sorted(file.functions.keys() - {*around.shared})),
+        *(file.name, environment, around.suffix),
+        names=tuple(sorted(file.functions.keys() - left_out)),
         shared=tuple(sorted(around.shared)),
+        branch=branch,
+        expires=previews.end_of(around.expires or 0, time.time()),
+        cleanup=around.cleanup,
     )
     label = "/".join(filter(None, (file.name, environment))) if file.name else ""
-    owner = label.replace("/", "-")
-    if (*place, "suffix") in document.templates:  # each branch may have other contents
+    owner = f"{file.name}-{entry}" if branch else label.replace("/", "-")
+    if branch or (*place, "suffix") in document.templates:  # each branch may have other contents
         owner += around.suffix
     contents = {
         **contents_of(document, "secret", variables, owner),
@@ -225,8 +255,9 @@ def read_project(
     functions = []
     warnings: list[str] = []
     addresses: dict[Address, str] = {}
+    hosts: dict[str, str] = {}
     for key in file.functions:
-        if key in around.shared:
+        if key in left_out:
             continue
         layers = [_Layer(document, ("defaults",)), _Layer(document, ("functions", key))]
         if place:
@@ -241,6 +272,14 @@ def read_project(
             settings.insert(1, layers[1].settings(beside))
             warnings += _warnings(its, beside)
         fields = merged(*settings, flags or {})
+        if branch:
+            at = len(settings) - (2 if place else 0)
+            production, own_settings = merged(*settings[:at]), [*settings[at:], flags or {}]
+            warnings += _of_production(key, production, own_settings, layers[:at])
+            _checked(key, merged(production, *own_settings), layers)
+            base = preview_settings.in_preview(production, (*names.names, *names.shared))
+            fields = merged(base, *own_settings)
+            fields |= previews.host_setting(key + around.suffix, fields, own_settings, hosts)
         _named(document, ("functions", key), key)
         _named(document, (*place, "suffix"), key + around.suffix)
         config = _checked(key + around.suffix, fields, layers)
@@ -261,17 +300,81 @@ def read_project(
         around.shared,
         tuple(functions),
         tuple(dict.fromkeys([*_warnings(document, variables, place), *warnings])),
+        names if around.suffix else None,
     )
 
 
-def _check_shared(document: Document, path: Path_, file: _File, around: _Environment) -> None:
-    for key in around.shared:
+def whole_name(environment: str, path: Path | None) -> str:
+    """Return a name like `shop/preview/42`, or "" for a plain environment of the file.
+
+    The branch and its file may be gone, so at most the project's name is read. Raises `FileError`.
+    """
+    first, content = environment.partition("/")[0], _top_of(path)
+    entries = content.get("environments") or ()
+    if first == environment or environment in entries:
+        return ""
+    if first != previews.PREVIEW and first not in entries:
+        return environment
+    if not content.get("name"):
+        hint = f"Name the project, too: `--environment shop/{environment}`."
+        raise FileError(f"which project's {environment}?", hint=hint)
+    return f"{content['name']}/{environment}"
+
+
+def _top_of(path: Path | None) -> dict[str, Any]:
+    """Return what can be read of a project's file."""
+    try:
+        content = _open(path, os.environ)[0].content if path else None
+    except FileError:
+        return {}
+    return content if isinstance(content, dict) else {}
+
+
+def _entry_and_branch(environment: str, path: Path) -> tuple[str, str]:
+    """Divide `preview/42`, unless the file has an environment with exactly this name."""
+    if "/" not in environment or environment in (_top_of(path).get("environments") or ()):
+        return environment, ""
+    entry, _, branch = environment.partition("/")
+    return entry, branch if branch.strip() else ""
+
+
+def _environment(document: Document, file: _File, entry: str) -> _Environment:
+    """Return the settings of an environment. Raises `FileError`."""
+    if entry not in file.environments:
+        hint = _near(entry, file.environments)
+        raise FileError(f"{document.path} has no environment {entry}", hint=hint)
+    place = ("environments", entry)
+    around = _model(document, _Environment, place)
+    for key in around.functions:
         if key not in file.functions:
+            where, hint = (*place, "functions", key), _near(key, file.functions)
+            raise document.mistake(where, "the project has no such function", hint=hint)
+    for name, key in [*(("shared", key) for key in around.shared), ("cleanup", around.cleanup)]:
+        if key and key not in file.functions:
             hint = _near(key, file.functions)
-            raise document.mistake(path, f"the project has no function {key}", hint=hint)
-    if around.shared and not around.suffix:
-        problem = "without a `suffix` the environment's functions are production's"
-        raise document.mistake(path, problem, hint="Remove `shared`, or add a `suffix`.")
+            raise document.mistake((*place, name), f"the project has no function {key}", hint=hint)
+    _check_suffix(document, (*place, "suffix"), around.suffix)
+    return around
+
+
+def _of_production(
+    key: str, production: Fields, own: Sequence[Fields], layers: list[_Layer]
+) -> list[str]:
+    """Return a warning about production's variables in a preview.
+
+    Raises `FileError` for production's secrets and volumes, unless the preview names its own.
+    """
+    for field in preview_settings.PRODUCTIONS:
+        if production.get(field) and not any(field in each for each in own):
+            hint = (
+                "Say what previews get, or `null`: `environments: {preview: {functions: "
+                f"{{{key}: {{{field}: ...}}}}}}}}`."
+            )
+            error = SpecError(field, f"a preview doesn't get production's {field}", hint=hint)
+            raise _placed(error, layers, (field,))
+    if not (same := ", ".join(preview_settings.risky_variables(production, merged(*own)))):
+        return []
+    return [f"{key} has production's {same}. Set or repeat it in the environment's entry"]
 
 
 def _check_suffix(document: Document, path: Path_, suffix: str) -> None:

@@ -14,6 +14,8 @@ former_keys     the keys of removed functions, while their replicas leave (pure)
 fleet_function  the function `funker.fleet`: functions for programs and people without the engine
 deployers_settings
                 the settings open to a deploy through `funker.fleet` (pure)
+preview_rights  what a key for previews may deploy (pure)
+expiry          removes environments whose time is over
 
 New versions of a function:
 

@@ -40,16 +40,19 @@ from funker.backends.errors import NoPolicy, Overtaken
 from funker.function_names import canary_of
 from funker.images.runtime import program_version
 from funker.progress import steps_of
+from funker.project import deployed_environment
+from funker.reconciler import preview_rights
 from funker.reconciler.deployers_settings import settings_said, with_operators
 from funker.reconciler.router_link import own_keys
 from funker.rpc.errors import FunctionNotFound, FunkerError, Unauthorized
 from funker.rpc.key_files import ROUTER_NAME, ROUTER_PORT
-from funker.rpc.key_permissions import DEPLOY, FLEET
+from funker.rpc.key_permissions import CONTROL, DEPLOY, FLEET, PREVIEW, covers_previews
 from funker.rpc.messages import Call
 from funker.rpc.platform_function import PlatformFunction
 from funker.spec import FunctionConfig, FunctionSpec, SpecError, Triggers
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.labels import write_policies
+from funker.spec.own_names import is_preview
 from funker.spec.request import Request, read_request
 from funker.spec.values import rfc3339
 from funker.spec.version_history import MAX_MESSAGE, About, Version, given_up, rollback_target
@@ -140,14 +143,13 @@ class FleetFunction:
 
     async def __call__(self, call: Call) -> object:
         """Handle a call, for `PlatformFunction`. Raises `FunkerError`."""
-        may = {Deploy.do: Deploy} if call.function == DEPLOY else REQUESTS
-        kind, fields = read_request(call, may)
+        kind, fields = read_request(call, PARTS.get(call.function, REQUESTS))
         if kind.is_deployers and not self.remote_deploy:
             raise Unauthorized(
                 f"{kind.do}: this control plane doesn't allow that by a call",
                 hint="`funker up --remote-deploy` allows it to callers of funker.fleet.",
             )
-        if kind in (Deploy, Rollback):
+        if "by" in kind.model_fields:
             fields["by"] = call.caller
         request = kind(**fields)
         return await asyncio.get_running_loop().run_in_executor(self._threads, request.answer, self)
@@ -195,6 +197,20 @@ class FleetFunction:
         with contextlib.suppress(TimeoutError):
             deploy.image.result(IMAGE_S)
         return deploy
+
+    def require_previews(self, caller: str, whole_name: str) -> None:
+        """Raises `Unauthorized` unless the caller's key is for the previews of this project."""
+        project, keys = whole_name.partition("/")[0], self.backend.keys()
+        grants = [key.call for key in keys if key.name == caller]
+        grants += [
+            spec.may_call for name, spec in self.backend.deployed().items() if name == caller
+        ]
+        is_allowed = grants and all(covers_previews(each, project) for each in grants)
+        if not is_allowed and caller not in ("", CONTROL):
+            raise Unauthorized(
+                f"the key {caller} isn't for previews of {project}",
+                hint=f"`funker keys create NAME --call {PREVIEW}:{project}` makes one.",
+            )
 
     def withdraw(self, name: str) -> None:
         if (deploy := self.deploys.pop(name, None)) is not None:
@@ -246,7 +262,7 @@ def open_fleet_function(environ: Mapping[str, str], backend: Backend) -> FleetFu
 
 
 def serve(environ: Mapping[str, str], answers: FleetFunction) -> list[PlatformFunction]:
-    """Serve `funker.fleet` at FUNKER_ROUTER, and its part for callers who may only deploy.
+    """Serve `funker.fleet` at FUNKER_ROUTER, and its parts for callers with fewer rights.
 
     The router's own key is used, as in `open_link`. Raises `FunkerError`.
     """
@@ -254,7 +270,7 @@ def serve(environ: Mapping[str, str], answers: FleetFunction) -> list[PlatformFu
     keys = own_keys(environ)
     return [
         PlatformFunction(name, answers, router=router, keys=keys, slots=SLOTS)
-        for name in (FLEET, DEPLOY)
+        for name in (FLEET, *PARTS)
     ]
 
 
@@ -431,17 +447,58 @@ class Deploy(FleetRequest):
         said = settings_said(self.said, told, config)
         return Wanted(config.name, config.changed(base=base), said, self.project)
 
+    def allowed(self, fleet: FleetFunction) -> FunctionConfig:
+        """Return the function as the caller may deploy it. Raises `FunkerError`."""
+        runs = fleet.backend.deployed().get(self.config.name)
+        return with_operators(self.config, runs, fleet.backend.secrets(of_deployers=True))
+
     def answer(self, fleet: FleetFunction) -> object:
-        name, backend = self.config.name, fleet.backend
-        own = backend.secrets(of_deployers=True)
-        config = with_operators(self.config, backend.deployed().get(name), own)
-        there = backend.functions()
+        name, config, there = self.config.name, self.allowed(fleet), fleet.backend.functions()
         require_free(config, there)  # now, since the deploy itself may fail after the answer
         created = all(each.name != name for each in there)
         deploy = fleet.begin(self, config)
         if self.wait:
             return asdict(deploy.replicas.result())
         return {"name": name, "created": created}
+
+
+class DeployPreview(Deploy):
+    """Deploy a function of the preview `project`, like `shop/preview/42`."""
+
+    def allowed(self, fleet: FleetFunction) -> FunctionConfig:
+        fleet.require_previews(self.by, self.project)
+        return preview_rights.with_rights(
+            self.config,
+            self.project,
+            there=fleet.functions(),
+            secrets=fleet.backend.secrets(),
+            domain=fleet.backend.preview_host(),
+            now=time.time(),
+        )
+
+
+class RmPreview(FleetRequest):
+    """Remove a preview's functions, except those in `keep`.
+
+    Returns the `removed` ones, `warnings`, and the `urls` of the others.
+    """
+
+    do = "rm"
+    is_deployers = True
+    environment: str = Field(pattern=r"^[^/]+/[^/]+/.+$")
+    keep: tuple[str, ...] = ()
+    by: str = ""
+
+    def answer(self, fleet: FleetFunction) -> object:
+        fleet.require_previews(self.by, self.environment)
+        for name, deploy in [*fleet.deploys.items()]:
+            if deploy.request.project == self.environment and name not in self.keep:
+                fleet.withdraw(name)
+        found = deployed_environment.functions_of(self.environment, fleet.backend.deployed())
+        found = {name: spec for name, spec in found.items() if is_preview(spec.labels)}
+        warnings = deployed_environment.remove(fleet.backend, found, keep=self.keep)
+        urls = deployed_environment.urls(fleet.backend, self.environment) if self.keep else []
+        return {"removed": sorted(found.keys() - {*self.keep}), "warnings": warnings, "urls": urls}
 
 
 class Rm(_OfOne):
@@ -509,6 +566,11 @@ REQUESTS: Mapping[str, type[FleetRequest]] = {
         *(Info, Ls, Inspect, Logs, Nodes, Scale, Versions, Rollback, Deploy, Rm),
         *(Secrets, SecretSet, SecretRm),
     )
+}
+#: The requests to the parts of `funker.fleet` that a key may have alone.
+PARTS: Mapping[str, Mapping[str, type[FleetRequest]]] = {
+    DEPLOY: {Deploy.do: Deploy},
+    PREVIEW: {DeployPreview.do: DeployPreview, RmPreview.do: RmPreview},
 }
 
 

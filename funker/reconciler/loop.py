@@ -36,6 +36,7 @@ from funker.reconciler.commands import (
     TellOperator,
     WithdrawCanary,
 )
+from funker.reconciler.expiry import Expiry
 from funker.reconciler.planner import Planner
 from funker.reconciler.router_link import Link, RouterSilent, open_link
 from funker.rpc import process_log
@@ -80,7 +81,9 @@ class Reconciler:
         end_canary: EndCanary,
         coming: BeingDeployed = lambda: (),
         jobs_problem: JobsProblem = lambda: None,
+        on_look: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
     ) -> None:
+        self._on_look = on_look
         self._fleet = fleet
         self._jobs_problem = jobs_problem
         self._end_canary = end_canary
@@ -175,6 +178,7 @@ class Reconciler:
         self._planner.keys = await self._run_in(self._fleet_thread, self._fleet.keys)
         self._planner.lose_nodes(self._fleet.lost_nodes(), time.monotonic())
         self._engine.answered()
+        self._on_look(observed)
         await self._ask(self._planner.see(observed, time.monotonic()))
 
     async def _ask(self, commands: Sequence[Command] = ()) -> None:
@@ -290,7 +294,12 @@ async def _serve() -> None:
         end_canary = partial(canary_release.carry_out, backend)
         answers = fleet_function.open_fleet_function(os.environ, backend)
         reconciler = Reconciler(
-            fleet, open_link(os.environ), end_canary, answers.coming, backend.jobs_problem
+            fleet,
+            open_link(os.environ),
+            end_canary,
+            answers.coming,
+            backend.jobs_problem,
+            Expiry(backend).see,
         )
         services = fleet_function.serve(os.environ, answers)
     except FunkerError as error:

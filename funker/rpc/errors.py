@@ -265,7 +265,8 @@ class RouterUnavailable(CallError):
 
 
 #: The class of each code.
-CODES: dict[str, type[CallError]] = {cls.code: cls for cls in (*CallError.__subclasses__(), BadRequest)}
+CODES: dict[str, type[CallError]] = {cls.code: cls for cls in CallError.__subclasses__()}
+CODES[BadRequest.code] = BadRequest
 
 
 def call_error(code: str, message: str, **details: Any) -> CallError:

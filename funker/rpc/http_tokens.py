@@ -16,6 +16,8 @@ except ImportError:  # before Python 3.12
 
 #: Begins each token, so that a gateway can tell tokens of Funker from those of web apps.
 TOKEN_PREFIX = "funker_"  # noqa: S105 - no secret
+#: Begins what a code for an app stands for. The SHA-256 of a token follows.
+FOR_APP = "app:"
 
 
 def http_token(secret: str) -> str:

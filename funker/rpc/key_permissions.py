@@ -18,6 +18,8 @@ RESERVED = "funker."
 #: deploys.
 FLEET = f"{RESERVED}fleet"
 DEPLOY = f"{FLEET}:deploy"
+#: The part that only deploys and removes previews: of all projects, or with `:shop` of one.
+PREVIEW = f"{FLEET}:preview"
 #: Stores and runs jobs.
 JOBS = f"{RESERVED}jobs"
 #: Stores jobs from HTTP. Open to all, because a job may do no more than its caller.
@@ -102,11 +104,21 @@ def covers(patterns: Sequence[str], function: str) -> bool:
     """Whether a pattern matches the function, or the whole for a part like
     `funker.fleet:deploy`."""
     whole = function.partition(":")[0]
+    if function == PREVIEW and any(
+        each == DEPLOY or each.startswith(f"{PREVIEW}:") for each in patterns
+    ):
+        return True  # the reconciler asks `covers_previews`
     return any(
         fnmatchcase(function, pattern) or fnmatchcase(whole, pattern)
         for pattern in patterns
         if is_reserved(pattern) or not is_reserved(function)
     )
+
+
+def covers_previews(patterns: Sequence[str], project: str) -> bool:
+    """Whether the patterns allow the previews of this project."""
+    whole = [each for each in patterns if not each.startswith(f"{PREVIEW}:")]
+    return covers(whole, PREVIEW) or covers(patterns, f"{PREVIEW}:{project}")
 
 
 def function_key(name: str, public: str, may_call: Sequence[str]) -> Key:

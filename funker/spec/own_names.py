@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import json
+import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -31,9 +32,27 @@ class OwnNames(NamedTuple):
     names: tuple[str, ...]
     #: Names in funker.yaml that mean production's functions.
     shared: tuple[str, ...] = ()
+    #: The branch of a preview. Empty: the environment is none.
+    branch: str = ""
+    #: The Unix time at which the environment is removed, unless it is deployed again. 0: never.
+    expires: int = 0
+    #: The name in funker.yaml of the function to call before the removal.
+    cleanup: str = ""
+
+    @property
+    def whole_name(self) -> str:
+        """Like `shop/preview/42`."""
+        return f"{self.project}/{self.environment}".lstrip("/")
+
+    @property
+    def end(self) -> float:
+        return self.expires or math.inf
 
     def label(self) -> dict[str, str]:
-        return {LABEL: json.dumps(self._asdict(), separators=(",", ":"))}
+        # Without the later fields, the label of an earlier release stays as it is.
+        later = ("branch", "expires", "cleanup")
+        fields = {name: each for name, each in self._asdict().items() if each or name not in later}
+        return {LABEL: json.dumps(fields, separators=(",", ":"))}
 
     def variable(self) -> dict[str, str]:
         """Return the variable for replicas that call each other without a router."""
@@ -81,6 +100,8 @@ def environments(functions: Mapping[str, Mapping[str, str]]) -> list[Environment
             each.names.update(content.names)
             each.shared.update(content.shared)
             each.functions.add(function)
+            each.is_preview = each.is_preview or bool(content.branch)
+            each.end = max(each.end, content.end)
         elif project := labels.get(PROJECT_LABEL):
             others.append((function, *project.partition("/")[::2]))
     for (owner, name, suffix), each in found.items():
@@ -90,7 +111,9 @@ def environments(functions: Mapping[str, Mapping[str, str]]) -> list[Environment
         each.functions |= {one for one in before if _has_suffix(one, suffix, each.names)}
     return [
         Environment(
-            name, suffix, frozenset(each.names - each.shared), frozenset(each.functions), owner
+            *(name, suffix, frozenset(each.names - each.shared), frozenset(each.functions), owner),
+            is_preview=each.is_preview,
+            expires=0 if each.end == math.inf else int(each.end),
         )
         for (owner, name, suffix), each in found.items()
     ]
@@ -101,6 +124,8 @@ class _Found:
     names: set[str] = field(default_factory=set)
     shared: set[str] = field(default_factory=set)
     functions: set[str] = field(default_factory=set)
+    is_preview: bool = False
+    end: float = 0.0
 
 
 def with_own_names(keys: Iterable[Key], environments: Iterable[Environment]) -> list[Key]:
@@ -118,8 +143,15 @@ def with_own_names(keys: Iterable[Key], environments: Iterable[Environment]) -> 
 def _patterns(patterns: Sequence[str], environment: Environment) -> tuple[str, ...]:
     meant = [name for name in environment.names if covers(patterns, name)]
     others = [pattern for pattern in patterns if pattern not in environment.names]
-    own = (name + environment.suffix for name in sorted(meant))
+    own = [name + environment.suffix for name in sorted(meant)]
+    if environment.is_preview:  # with the branch `mail`, `send` mustn't mean anybody's `send-mail`
+        own = [name for name in own if name in environment.functions]
     return (*others, *(name for name in own if not covers(others, name)))
+
+
+def is_preview(labels: Mapping[str, str]) -> bool:
+    """Whether a function with these labels belongs to a preview."""
+    return bool((own := read(labels)) and own.branch)
 
 
 def read(labels: Mapping[str, str]) -> OwnNames | None:
@@ -137,6 +169,9 @@ def _read(text: str) -> OwnNames | None:
             suffix=str(content["suffix"]),
             names=tuple(map(str, content["names"])),
             shared=tuple(map(str, content.get("shared", ()))),
+            branch=str(content.get("branch", "")),
+            expires=int(content.get("expires", 0)),
+            cleanup=str(content.get("cleanup", "")),
         )
-    except (ValueError, KeyError, TypeError):  # edited by hand
+    except (ValueError, KeyError, TypeError, OverflowError):  # edited by hand
         return None

@@ -26,7 +26,7 @@ MAX_WAIT_S, MAX_LIFE_S = 50 * YEAR_S, 1000 * YEAR_S
 
 _NAME = re.compile(r"[a-z0-9](?:[-_]*[a-z0-9])*")
 #: After a colon stands one operation of a platform function: `funker.fleet:deploy`.
-_PATTERN = re.compile(r"[A-Za-z0-9_.*?-]+(?::[a-z_]+)?")
+_PATTERN = re.compile(r"[A-Za-z0-9_.*?-]+(?::[a-z_]+(?::[A-Za-z0-9_*?-]+)?)?")
 _DURATION_PART = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(d|h|ms|m|s|us|µs|ns)")
 _SECONDS = {
     "d": 86400.0,

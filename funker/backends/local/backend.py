@@ -281,8 +281,14 @@ class Local(StoreBackend):
     # The controller
 
     def page_host(self) -> str:
+        return self._setting("FUNKER_PAGE_HOST")
+
+    def preview_host(self) -> str:
+        return self._setting("FUNKER_PREVIEW_HOST")
+
+    def _setting(self, name: str) -> str:
         options = up_options.read(self._state, control_plane.running(self._state))
-        return options.settings.get("FUNKER_PAGE_HOST", "")
+        return options.settings.get(name, "")
 
     def gateway(self) -> str:
         http = self._status().get("http") or {"problem": "nobody listens"}

@@ -255,7 +255,10 @@ class Swarm(StoreBackend):
         return components.address(self._engine, "gateway")
 
     def page_host(self) -> str:
-        return components.page_host(self._engine)
+        return components.variable(self._engine, "gateway", "FUNKER_PAGE_HOST")
+
+    def preview_host(self) -> str:
+        return components.variable(self._engine, "reconciler", "FUNKER_PREVIEW_HOST")
 
     def https(self) -> int:
         return components.https_port(self._engine)

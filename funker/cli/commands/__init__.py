@@ -17,7 +17,8 @@ scale      sets the number of replicas
 logs       the output of functions
 calls      the latest calls and their outcomes
 nodes      the nodes and their replicas
-open_page  open: the page in a browser
+open_page  open: the page or a web app in a browser
+invite     links with which colleagues sign in to web apps
 secret     secrets for functions
 keys       keys, and what they may call and serve
 up         up, down: the controller

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
@@ -109,7 +110,7 @@ def deploy(
             "--key",
             metavar="FILE",
             help="Deploy with this key, without the swarm's engine. The key needs "
-            "`funker.fleet:deploy`, and --registry is required.",
+            "`funker.fleet:deploy` or `:preview`, and --registry is required.",
         ),
     ] = None,
     format: options.Output = None,
@@ -152,7 +153,14 @@ def deploy(
             update=update,
         )
         with contextlib.closing(by_key):
-            raise typer.Exit(deploy_each(by_key.deploy, chosen, form))
+            code = deploy_each(by_key.deploy, chosen, form)
+            if found and found[0].is_preview and not code:
+                kept = [each.name for each in found[0].functions]
+                told = by_key.remove_preview(found[0].label, kept)
+                for gone in told["removed"]:
+                    output.note(f"{gone} removed")
+                _introduce_environment(found[0], told["urls"])
+        raise typer.Exit(code)
     from funker.spec.canary import parse_share
 
     share = 0.0 if canary is None else parse_share(canary)
@@ -162,6 +170,7 @@ def deploy(
             hint = "Write the options into funker.yaml instead."
             raise UsageError("--keep isn't for functions of a project", hint=hint)
         _check_pruning(project, names, prune=prune)
+        prune = prune or (project.is_preview and not names)  # nothing there is worth keeping
         session.prefer(project.context)
         backend = session.backend(subnet=subnet)
         about = who(message, project.path)
@@ -171,6 +180,10 @@ def deploy(
         chosen = project.chosen(names)
         deployer.together = {*left, *(function.name for function in chosen)}
         code = carry_out(deployer, chosen, left, form)
+        if (own := project.own_names) and (own.branch or own.expires) and not (code or dry_run):
+            from funker.project.deployed_environment import urls
+
+            _introduce_environment(project, urls(backend, project.label))
         raise typer.Exit(watch(backend, deployer.canaries, share) if deployer.canaries else code)
     wanted = _function_to_deploy(words, settings, image=image, flags=flags)
     place = wanted.config.source
@@ -297,6 +310,16 @@ def _with_last_deploy(deployer: Deployer, wanted: Wanted, *, keep: bool) -> Want
     return wanted._replace(
         settings=settings, config=FunctionConfig(**{**settled(settings), **origin})
     )
+
+
+def _introduce_environment(project: Project, urls: Sequence[str]) -> None:
+    """Print on stderr how long an environment stays, and where to look at it."""
+    assert project.own_names is not None
+    name, end = project.own_names.environment, time.localtime(project.own_names.expires)
+    goes = f", and goes on {end.tm_mday} {time.strftime('%B', end)} unless it is deployed again"
+    output.note(f"{name} is up{goes if project.own_names.expires else ''}.")
+    for url in urls:
+        output.note(f"  {url}")
 
 
 def _introduce(

@@ -2,25 +2,27 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from textwrap import indent
 from typing import TYPE_CHECKING, Annotated, Any, cast
 
 import typer
 
-from funker.cli import exit_codes, function_status, options, output
+from funker.cli import exit_codes, function_status, options, output, preview_rows
 from funker.cli.backend_choice import Session, backend_of
 from funker.cli.canary_watch import canaries_of
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_status import Live
-from funker.cli.function_url import urls_of
 from funker.cli.output import Format, age, columns_of, milliseconds, render
-from funker.cli.projects import deployed_in
+from funker.cli.projects import deployed_in, whole_name
 from funker.cli.side_by_side import side_by_side
 from funker.function_names import choose
 from funker.rpc.status import FunctionStatus
+from funker.spec.function_url import urls_of
+from funker.spec.own_names import is_preview
 from funker.spec.parameters import read as read_signature
 
 if TYPE_CHECKING:
@@ -67,7 +69,10 @@ def list_functions(
     format: options.WideOutput = None,
     json: options.Json = False,
 ) -> None:
-    """List functions, with their live state if a controller is up."""
+    """List functions, with their live state if a controller is up.
+
+    A preview is one line. `-o wide` has its functions.
+    """
     default = Format.NAME if quiet else Format.TABLE
     form = options.chosen(format, json, default=default, has_wide=True)
     backend = backend_of(ctx)
@@ -86,9 +91,11 @@ def list_functions(
         output.data(render(items, form, columns={}))
         return
     now = time.time()
-    rows = [_row(state, now=now) for state in found]
-    for warning in _warnings(found):
+    for warning in (*_warnings(found), *preview_rows.warnings(found, now)):
         output.warn(warning)
+    shown = [each for each in found if form is Format.WIDE or not is_preview(each.function.labels)]
+    rows = [_row(state, now=now) for state in shown]
+    rows += preview_rows.rows(found, now) if form is Format.TABLE else []
     columns = _COLUMNS if status is None else _LIVE_COLUMNS
     if form is Format.WIDE:
         rows = [{**row, "url": next(iter(urls[str(row["name"])]), None)} for row in rows]
@@ -128,17 +135,30 @@ def remove(
         str | None,
         typer.Option(
             metavar="NAME",
-            help="Remove a project's functions in this environment: all, or the named ones.",
+            help="Remove a project's functions in this environment: all, or the named ones. "
+            "`shop/preview/42` needs no project's file.",
         ),
     ] = None,
     file: options.ProjectFile = None,
+    key: Annotated[
+        str | None,
+        typer.Option(
+            "--key", metavar="FILE", help="Remove a preview with this key, without the engine."
+        ),
+    ] = None,
     yes: options.Yes = False,
 ) -> None:
     """Remove functions. Running calls may finish."""
+    from funker.project import deployed_environment
+
     session: Session = ctx.obj
-    contents: Collection[str] = ()
+    if key:
+        _remove_by_key(key, "" if names else whole_name(environment or "", file), session)
+        return
+    leaving, is_whole = {}, not names
     if environment is not None:
-        names, contents = deployed_in(environment, file, session, names or ())
+        leaving = deployed_in(environment, file, session, names or ())
+        names = [*leaving]
         if not names:
             output.note(f"{environment} has no functions")
             return
@@ -150,6 +170,9 @@ def remove(
     # Find all functions before removing the first.
     found = list(dict.fromkeys(choose(name, stacks) for name in names))
     output.confirm(f"Remove {', '.join(found)}", yes=yes)
+    contents = deployed_environment.contents_of(backend, leaving)
+    for warning in deployed_environment.clean_up(backend, leaving) if is_whole else ():
+        output.warn(warning)
     found += [name for name in canaries_of(found, functions) if name not in found]
     code = exit_codes.OK
     with output.progress():
@@ -159,9 +182,26 @@ def remove(
             else:
                 output.fail(error)
                 code = code or error.exit_code
+    deployed_environment.cancel_jobs(backend, leaving)
     if contents:
         backend.clear_contents(contents)
     raise typer.Exit(code)
+
+
+def _remove_by_key(key: str, whole: str, session: Session) -> None:
+    from funker.project.deploy_by_key import KeyDeployer
+
+    if whole.count("/") < 2:
+        hint = "Name one like `--environment shop/preview/42`."
+        raise UsageError("a key only removes whole previews", hint=hint)
+    by_key = KeyDeployer(key, workshop=session.workshop, environ=session.environ)
+    with contextlib.closing(by_key):
+        done = by_key.remove_preview(whole)
+    for warning in done["warnings"]:
+        output.warn(warning)
+    output.data("".join(f"{name}\n" for name in done["removed"]))
+    if not done["removed"]:
+        output.note(f"{whole} has no functions")
 
 
 def advice_lines(item: Mapping[str, Any]) -> list[str]:

@@ -12,7 +12,9 @@ from funker.cli.backend_choice import Session, backend_of
 from funker.cli.commands.up import tell
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, as_data, columns_of, render
+from funker.cli.projects import whole_name
 from funker.rpc.errors import FunkerError
+from funker.rpc.key_permissions import PREVIEW
 
 if TYPE_CHECKING:
     from funker.rpc.key_permissions import Key
@@ -89,7 +91,9 @@ def create(
     from funker.spec.values import MAX_LIFE_S, parse_duration
 
     lasts = parse_duration(expires, field="expires", most=MAX_LIFE_S) if expires else 0.0
-    made = create_key(backend_of(ctx), name, call=call or [], serve=serve or [], lasts=lasts)
+    made = create_key(
+        backend_of(ctx), name, call=_for_this_project(call or []), serve=serve or [], lasts=lasts
+    )
     if text := as_data({**_fields(made.key), "file": made.file, "token": made.token}, form):
         output.data(text)
         return
@@ -98,6 +102,22 @@ def create(
         f"The key {name} works now. Save its file for FUNKER_KEY_FILE: it is shown only once."
     )
     output.note(f"Its token for HTTP: {made.token}")
+
+
+def _for_this_project(call: list[str]) -> list[str]:
+    """Limit a key for previews to the project in this directory."""
+    from funker.project.document import FileError
+    from funker.spec.values import parse_patterns
+
+    if PREVIEW not in (patterns := parse_patterns(call, field="call")):
+        return call
+    try:
+        project = whole_name("preview/any", None).partition("/")[0]
+    except FileError:
+        output.warn(f"the key is for the previews of all projects. For one: {PREVIEW}:shop")
+        return call
+    output.note(f"The key is for the previews of {project}.")
+    return [f"{each}:{project}" if each == PREVIEW else each for each in patterns]
 
 
 @app.command("ls")

@@ -1,4 +1,4 @@
-"""`funker open`: the page that shows how functions are."""
+"""`funker open`: the page that shows how functions are, or a web app."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import socket
 import sys
 import time
 import webbrowser
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated
 from urllib.parse import urlsplit
 
@@ -16,44 +17,70 @@ import typer
 
 from funker.cli import options, output
 from funker.cli.backend_choice import backend_of
+from funker.cli.commands import invite
 from funker.cli.exit_codes import UsageError
-from funker.cli.function_url import urls_of
 from funker.cli.output import Format, render_one
 from funker.rpc.key_permissions import FLEET, JOBS, PAGE
+from funker.spec.function_url import urls_of
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
+    from funker.keys import NewKey
 
 #: The beginning of the names of the page's keys, and the seconds for which a key is valid.
 _PREFIX, _LASTS_S = "page-", 12 * 3600
+#: Seconds for which the address of an app signs in.
+_CODE_S = 60
 
 
 def open_page(
     ctx: typer.Context,
+    app: Annotated[
+        str | None, typer.Argument(metavar="APP", help="Open this web app instead of the page.")
+    ] = None,
     print_only: Annotated[
         bool, typer.Option("--no-browser", help="Only print the address, for another browser.")
     ] = False,
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
-    """Open the page that shows how functions are, signed in.
+    """Open the page that shows how functions are, or a web app, signed in.
 
-    The printed address signs in once, within a minute. The page's key is valid for 12 hours.
+    The printed address signs in once, within a minute. Its key is valid for 12 hours.
     """
-    from funker.backends.address_owners import owner_of_host
-
     form = options.chosen(format, json, default=Format.NAME)
     backend = backend_of(ctx)
+    url = _of_app(app, backend) if app else _of_page(backend)
+    output.data(render_one({"url": url}, form, key="url"))
+    if not print_only and _has_browser():
+        webbrowser.open(url)
+
+
+def _of_app(name: str, backend: Backend) -> str:
+    """Return the address of a function. For an app that isn't public, the address signs in."""
+    app = backend.find(name)
+    if app.spec.public:
+        return invite.url_of(app, backend)
+    if not app.spec.port:
+        hint = f"Call it with `funker call {name}`, or deploy it with `--public`."
+        raise UsageError(f"{app.name} is no web app, so nobody can sign in there", hint=hint)
+    door, host = invite.door_of(app, backend), app.http.get("host")
+    # The app's pages call their neighbours by paths.
+    beside = [each.name for each in backend.functions() if host and each.http.get("host") == host]
+    (code,) = invite.codes(backend, _new_key(backend, [app.name, *beside]).key, 1, _CODE_S)
+    return f"{door}#now={code}"
+
+
+def _of_page(backend: Backend) -> str:
+    from funker.backends.address_owners import owner_of_host
+
     address = _address(backend)
     if owner := owner_of_host(urlsplit(address).hostname or "", backend.functions()):
         raise UsageError(
             f"the page can't be at {address}: the function {owner} has this host name",
             hint="`funker up --page-host HOST` gives the page a name of its own.",
         )
-    url = f"{address}/#/sign-in/{_code(backend)}"
-    output.data(render_one({"url": url}, form, key="url"))
-    if not print_only and _has_browser():
-        webbrowser.open(url)
+    return f"{address}/#/sign-in/{_code(backend)}"
 
 
 def _address(backend: Backend) -> str:
@@ -87,17 +114,23 @@ def _is_here(address: str) -> bool:
     return True
 
 
-def _code(backend: Backend) -> str:
-    """Create a key for the page, and return the code that gives the page its token."""
+def _new_key(backend: Backend, call: Sequence[str]) -> NewKey:
+    """Create a key for this user, and remove the expired ones."""
     from funker.keys import create_key
-    from funker.rpc.call_encoding import answer, encode_value, request
 
     known = backend.keys()
     for key in known:
         if key.name.startswith(_PREFIX) and key.is_expired(time.time()):
             backend.remove_key(key.name)
     name = f"{_PREFIX}{_user()}-{secrets.token_hex(3)}"
-    made = create_key(backend, name, call=("*", JOBS, FLEET), serve=(), lasts=_LASTS_S)
+    return create_key(backend, name, call=call, serve=(), lasts=_LASTS_S)
+
+
+def _code(backend: Backend) -> str:
+    """Create a key for the page, and return the code that gives the page its token."""
+    from funker.rpc.call_encoding import answer, encode_value, request
+
+    made = _new_key(backend, ("*", JOBS, FLEET))
     content_type, body = encode_value({"do": "invite", "token": made.token})
     with backend.controller() as controller:
         return str(answer(controller.run(request(PAGE, body, content_type)))["code"])

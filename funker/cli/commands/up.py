@@ -26,6 +26,7 @@ _VALID = {
     "FUNKER_EMAIL": (r"[^\s@{}]+@[^\s@{}]+\.[^\s@{}]+", "ada@example.com"),
     "FUNKER_ACME": (r"https?://[^\s{}]+", "https://ca.example.com/acme/directory"),
     "FUNKER_PAGE_HOST": (r"(?ai)(?!.*\.localhost$)[\w.-]+", "funker.example.com"),
+    "FUNKER_PREVIEW_HOST": (r"[a-z0-9-]+(\.[a-z0-9-]+)*", "preview.example.com"),
 }
 _is_refused = re.compile(r".+@example\.(com|net|org)").fullmatch
 _TYPES = {"text": str, "count": int, "switch": bool, "flag": bool}  # of rows with an option

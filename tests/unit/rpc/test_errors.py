@@ -17,6 +17,7 @@ ID = "0123456789abcdef0123456789abcdef"
 #: function did not start.
 PROTOCOL_CODES = {
     "function_error": ("function", False),
+    "bad_request": ("caller", False),
     "function_timeout": ("function", False),
     "function_crashed": ("function", False),
     "function_not_found": ("caller", True),

@@ -58,10 +58,10 @@ def https_port(engine: Engine) -> int:
     return int(variables_of(caddy["Spec"])["FUNKER_HTTPS_PORT"]) if caddy else 0
 
 
-def page_host(engine: Engine) -> str:
-    """Return the host name of the page, or nothing."""
-    gateway = parts(engine).get("gateway")
-    return variables_of(gateway["Spec"]).get("FUNKER_PAGE_HOST", "") if gateway else ""
+def variable(engine: Engine, part: str, name: str) -> str:
+    """Return a variable of a part of the controller, or nothing."""
+    found = parts(engine).get(part)
+    return variables_of(found["Spec"]).get(name, "") if found else ""
 
 
 def address(engine: Engine, name: str) -> str:

@@ -138,7 +138,8 @@ class Server(CompanionProcess):
             return self._visits.receive(call)
         http = request_of(call)
         target = f"{http['path']}?{http['query']}" if http["query"] else http["path"]
-        headers = http["headers"]
+        headers = [pair for pair in http["headers"] if pair[0].lower() != "x-forwarded-user"]
+        headers += [["x-forwarded-user", call["caller"]]] if "caller" in call else []
         if trace := call.get("traceparent"):
             others = [pair for pair in headers if pair[0] != "traceparent"]
             headers = [*others, ["traceparent", trace]]

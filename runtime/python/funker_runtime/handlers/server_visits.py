@@ -54,6 +54,7 @@ class ServerVisits:
             self._sockets[me] = until
             try:
                 terms = {"host": host, "port": port, "key": key, **self._terms}
+                terms["caller"] = call.get("caller", "")
                 delivery.write(lean_json.dumps(terms))
                 with contextlib.suppress(ConnectionResetError):
                     until.recv(1)

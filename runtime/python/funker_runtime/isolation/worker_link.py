@@ -99,6 +99,8 @@ def call_header(call: Call) -> dict[str, Any]:
         "attempt": call.attempt,
         "traceparent": call.traceparent,
     }
+    if call.caller:
+        header["caller"] = call.caller
     if call.http is not None:
         header["http"] = call.http
     if call.stream:

@@ -106,14 +106,14 @@ class Reviewer(User):
     def turn(self) -> None:
         self._turns += 1
         branch = ("red", "green", "blue")[self._turns % 3]
-        words = ("--environment", "preview")
-        options = {"cwd": self.day.place.sources / "site", "env": {"BRANCH": branch}}
+        words = ("--environment", f"preview/{branch}")
+        options = {"cwd": self.day.place.sources / "site"}
         with self.promise(runs=None):
             if branch in self._branches:
                 self.run("rm", "-y", *words, **options)
                 self._branches.remove(branch)
             else:
-                self.run("deploy", *words, "--prune", **options)
+                self.run("deploy", *words, **options)
                 self._branches.add(branch)
             there = {name for name in self.run("ls", "-q").split() if name.startswith("site-")}
             assert there == {f"site-{branch}" for branch in self._branches}, there
@@ -124,9 +124,7 @@ class Reviewer(User):
 PREVIEWS = """
 name: site
 functions:
-  site: {source: ., isolation: process, env: {BRANCH: "${BRANCH}"}}
-environments:
-  preview: {suffix: "-${BRANCH}"}
+  site: {source: ., isolation: process, env: {BRANCH: "${FUNKER_PREVIEW}"}}
 """
 
 

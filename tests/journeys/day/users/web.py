@@ -119,3 +119,28 @@ class LateVisitor(User):
         with self.promise(runs=None):
             while (page := self.at(self._site).ask("GET", "/", Accept="text/html")).status != 200:
                 assert page.body.endswith(b"<script>location.reload()</script>"), page.body[-300:]
+
+
+class Colleague(User):
+    """Is invited to a private app, works there, and loses the access again."""
+
+    every = 60.0
+
+    def arrive(self) -> None:
+        self._site = self.app("intranet", "--no-public")
+
+    def turn(self) -> None:
+        self.day.place.funker("keys", "rm", "colleague")  # of a turn that has failed
+        with self.promise(runs=None):
+            code = self.run("invite", "colleague", "--call", "intranet").partition("#")[2]
+            door = self.at(self._site).ask("GET", "/.funker/sign-in", Funker_Sign_In=code)
+            cookie = door.headers["set-cookie"].partition(";")[0]
+            for _ in range(8):
+                answer = self.at(self._site).ask(
+                    "GET", "/catalogue.bin", Cookie=cookie, Range="bytes=0-9"
+                )
+                assert answer.status in (200, 206), answer
+                self.pause(4)
+            self.run("keys", "rm", "colleague")
+            self.pause(4)
+            assert self.at(self._site).ask("GET", "/", Cookie=cookie).status == 401

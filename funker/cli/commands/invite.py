@@ -1,0 +1,114 @@
+"""`funker invite`: links with which a colleague signs in to web apps."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from funker.cli import options, output
+from funker.cli.backend_choice import backend_of
+from funker.cli.exit_codes import UsageError
+from funker.cli.output import Format, age, columns_of, render
+from funker.rpc.key_permissions import PAGE, Key, covers
+
+if TYPE_CHECKING:
+    from funker.backends.base import Backend, DeployedFunction
+
+#: Seconds for which a link works.
+LINK_S = 7 * 86_400
+
+
+def invite(
+    ctx: typer.Context,
+    name: Annotated[
+        str, typer.Argument(metavar="NAME", help="The person's key. Apps get this name.")
+    ],
+    call: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="PATTERN",
+            help="Let the person open these functions: web, 'web-*'. Default: those of the key.",
+        ),
+    ] = None,
+    expires: Annotated[
+        str, typer.Option(metavar="DURATION", help="Let a new key expire after this long.")
+    ] = "90d",
+    format: options.Output = None,
+    json: options.Json = False,
+) -> None:
+    """Print a link for each web app, with which a person signs in.
+
+    A link works once, within 7 days. Invite the same person again for new links. `funker keys rm
+    NAME` ends the access.
+    """
+    from funker.keys import create_key
+    from funker.spec.values import MAX_LIFE_S, parse_duration, parse_patterns
+
+    form = options.chosen(format, json, default=Format.TABLE)
+    lasts = parse_duration(expires, field="expires", most=MAX_LIFE_S)
+    backend = backend_of(ctx)
+    known = backend.keys()
+    key = next((each for each in known if each.name == name), None)
+    patterns = parse_patterns(call or (key.call if key else ()), field="call")
+    apps = [each for each in web_apps(backend) if covers(patterns, each.name)]
+    if not apps:
+        hint = "Name one with `--call`. Only apps with `--port` and without `--public` have a door."
+        raise UsageError(f"there is no web app for {name} to sign in to", hint=hint)
+    doors = [door_of(each, backend) for each in apps]
+    if key is not None and key.is_expired(time.time()):
+        backend.remove_key(name)
+        key = None
+    key = key or create_key(backend, name, call=patterns, serve=(), lasts=lasts).key
+    if other := next((each.name for each in apps if not key.may_call(each.name)), None):
+        hint = f"Remove the key with `funker keys rm {name}`, and invite {name} to all apps again."
+        raise UsageError(f"the key {name} exists, and may not call {other}", hint=hint)
+    links = [
+        {"name": app.name, "url": f"{door}#{code}"}
+        for app, door, code in zip(apps, doors, codes(backend, key, len(apps), LINK_S), strict=True)
+    ]
+    if form is Format.TABLE:
+        output.data("".join(f"{link['url']}\n" for link in links))
+        ends = f" for {age(key.expires - time.time())}" if key.expires else ""
+        output.note(f"Each link works once, within 7 days. {name} has access{ends}.")
+    else:
+        output.data(render(links, form, columns=columns_of("name", "url")))
+
+
+def web_apps(backend: Backend) -> list[DeployedFunction]:
+    """Return the web apps that aren't public."""
+    return [each for each in backend.functions() if each.spec.port and not each.spec.public]
+
+
+def url_of(app: DeployedFunction, backend: Backend) -> str:
+    """Return the address that is best for a browser. Raises `UsageError`."""
+    from funker.spec.function_url import urls_of
+    from funker.spec.http_address import Address
+
+    urls = urls_of(app.name, Address.read(app.http), backend.gateway(), https=backend.https())
+    if not urls:
+        raise UsageError(f"{app.name} has no address", hint="`funker up --http 8080` gives one.")
+    return urls[0]
+
+
+def door_of(app: DeployedFunction, backend: Backend) -> str:
+    """Return the address at which people sign in. Raises `UsageError`."""
+    url = url_of(app, backend)
+    if not (url.startswith("https:") or ".localhost:" in url):
+        hint = "Browsers keep the cookie only with HTTPS, or at a name that ends in `.localhost`."
+        if app.http.get("host"):  # a proxy of the operator may have HTTPS
+            output.warn(f"the link needs HTTPS in front of the gateway. {hint}")
+            return f"https://{app.http['host']}{app.http.get('path', '')}/.funker/sign-in"
+        raise UsageError(f"{app.name} needs a host name of its own: `--http-host`", hint=hint)
+    return f"{url}/.funker/sign-in"
+
+
+def codes(backend: Backend, key: Key, number: int, lasts: float) -> Sequence[str]:
+    """Return codes, each of which signs the key's owner in once."""
+    from funker.rpc.call_encoding import answer, encode_value, request
+
+    kind, body = encode_value({"do": "invite_to_app", "credential": key.token, "lasts": lasts})
+    with backend.controller() as controller:
+        return [answer(controller.run(request(PAGE, body, kind)))["code"] for _ in range(number)]

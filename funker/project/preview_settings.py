@@ -1,0 +1,42 @@
+"""How the functions of a preview differ from production's, unless funker.yaml says more. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from funker.project.layers import Fields
+from funker.rpc.key_permissions import JOBS, covers
+from funker.spec.values import parse_patterns
+
+#: Replicas of a function at most. Many previews share production's nodes.
+MOST = 5
+#: The settings with production's data. A preview gets them only if the file says so.
+PRODUCTIONS = ("secrets", "mounts")
+#: The end of the names of variables that may lead to production's data.
+_RISKY = re.compile(r"(URL|URI|DSN|HOST|KEY|TOKEN|SECRET|PASSWORD)$", re.IGNORECASE)
+
+
+def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
+    """Return settings with which a function sleeps, has no schedule, and calls only `names`."""
+    scale, triggers = (_part(production, name) for name in ("scale", "triggers"))
+    most = str(production.get("replicas") or scale.get("max"))
+    kept = {name: value for name, value in scale.items() if name != "idle"}
+    allowed = parse_patterns(production.get("may_call", ("*", JOBS)), field="may-call")
+    return {name: value for name, value in production.items() if name != "replicas"} | {
+        "scale": kept | {"min": 0, "max": min(int(most), MOST) if most.isdecimal() else MOST},
+        "triggers": {"subscribe": triggers.get("subscribe")},
+        "may_call": [name for name in (*sorted(names), JOBS) if covers(allowed, name)],
+    }
+
+
+def risky_variables(production: Fields, own: Fields) -> list[str]:
+    """Return the variables that seem to lead to production's data, and that nobody has repeated."""
+    said = _part(own, "env")
+    return [name for name in _part(production, "env") if _RISKY.search(name) and name not in said]
+
+
+def _part(fields: Fields, name: str) -> Mapping[str, Any]:
+    found = fields.get(name)
+    return found if isinstance(found, Mapping) else {}

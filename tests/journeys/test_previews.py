@@ -1,0 +1,303 @@
+"""A shop has production, staging, and previews that CI deploys with a key for nothing else."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+import time
+import urllib.request
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+import docker
+import pytest
+from ruamel.yaml import YAML
+
+from funker.project.deploy_by_key import KeyDeployer
+from funker.project.reader import Wanted
+from funker.rpc.errors import FunkerError
+from funker.rpc.key_permissions import PREVIEW
+from funker.spec import FunctionConfig
+from funker.spec.own_names import OwnNames
+from tests.journeys.conftest import Home
+from tests.journeys.website import until
+from tests.ports import free_port
+
+pytestmark = pytest.mark.mostly_shared
+
+CI = Path(__file__).resolve().parents[2] / "examples/ci"
+PROJECT = """
+name: shop
+defaults: {isolation: none, env: {SCHEMA: production}}
+functions:
+  web: {source: web, public: true, port: 3000, command: python3 app.py, http_host: shop.example.com}
+  pay:
+    source: pay
+    secrets: [stripe]
+    triggers: {subscribe: order.made, schedule: "0 3 * * *"}
+  drop: {source: drop}
+environments:
+  staging: {suffix: -staging, functions: {web: {http_host: staging.example.com}}}
+  preview:
+    cleanup: drop
+    expires: ${LIFE:-14d}
+    defaults: {env: {SCHEMA: "shop_${FUNKER_PREVIEW}"}}
+    functions: {pay: {secrets: [{source: shop-preview-stripe, target: stripe}]}}
+"""
+WEB = """
+import os
+from wsgiref.simple_server import make_server
+
+def app(_, start):
+    start("200 OK", [])
+    return [os.environ["SCHEMA"].encode()]
+
+make_server("", int(os.environ["PORT"]), app).serve_forever()
+"""
+IN_DATABASE = """
+import json, os, urllib.request
+
+def run(sql):
+    body, kind = json.dumps({"sql": sql % os.environ["SCHEMA"]}), "application/json"
+    url = os.environ["FUNKER_URL"] + "/function/database"
+    urllib.request.urlopen(urllib.request.Request(url, body.encode(), {"Content-Type": kind}))
+"""
+PAY = """
+import funker
+
+def handle(do="", name=""):
+    if do == "call":
+        return funker.call(name)
+    if do == "job":
+        return funker.submit(name, do="secret").result(60)
+    if do == "event":
+        events = [{"type": "order.made"}]
+        (told,) = funker.call("funker.jobs", do="publish", events=events, environment=name)
+        return [*told["jobs"]]
+    run("CREATE TABLE IF NOT EXISTS %s (amount)")
+    return open(os.environ.get("STRIPE_FILE", "/run/secrets/stripe")).read()
+"""
+DATABASE = """
+import sqlite3
+
+database = sqlite3.connect(":memory:", check_same_thread=False)
+
+def handle(sql="SELECT name FROM sqlite_schema ORDER BY name"):
+    return [row[0] for row in database.execute(sql)]
+"""
+
+
+class Shop:
+    def __init__(self, home: Home) -> None:
+        self.home, self.directory = home, home.sources
+        self.key = self.directory / "previews.key"
+        self.registry = "127.0.0.1:1"  # the local backend needs none
+        self.builder = {"FUNKER_BACKEND": home.backend.name}
+
+    def run(self, *words, **options):
+        return self.home.funker.ok(*words, cwd=self.directory, **options)
+
+    def deploy(self, branch, **variables):
+        words = ("--key", self.key, "--registry", self.registry)
+        return self.run(
+            "deploy", *words, "--environment", f"preview/{branch}", env=self.builder | variables
+        )
+
+    def names(self) -> set[str]:
+        return {*self.run("ls", "-q").stdout.split()}
+
+    def page(self, host: str) -> str:
+        request = urllib.request.Request(self.home.url, headers={"Host": host})
+        with urllib.request.urlopen(request, timeout=60) as answer:
+            return answer.read().decode()
+
+    def shell(self, script: str, cwd: Path, **variables: str) -> str:
+        environ = {**getattr(self.home, "environ", os.environ), **self.builder, **variables}
+        environ["PATH"] = f"{Path(sys.executable).parent}:{environ['PATH']}"
+        done = subprocess.run(
+            ["bash", "-ec", script], cwd=cwd, env=environ, capture_output=True, text=True
+        )
+        assert done.returncode == 0, done.stderr
+        return done.stderr
+
+
+@pytest.fixture(scope="module")
+def shop(home: Home) -> Iterator[Shop]:
+    shop, options = Shop(home), ["--remote-deploy", "--preview-host", "preview.example.com"]
+    if home.backend.name == "swarm":
+        options += ["--publish", str(free_port())]
+        with closing(docker.from_env()) as engine:
+            labels = dict(label.split("=", 1) for label in engine.info()["Labels"])
+        lab = {**os.environ, "FUNKER_LAB_DIR": labels["funker.lab"]}
+        started = subprocess.check_output([CI.parents[1] / "scripts/lab", "registry"], env=lab)
+        shop.registry = started.decode().strip()
+    home.funker.ok("up", *options)
+    (home.sources / "funker.yaml").write_text(PROJECT)
+    home.write("", "web", app_py=WEB)
+    home.write(IN_DATABASE + PAY, "pay")
+    home.write(IN_DATABASE + "def handle(): run('DROP TABLE IF EXISTS %s')", "drop")
+    other = ("--isolation", "none", "--public", "--replicas", "1")
+    home.funker.ok("deploy", home.write(DATABASE, "database"), *other)
+    mail = home.write("def handle(): return 'sent'", "send-mail")
+    home.funker.ok("deploy", mail, "--isolation", "none", "--subscribe", "order.made")
+    for name, value in (("stripe", b"real"), ("shop-preview-stripe", b"for tests")):
+        shop.run("secret", "create", name, "-", stdin=value)
+    shop.key.write_text(shop.run("keys", "create", "previews", "--call", PREVIEW).stdout)
+    shop.run("deploy")
+    shop.run("deploy", "--environment", "staging")
+    yield shop
+    shop.run("keys", "rm", "previews")
+    shop.run("rm", "-y", *shop.names())
+    shop.run("secret", "rm", "-y", "stripe", "shop-preview-stripe")
+
+
+def test_previews_come_and_go_beside_production(shop: Shop, tmp_path):
+    before = shop.names()
+    assert before == {"database", "send-mail", "web", "pay", "web-staging", "pay-staging"}
+    told = shop.deploy(1).stderr
+    assert re.search(r"preview/1 is up, and goes on \d+ \w+ unless it is deployed again", told)
+    assert "http://web-1.preview.example.com:" in told
+    shop.deploy(2)
+    until(lambda: _page_or_none(shop, "web-2.preview.example.com") == "shop_2", "the preview")
+    assert shop.page("shop.example.com") == "production"
+
+    assert shop.run("call", "pay-1", "do=job", "name=pay").stdout.strip() == "for tests"
+    assert shop.run("call", "pay-2").stdout.strip() == "for tests"
+    assert shop.run("call", "pay-1", "do=event").json == ["pay-1"]
+    for wrong, why in (
+        (("do=call", "name=send-mail"), "may not call send-mail"),
+        (("do=call", "name=pay-2"), "may not call pay-2"),
+        (("do=job", "name=pay-staging"), "may not call pay-staging"),
+        (("do=event", "name=staging"), "the events of preview/1 stay there"),
+    ):
+        assert why in shop.home.funker("call", "pay-1", *wrong).stderr
+    published = shop.run("publish", "order.made", "--environment", "shop/preview/2", "--json").json
+    assert "pay-2" in str(published) and "pay-1" not in str(published)  # noqa: PT018
+    schedules = shop.run("call", "funker.jobs", "do=schedules").json
+    assert {each["function"] for each in schedules} == {"pay", "pay-staging"}
+    lines = [line.split()[0] for line in shop.run("ls").stdout.splitlines()[1:]]
+    assert lines == [*sorted(before), "shop/preview/1", "shop/preview/2"]
+
+    job = shop.run("call", "funker.jobs", "do=submit", "function=pay-1", "delay=1h").json["id"]
+    with ThreadPoolExecutor() as threads:
+        third = threads.submit(shop.deploy, 3)
+        words = ("rm", "--key", shop.key, "--environment", "shop/preview/1")
+        assert shop.home.funker.ok(*words, cwd=tmp_path).stdout.split() == [
+            "drop-1",
+            "pay-1",
+            "web-1",
+        ]
+        third.result()
+    assert shop.run("jobs", "inspect", job, "--json").stdout.count('"cancelled"')
+    assert shop.run("call", "database").json == ["shop_2"]
+
+    shop.deploy(2, LIFE="20s")
+    assert "shop/preview/2 goes in" in shop.run("ls").stderr
+    until(lambda: "web-2" not in {f.name for f in shop.home.backend.functions()}, "the end")
+    until(lambda: shop.names() == before | {"web-3", "pay-3", "drop-3"}, "only the third preview")
+    assert shop.run("call", "database").json == []
+    assert shop.page("web-3.preview.example.com") == "shop_3"
+    shop.run("rm", "-y", "--environment", "preview/3")
+
+    shop.run("deploy", "pay", "-e", "NEW=1")
+    shop.run("rollback", "pay")
+    assert shop.run("call", "pay").stdout.strip() == "real"
+
+
+def _page_or_none(shop: Shop, host: str) -> str | None:
+    try:
+        return shop.page(host)
+    except OSError:
+        return None
+
+
+def forged(name="web-9", project="shop/preview/9", own=(), **settings):
+    fields = {"project": "shop", "environment": "preview/9", "suffix": "-9", "branch": "9"}
+    fields |= {"names": ("web", "pay", "send"), "expires": int(time.time()) + 3600, **dict(own)}
+    settings = {"may_call": (), "labels": OwnNames(**fields).label(), **settings}
+    return Wanted(name, FunctionConfig(name=name, image="any", **settings), {}, project)
+
+
+def of_branch(branch):
+    own = {"environment": f"preview/{branch}", "branch": branch, "suffix": f"-{branch}"}
+    return {"project": f"shop/preview/{branch}", "own": own}
+
+
+def test_the_key_can_do_nothing_else(shop: Shop):
+    environ = getattr(shop.home, "environ", os.environ)
+    ci = KeyDeployer(str(shop.key), workshop=lambda: None, environ=environ)
+    refused = [
+        (forged("web", "shop", labels={}), "may not call funker.fleet:deploy"),
+        (forged("web", own={"suffix": ""}), "web is no name for preview/9"),
+        (forged("web-staging", **of_branch("staging")), "the place of web-staging of shop/staging"),
+        (forged("send-mail", **of_branch("mail")), "the place of send-mail"),
+        (forged("pay-mail", **of_branch("mail"), http_host="send-mail.localhost"), "the place of"),
+        (forged(project="shop/staging"), "only deploys previews"),
+        (forged(project="bank/preview/9", own={"project": "bank"}), "isn't for previews of bank"),
+        (forged(http_host="shop.example.com", http_path="/login"), "the operator chooses"),
+        (forged(http_host="web-9.preview.example.com"), "the operator chooses"),
+        (forged(secrets=["stripe"]), "there is no stripe for previews"),
+        (forged(mounts=["source=data,target=/data"]), "mounts: only an operator"),
+        (forged(user="root"), "user: only an operator"),
+        (forged(triggers={"schedule": "@daily"}), "triggers: only an operator"),
+        (forged(may_call=["*"]), "calls only its own functions"),
+        (forged(may_call=["*"], own={"names": ("web", "*")}), "name"),
+        (forged(own={"shared": ("pay",)}), "only an operator can share"),
+        (forged(own={"expires": 0}), "only an operator can keep"),
+        (forged(own={"expires": 2**40}), "only an operator can keep"),
+    ]
+    before = shop.names()
+    with closing(ci):
+        for wanted, why in refused:
+            with pytest.raises(FunkerError, match=why):
+                ci.deploy(wanted)
+        for whole_name in ("shop", "shop/staging", "bank/preview/1"):
+            with pytest.raises(FunkerError):
+                ci.remove_preview(whole_name)
+    assert shop.names() == before
+
+
+@pytest.mark.parametrize("forge", ["github", "forgejo", "gitlab"])
+def test_the_jobs_of_a_forge_deploy_and_remove_a_preview(shop: Shop, forge, tmp_path):
+    """Runs the lines that need no forge."""
+    jobs = YAML(typ="safe", pure=True).load(CI / f"{forge}-previews.yml")
+    if forge == "gitlab":
+        deploy, remove = (jobs[f"{name}-preview"]["script"] for name in ("deploy", "remove"))
+    else:
+        steps = (jobs["jobs"][name]["steps"] for name in ("deploy", "remove"))
+        deploy, remove = ([step.get("run", "") for step in each] for each in steps)
+    checkout = tmp_path / "checkout"
+    checkout.mkdir()
+    source = json.dumps(str(shop.directory / "drop"))
+    (checkout / "funker.yaml").write_text(f"name: shop\nfunctions: {{one: {{source: {source}}}}}")
+    variables = {
+        "NUMBER": "7",
+        "FUNKER_KEY": shop.key.read_text(),
+        "RUNNER_TEMP": str(tmp_path),
+        "CI_ENVIRONMENT_NAME": "preview/7",
+        "FUNKER_PREVIEW_KEY": str(shop.key),
+        "FUNKER_REGISTRY": shop.registry,
+    }
+    for lines, place, is_there in ((deploy, checkout, True), (remove, tmp_path, False)):
+        shop.shell("\n".join(line for line in lines if "funker " in line), place, **variables)
+        assert ("one-7" in shop.names()) == is_there
+
+
+def test_a_push_to_a_bare_repository_deploys_its_branch(shop: Shop, tmp_path):
+    script = f"""
+        git init -q --bare shop.git && cp {CI}/post-receive shop.git/hooks/
+        git init -q -b feature/Red clone && cd clone && mkdir hi
+        echo 'def handle(): return "hi"' > hi/handler.py
+        printf 'name: shop\\nfunctions: {{hi: {{source: hi}}}}' > funker.yaml
+        git add . && git -c user.name=a -c user.email=a@example.com commit -qm first
+        git push ../shop.git feature/Red
+    """
+    assert "preview/feature/Red is up" in shop.shell(script, tmp_path)
+    assert shop.run("call", "hi-feature-red").stdout.strip() == "hi"
+    shop.shell("git push ../shop.git :feature/Red", tmp_path / "clone")
+    assert "hi-feature-red" not in shop.names()

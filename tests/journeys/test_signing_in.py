@@ -1,0 +1,163 @@
+"""Colleagues sign in to web apps that aren't public, in a browser."""
+
+from __future__ import annotations
+
+import os
+import sys
+import urllib.error
+import urllib.request
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from tests.integration.page.conftest import axe, chromium  # noqa: F401
+from tests.journeys.conftest import LocalHome
+
+APP = """
+import json
+
+PAGE = '''<!doctype html><title>app</title><p id="who">%s</p>
+<form method="post" action="%s"><button>Send</button></form>'''
+
+async def app(scope, receive, send):
+    headers = {name.decode(): value.decode() for name, value in scope["headers"]}
+    user = headers.get("x-forwarded-user", "nobody")
+    if scope["type"] == "websocket":
+        await send({"type": "websocket.accept"})
+        await send({"type": "websocket.send", "text": user})
+        while (await receive())["type"] != "websocket.disconnect":
+            pass
+        return
+    page = PAGE % (user, scope["query_string"].decode().removeprefix("to="))
+    own = [(b"content-type", b"text/html"), (b"set-cookie", b"own=1")]
+    await send({"type": "http.response.start", "status": 200, "headers": own})
+    body = json.dumps(headers) if scope["path"] == "/headers" else page
+    await send({"type": "http.response.body", "body": body.encode()})
+"""
+CONNECT = """(url) => new Promise((tell) => {
+    const socket = new WebSocket(url.replace("http", "ws"));
+    socket.onmessage = ({data}) => tell(data);
+    socket.onclose = () => { document.title = "closed"; tell("refused"); };
+})"""
+HEADERS = """() => fetch("/headers", {headers: {authorization: "Own 1", "x-forwarded-user": "x"}})
+    .then((answer) => answer.ok ? answer.json() : answer.status)"""
+
+
+@pytest.fixture(scope="module")
+def tool(local_home: LocalHome) -> str:
+    """The address of a private app. A private `wiki` and a public `blog` share its domain."""
+    source = local_home.write("", "tool", app_py=APP)
+    server = f"sh -c 'exec {sys.executable} -m uvicorn app:app --port $PORT --lifespan off'"
+    for name, *more in (["tool"], ["wiki", "--idempotent"], ["blog", "--public"]):
+        options = ("--port", "3000", "--command", server, "--http-host", f"{name}.apps.localhost")
+        local_home.funker.ok("deploy", source, name, *options, *more)
+    return local_home.url.replace("127.0.0.1", "tool.apps.localhost")
+
+
+@pytest.fixture
+def page(chromium):  # noqa: F811
+    with chromium.new_context() as context:
+        yield context.new_page()
+
+
+def invited(home: LocalHome, page: Page, name: str) -> str:
+    (link,) = home.funker.ok("invite", name, "--call", "tool").stdout.split()
+    page.goto(link)
+    page.get_by_role("button", name="Open").click()
+    expect(page.locator("#who")).to_have_text(name)
+    return link
+
+
+def test_an_invitation_opens_one_app_once(local_home, tool, page: Page):
+    link = invited(local_home, page, "ada")
+    assert page.url == f"{tool}/"
+    got = page.evaluate(HEADERS)
+    assert (got["x-forwarded-user"], got["authorization"], got["cookie"]) == (
+        "ada",
+        "Own 1",
+        "own=1",
+    )
+    assert page.reload().headers["cache-control"] == "private"
+
+    (cookie,) = [each for each in page.context.cookies() if each["name"] == "__Host-funker"]
+    for host, headers in (
+        ("wiki", {"Cookie": f"__Host-funker={cookie['value']}"}),
+        ("tool", {"Cookie": f"__Host-funker={cookie['value'].replace('.', '.9', 1)}"}),
+        ("tool", {"Authorization": f"Bearer {cookie['value'].partition('.')[0]}"}),
+    ):
+        request = urllib.request.Request(local_home.url, None, headers)
+        request.add_header("Host", f"{host}.apps.localhost")
+        with pytest.raises(urllib.error.HTTPError, match=r"40[13]") as refused:
+            urllib.request.urlopen(request)
+        refused.value.close()
+
+    page.goto(f"{tool}/.funker/sign-out")
+    expect(page.get_by_text("You are signed out.")).to_be_visible()
+    assert page.goto(tool).status == 401
+    page.goto(link)
+    page.get_by_role("button", name="Open").click()
+    expect(page.get_by_role("alert")).to_contain_text("This link has been used")
+    invited(local_home, page, "ada")
+
+
+def test_a_token_leads_to_the_wanted_address(local_home, tool, page: Page, axe):  # noqa: F811
+    other, right = (
+        local_home.funker.ok("keys", "create", f"of-{app}", "--call", app, "--json").json["token"]
+        for app in ("tool", "wiki")
+    )
+    wanted = tool.replace("tool", "wiki") + "/a?b=c#d"
+    page.goto(wanted)
+    assert axe(page) == []
+    for token, words in (("secret", "begins with funker_"), (other, "doesn't open this app")):
+        page.get_by_label("Token").fill(token)
+        page.get_by_role("button", name="Sign in").click()
+        expect(page.get_by_role("alert")).to_contain_text(words)
+    for scheme in ("light", "dark") if (pictures := os.environ.get("FUNKER_PICTURES")) else ():
+        for width in (390, 1280):
+            page.emulate_media(color_scheme=scheme)
+            page.set_viewport_size({"width": width, "height": 600})
+            page.screenshot(path=Path(pictures, f"sign-in-{scheme}-{width}.png"))
+    page.get_by_label("Token").fill(right)
+    page.get_by_role("button", name="Sign in").click()
+    expect(page.locator("#who")).to_have_text("of-wiki")
+    assert page.url == wanted
+
+
+def test_funker_open_signs_in_without_a_click(local_home, tool, page: Page):
+    page.goto(local_home.funker.ok("open", "tool", "--no-browser").stdout)
+    expect(page.locator("#who")).to_contain_text("page-")
+
+
+def test_a_session_ends_with_its_key_while_a_page_is_open(local_home, tool, page: Page):
+    invited(local_home, page, "bob")
+    assert page.evaluate(CONNECT, tool) == "bob"
+    local_home.funker.ok("keys", "rm", "bob")
+    expect(page).to_have_title("closed")
+    assert page.evaluate(HEADERS) == 401
+    page.get_by_role("button", name="Send").click()
+    expect(page.get_by_text("the form wasn't sent")).to_be_visible()
+
+
+def test_another_app_of_the_domain_can_t_act_in_a_person_s_name(local_home, tool, page: Page):
+    invited(local_home, page, "eve")
+    page.goto(f"{tool.replace('tool', 'blog')}/?to={tool}")
+    expect(page.locator("#who")).to_have_text("nobody")
+    assert page.evaluate(CONNECT, tool) == "refused"
+    page.get_by_role("button", name="Send").click()
+    expect(page.get_by_text("the form wasn't sent")).to_be_visible()
+    page.goto(tool.replace("tool", "blog"))
+    page.evaluate("(url) => { location = url; }", tool)  # like a link
+    expect(page.locator("#who")).to_have_text("eve")
+
+
+def test_only_the_command_line_invites(local_home, tool):
+    made = local_home.funker.ok("keys", "create", "any", "--call", "blog", "--json").json
+    for body in (
+        f'{{"do": "invite_to_app", "lasts": 60, "credential": "{"a" * 64}"}}',
+        f'{{"do": "invite", "token": "app:{"a" * 64}"}}',
+    ):
+        told = local_home.ask(
+            "/function/funker.page", body, "application/json", token=made["token"]
+        )
+        assert told[0] == 403, told

@@ -1,0 +1,85 @@
+"""What a preview takes from production's settings in funker.yaml, and what it doesn't."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from funker.project.deployed_environment import expired
+from funker.project.document import FileError
+from funker.project.reader import read_project, whole_name
+from funker.spec import check_name
+from funker.spec.own_names import OwnNames
+from funker.spec.previews import end_of, slug
+
+SHOP = """\
+name: shop
+functions:
+  web: {image: web, port: 80, http_host: shop.example.com, triggers: {schedule: "@daily"}}
+  api: {image: api, http_host: shop.example.com, http_path: /api, replicas: 1}
+  pay: {image: pay, env: {BANK_URL: real}, scale: {min: 9, max: 20, idle: 1h}, may_call: [api, b]}
+environments:
+  staging: {suffix: -staging}
+"""
+
+
+def read(tmp_path: Path, environment: str, text: str = SHOP):
+    (tmp_path / "funker.yaml").write_text(text)
+    return read_project(tmp_path / "funker.yaml", {}, environment=environment)
+
+
+def test_a_preview_sleeps_and_keeps_to_itself(tmp_path):
+    found = read(tmp_path, "preview/42")
+    web, api, pay = (each.config for each in found.functions)
+    assert (web.http_host, api.http_host, pay.http_host) == ("web-42.localhost",) * 2 + ("",)
+    assert [(each.scale.min, each.scale.max) for each in (web, api, pay)] == [
+        (0, 5),
+        (0, 1),
+        (0, 5),
+    ]
+    assert (pay.scale.idle, web.triggers.schedule) == (300, "")
+    assert (web.may_call, pay.may_call) == (("api", "pay", "web", "funker.jobs"), ("api",))
+    assert [each.partition(".")[0] for each in found.warnings] == ["pay has production's BANK_URL"]
+    assert read(tmp_path, "staging/42").functions[0].name == "web-staging-42"
+
+
+@pytest.mark.parametrize("field", ["secrets: [stripe]", "mounts: ['source=data,target=/data']"])
+def test_a_preview_gets_no_secret_or_volume_by_itself(tmp_path, field):
+    text = SHOP.replace("image: pay,", f"image: pay, {field},")
+    with pytest.raises(FileError, match=r"funker.yaml:5:.*doesn't get production's"):
+        read(tmp_path, "preview/42", text)
+    name = field.partition(":")[0]
+    without = read(tmp_path, "preview/42", f"{text}  preview: {{defaults: {{{name}: null}}}}")
+    assert getattr(without.functions[2].config, name) == ()
+
+
+@pytest.mark.parametrize("environment", ["preview", "preview/", "preview/ ", "staging/"])
+def test_a_missing_branch_never_means_production(tmp_path, environment):
+    with pytest.raises(FileError, match="which branch's"):
+        read(tmp_path, environment)
+
+
+def test_an_environment_with_a_slash_in_its_name_is_no_preview(tmp_path):
+    found = read(tmp_path, "eu/test", SHOP + "  eu/test: {suffix: -eu}\n")
+    assert (found.is_preview, found.functions[0].name) == (False, "web-eu")
+    assert whole_name("eu/test", found.path) == ""
+    assert whole_name("staging/1", found.path) == "shop/staging/1"
+    assert whole_name("shop/staging", None) == "shop/staging"
+
+
+@pytest.mark.parametrize("branch", ["日本", "--", "x" * 99, "dependabot/npm_and_yarn/lodash-4.17"])
+def test_each_branch_has_a_name_of_its_own(branch):
+    assert check_name(f"web-{slug(branch)}--next")
+    assert slug(branch) != slug(f"{branch}2")
+
+
+def test_an_environment_goes_as_a_whole_after_its_last_deploy():
+    day = 86_400
+    assert end_of(14 * day, 10 * day + 1) == end_of(14 * day, 11 * day) == 25 * day
+    ends = {"web-1": 5, "api-1": 9, "web-2": 0}
+    functions = [
+        (name, OwnNames("shop", f"preview/{name[-1]}", name[-2:], (), expires=end).label())
+        for name, end in ends.items()
+    ]
+    assert (expired(functions, 8), expired(functions, 9)) == ([], [["web-1", "api-1"]])
