@@ -59,10 +59,8 @@ def prepared(config: FunctionConfig, source: Source | None, backend: Backend) ->
     """
     name = config.name or (source.name if source else "")
     if source is not None:
-        config = config.changed(
-            triggers=config.triggers.subscribed(source.subscriptions()),
-            labels=config.labels | signature_of(source).label(),
-        )
+        config = config.changed(triggers=config.triggers.subscribed(source.subscriptions()))
+    config = config.changed(labels=config.labels | signature_of(source, config).label())
     made = _made(config, source, backend)
     untried = [each for each in made.remedies if not (config.user and each.startswith("--user"))]
     return config.changed(labels=config.labels | remedies.label(untried)).with_image(

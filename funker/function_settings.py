@@ -13,6 +13,7 @@ from __future__ import annotations
 from typing import Literal, NamedTuple, get_args
 
 Isolation = Literal["container", "process", "none"]
+Tool = Literal["on", "reads", "off"]
 Missed = Literal["one", "all", "none"]
 
 Unit = Literal["text", "texts", "files", "switch", "count", "number", "duration", "size"]
@@ -161,6 +162,19 @@ _ROWS = (
     Setting("writable", "texts",
         "With --isolation process: let calls write to this path, as they can to mounts.",
         metavar="PATH", variable="FUNKER_WRITABLE", deployers="keep"),
+    Setting("internet", "switch",
+        "--no-internet keeps the function from all networks, and from other functions.",
+        variable="FUNKER_INTERNET", deployers="set"),
+
+    Setting("tool", "text",
+        "Whether language models get the function from `funker mcp` (default: on). `reads` tells "
+        "them that calls change nothing.",
+        choices=get_args(Tool), deployers="set"),
+    Setting("description", "text", "What the function does. Default: the handler's docstring.",
+        metavar="TEXT", deployers="set"),
+    Setting("parameter", "texts",
+        "Describe a parameter as in Python: 'days: int = 3'. Default: those of a Python handler.",
+        metavar="PARAMETER", field="parameters", deployers="set"),
 
     Setting("timeout", "duration", "How long a call may run (default: 60s).",
         envvar="FUNKER_TIMEOUT", variable="FUNKER_TIMEOUT", deployers="set"),

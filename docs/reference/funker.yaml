@@ -38,6 +38,12 @@ functions:
     # max_memory: 1g              # or when it has grown to this
     writable: [/var/cache/thumbs] # with process: paths that calls may write to
     ulimits: {nofile: 1024}       # of each call's process: as, cpu, fsize, nofile, nproc
+    # internet: false             # no sockets, and no calls of other functions
+
+    # For language models.
+    tool: reads                   # on, off, or reads: calls change nothing
+    description: Makes a thumbnail.   # default: the handler's docstring
+    parameters: ["url: str", "width: int = 200"]   # default: those of a Python handler
 
     # What may be done with its calls.
     calls:

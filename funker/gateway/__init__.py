@@ -37,6 +37,9 @@ server_connection    a connection to such a server
 platform_calls       requests that ask the controller something
 events_api           `/events/`: publishes events
 openfaas_api         `/system/`: the API of OpenFaaS
+mcp_api              `/mcp`: functions as tools for language models
+tool_list            the tools of a token
+tool_calls           their arguments and answers (pure)
 openapi              `/openapi.json`: describes the HTTP API
 metrics              `/metrics`: figures for Prometheus
 tracing              spans for OpenTelemetry

@@ -21,7 +21,7 @@ Headers = Iterable[tuple[bytes, bytes]]
 _FUNCTION, _ASYNC = "/function/", "/async-function/"
 _LOCAL = ".localhost"
 #: The first part of all other paths that the gateway answers itself.
-OWN_PATHS = frozenset({"events", "healthz", "metrics", "openapi.json", "page", "system"})
+OWN_PATHS = frozenset({"events", "healthz", "mcp", "metrics", "openapi.json", "page", "system"})
 #: Names of this machine, at which the gateway shows the page.
 LOOPBACK = frozenset({"localhost", "127.0.0.1", "[::1]"})
 

@@ -21,6 +21,7 @@ from funker.gateway.addresses import OWN_PATHS, Headers, Target, host_of, target
 from funker.gateway.client_address import ClientAddresses
 from funker.gateway.conversation import Conversation, run_asgi
 from funker.gateway.function_list import FunctionList
+from funker.gateway.mcp_api import Mcp
 from funker.gateway.outcome_to_response import respond
 from funker.gateway.own_answers import own_answer
 from funker.gateway.request_reader import Head
@@ -107,6 +108,8 @@ class App:
         self._others = Starlette(routes=ROUTES, exception_handlers={HTTPException: _no_route})
         self._others.state.router = router
         self._others.state.functions = functions
+        self._mcp = Mcp(router, self._directory, patience)
+        self._others.state.tools = self._mcp.tools
 
     async def __call__(self, conversation: Conversation) -> None:
         path = conversation.head.path.decode("latin-1")
@@ -125,6 +128,8 @@ class App:
             await self._call(target, conversation)
         elif path.startswith("/async-function/"):
             await self._call(_async_target(path), conversation)
+        elif path.rstrip("/") == "/mcp":
+            await self._mcp(conversation)
         else:
             await run_asgi(self._others, conversation)
 

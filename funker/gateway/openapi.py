@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from typing import Any
 
@@ -13,6 +14,11 @@ from starlette.routing import Route
 from funker import __version__
 from funker.gateway.openfaas_api import NAMESPACE, OPERATIONS, Operation
 from funker.gateway.outcome_to_response import STATUS
+from funker.gateway.platform_calls import credential
+from funker.gateway.tool_list import Tool
+from funker.rpc.errors import CallError
+from funker.rpc.messages import BYTES, JSON
+from funker.spec.parameters import BODIES
 
 _SCHEMAS = "#/components/schemas/"
 _TEXT = {"text/plain": {"schema": {"type": "string"}}}
@@ -159,9 +165,32 @@ def _schema(kind: Any, schemas: dict[str, Any], *, mode: Any) -> dict[str, Any]:
     return made
 
 
-async def openapi(_: Request) -> Response:
-    """Return the description."""
-    return JSONResponse(description())
+def _function(tool: Tool) -> dict[str, Any]:
+    summary, _, more = tool.described["description"].partition("\n")
+    kind, schema = JSON, tool.described["inputSchema"]
+    if any(each.type in BODIES for each in tool.signature.parameters or ()):
+        kind, schema = (BYTES, {}) if tool.signature.takes_body else ("multipart/form-data", schema)
+    elif tool.signature.takes_body:
+        (schema,) = schema["properties"].values()
+    return _call("post") | {
+        "operationId": tool.function,
+        "summary": summary,
+        "description": more.strip(),
+        "parameters": [],
+        "requestBody": {"content": {kind: {"schema": schema}}},
+    }
+
+
+async def openapi(http: Request) -> Response:
+    """Return the description. With a valid token, it has the functions that the token may call."""
+    described = description()
+    with contextlib.suppress(CallError):
+        tools = (
+            await http.app.state.tools.of(whose, is_new=True) if (whose := credential(http)) else {}
+        )
+        for tool in tools.values():
+            described["paths"][f"/function/{tool.function}"] = {"post": _function(tool)}
+    return JSONResponse(described)
 
 
 ROUTES = [Route("/openapi.json", openapi)]

@@ -6,14 +6,13 @@ import ast
 import json
 from typing import TYPE_CHECKING, Any
 
-from funker.spec.parameters import Parameter, Signature
+from funker.spec.annotation_schemas import own_types
+from funker.spec.parameters import BODIES, FILES, Parameter, Signature
+from funker.spec.values import SpecError
 
 if TYPE_CHECKING:
     from funker.images.source import Source
-
-#: Annotations for the body as a file, or as bytes.
-FILES = ("BinaryIO", "typing.BinaryIO", "IO[bytes]", "typing.IO[bytes]")
-BODIES = ("bytes", *FILES)
+    from funker.spec import FunctionConfig
 
 
 def arguments_of(source: Source) -> ast.arguments | None:
@@ -22,11 +21,27 @@ def arguments_of(source: Source) -> ast.arguments | None:
     return function.args if function else None
 
 
-def signature_of(source: Source) -> Signature:
-    """Return what a person needs to know to call the function."""
-    if source.runtime != "python" or (function := _handler(source)) is None:
-        return Signature()
-    given = function.args
+def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
+    """Return what a person or a model needs to know to call the function. Raises `SpecError`."""
+    found = Signature(tool=config.tool)
+    if source is not None and source.runtime == "python" and (function := _handler(source)):
+        found = _with_parameters(
+            found._replace(doc=ast.get_docstring(function) or ""), function.args
+        )
+        written = [each.type for each in found.parameters or ()]
+        found = found._replace(types=own_types(_module(source), written))
+    if config.parameters:
+        try:
+            (stub,) = ast.parse(f"def handle(*, {', '.join(config.parameters)}): ...").body
+        except (SyntaxError, ValueError):
+            hint = "Write each as in Python: `city: str`, `days: int = 3`."
+            raise SpecError("parameter", f"can't read {[*config.parameters]}", hint=hint) from None
+        assert isinstance(stub, ast.FunctionDef)
+        found = _with_parameters(found, stub.args)
+    return found._replace(doc=config.description or found.doc)
+
+
+def _with_parameters(signature: Signature, given: ast.arguments) -> Signature:
     positional = given.posonlyargs + given.args
     missing = [None] * (len(positional) - len(given.defaults))
     defaults = [*missing, *given.defaults, *given.kw_defaults]
@@ -40,7 +55,9 @@ def signature_of(source: Source) -> Signature:
         for each, default in zip([*positional, *given.kwonlyargs], defaults, strict=True)
         if each.arg != "request"  # the runtime passes `request`
     ]
-    return Signature(ast.get_docstring(function) or "", tuple(parameters), takes_body(given))
+    return signature._replace(
+        parameters=tuple(parameters), takes_body=takes_body(given), takes_more=bool(given.kwarg)
+    )
 
 
 def takes_body(arguments: ast.arguments) -> bool:
@@ -81,17 +98,18 @@ def is_annotated(argument: ast.arg, types: tuple[str, ...]) -> bool:
 
 def _handler(source: Source) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
     name = source.handler.partition(":")[2]
-    file = next((each for each in source.files if each.path == source.handler_file), None)
-    if file is None:
-        return None
-    try:
-        tree = ast.parse(file.location.read_bytes())
-    except (SyntaxError, ValueError):  # another Python's syntax: the build reports real errors
-        return None
-    for node in tree.body:
+    for node in _module(source).body:
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name == name:
             return node
     return None
+
+
+def _module(source: Source) -> ast.Module:
+    file = next((each for each in source.files if each.path == source.handler_file), None)
+    try:
+        return ast.parse(file.location.read_bytes() if file else "")
+    except (SyntaxError, ValueError):  # another Python's syntax: the build reports real errors
+        return ast.parse("")
 
 
 def _value(default: ast.expr | None) -> Any:

@@ -28,12 +28,21 @@ from funker.jobs.store_thread import StoreThread
 from funker.rpc.call_contents import CallContents
 from funker.rpc.call_encoding import answer, request
 from funker.rpc.call_minutes import MINUTE_S, RECENT_MIN, CallMinute, quantile_ms
-from funker.rpc.errors import CallError, FunctionNotFound, FunkerError, Unauthorized
+from funker.rpc.errors import (
+    CallError,
+    FunctionNotFound,
+    FunkerError,
+    RouterUnavailable,
+    Unauthorized,
+)
 from funker.rpc.http_tokens import FOR_APP
 from funker.rpc.key_permissions import CONTROL, FLEET, JOBS, covers
 from funker.rpc.loop_transport import LoopTransport
 from funker.rpc.messages import Call, Result
 from funker.rpc.status import CallRecord
+from funker.spec.canary import LABEL as CANARY
+from funker.spec.labels import read_policies
+from funker.spec.parameters import LABEL as PARAMETERS
 from funker.spec.parameters import read as read_signature
 from funker.spec.request import Request, read_request
 
@@ -41,6 +50,8 @@ from funker.spec.request import Request, read_request
 POINTS = 180
 #: Seconds for `funker.fleet` to answer, and for which the answer is used again.
 FLEET_S, KNOWN_S = 5.0, 5.0
+#: The same for those who need a new answer. Each costs the engine a list of all services.
+NEW_S = 0.2
 #: Seconds until a call that has just ended is stored.
 STORED_S = 2.0
 #: Characters of an input or an error in a list of calls.
@@ -89,7 +100,9 @@ class Page:
         refused = {"error": "refused", "message": "this address has been used, or is too old"}
         return json_answer(403, refused | {"hint": "`funker open` makes a new one."})
 
-    async def fleet(self, do: str, name: str = "", *, version: int | None = 0) -> Any:
+    async def fleet(
+        self, do: str, name: str = "", *, version: int | None = 0, is_new: bool = False
+    ) -> Any:
         """Ask `funker.fleet` about a function. The answer may be `KNOWN_S` old, but is for this
         `version`.
 
@@ -97,7 +110,7 @@ class Page:
         """
         key, now = (do, name, version), time.monotonic()
         at, known = self._answers.get(key, (-math.inf, None))
-        if now < at + KNOWN_S:
+        if now < at + (NEW_S if is_new else KNOWN_S):
             return known
         fields = {"do": do, **({"name": name} if name else {})}
         try:
@@ -201,6 +214,28 @@ class Functions(PageRequest):
             recent = {each: list for each, list in page.lists.items() if each[0] == states.at}
             page.lists = {**recent, key: answer}
         return page.lists[key]
+
+
+class Tools(PageRequest):
+    """List the functions for language models, each with the label that describes it."""
+
+    do = "tools"
+    new: bool = False
+
+    async def answer(self, page: Page, asker: Asker) -> object:
+        if (known := await page.fleet("ls", is_new=self.new)) is None:
+            raise RouterUnavailable("the reconciler doesn't answer", hint="`funker up` starts it.")
+        return [
+            {
+                "name": each["name"],
+                "label": labels[PARAMETERS],
+                "is_idempotent": read_policies(labels).calls.idempotent,
+            }
+            for each in known
+            if asker.sees(each["name"])
+            and read_signature(labels := each["labels"]).is_tool
+            and CANARY not in labels
+        ]
 
 
 class Function(PageRequest):
@@ -366,5 +401,5 @@ class NoSuchCall(FunkerError):
 
 
 REQUESTS: Mapping[str, type[PageRequest]] = {
-    kind.do: kind for kind in (Me, Invite, InviteToApp, Functions, Function, Calls, OneCall)
+    kind.do: kind for kind in (Me, Tools, Invite, InviteToApp, Functions, Function, Calls, OneCall)
 }

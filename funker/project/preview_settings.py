@@ -7,7 +7,8 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from funker.project.layers import Fields
-from funker.rpc.key_permissions import JOBS, covers
+from funker.rpc.key_permissions import ALL, JOBS, covers
+from funker.spec.settings_as_written import settled
 from funker.spec.values import parse_patterns
 
 #: Replicas of a function at most. Many previews share production's nodes.
@@ -23,7 +24,7 @@ def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
     scale, triggers = (_part(production, name) for name in ("scale", "triggers"))
     most = str(production.get("replicas") or scale.get("max"))
     kept = {name: value for name, value in scale.items() if name != "idle"}
-    allowed = parse_patterns(production.get("may_call", ("*", JOBS)), field="may-call")
+    allowed = parse_patterns(settled(production).get("may_call", ALL), field="may-call")
     return {name: value for name, value in production.items() if name != "replicas"} | {
         "scale": kept | {"min": 0, "max": min(int(most), MOST) if most.isdecimal() else MOST},
         "triggers": {"subscribe": triggers.get("subscribe")},

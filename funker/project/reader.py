@@ -287,7 +287,7 @@ def read_project(
         if address and (other := addresses.setdefault(address, key)) != key:
             hint = "Give each function another `--http-host` or `--http-path`."
             error = SpecError("http-host", f"{other} has the address {address}, too", hint=hint)
-            raise _placed(error, layers, ("http_host",))
+            raise _placed(error, layers, (_key(error),))
         if around.suffix:
             config = config.changed(labels=config.labels | names.label())
         functions.append(Wanted(key, config, fields, label, contents))

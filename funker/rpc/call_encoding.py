@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from funker.rpc.caller_settings import max_body
 from funker.rpc.defaults import DEADLINE_S
-from funker.rpc.errors import PayloadTooLarge, ProtocolError
+from funker.rpc.errors import PayloadTooLarge, ProtocolError, Unauthorized
 from funker.rpc.messages import BYTES, JSON, Call, Error, Result, media_type
 from funker.rpc.running_call import parent, traceparent
 
@@ -64,6 +64,8 @@ def request(
     `service` is the caller's own service (`caller_settings.own_service`). `limit` is the largest
     body in bytes, FUNKER_MAX_BODY by default.
     """
+    if os.environ.get("FUNKER_INTERNET") == "False":
+        raise Unauthorized(f"a function with `--no-internet` can't call {name}", function=name)
     if len(body) > (limit := max_body() if limit is None else limit):
         raise PayloadTooLarge(
             f"the body has {len(body)} bytes, the limit is {limit}",

@@ -28,7 +28,7 @@ from funker.rpc.errors import CallError, FunkerError, RouterUnavailable
 from funker.rpc.fallback import call_for_replicas, call_for_router, explained
 from funker.rpc.key_files import Keys, client_keys
 from funker.rpc.loop_answer_reader import LoopAnswerReader
-from funker.rpc.messages import Call, Error, Query, Reply, Result, Served
+from funker.rpc.messages import Call, Cancel, Error, Query, Reply, Result, Served
 from funker.rpc.routed import SessionConnection
 from funker.rpc.router_session import (
     ROUTER_WAIT_S,
@@ -148,8 +148,8 @@ class LoopTransport:
     def cancel(self, id: str) -> None:
         self._on(CancelAsked(id))
 
-    def report(self, served: Served) -> None:
-        """Tell the router about the requests of a visit."""
+    def report(self, served: Served | Cancel) -> None:
+        """See `Reported`."""
         self._on(Reported(served))
 
     def settle(self, id: str) -> None:

@@ -153,9 +153,10 @@ class Left(NamedTuple):
 
 
 class Reported(NamedTuple):
-    """Tell the router about the requests of a visit. Lost with the router."""
+    """Tell the router about the requests of a visit, or to cancel the call of another process
+    with the same key. Lost with the router."""
 
-    served: Served
+    served: Served | Cancel
 
 
 class Asked(NamedTuple):

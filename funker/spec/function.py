@@ -11,7 +11,7 @@ from typing import Annotated, Any, Self
 
 from pydantic import BeforeValidator, Field, PositiveInt, ValidationInfo, model_validator
 
-from funker.function_settings import Isolation
+from funker.function_settings import Isolation, Tool
 from funker.rpc.call_ledger import HOLD_S
 from funker.rpc.defaults import MAX_SLOTS, TIMEOUT_S
 from funker.rpc.key_permissions import ALL
@@ -110,6 +110,8 @@ class FunctionSettings(Value):
     )
     #: With isolation `process`: paths that calls may write to and share, besides the mounts.
     writable: tuple[str, ...] = ()
+    #: Whether the function may use sockets.
+    internet: bool = True
     #: Whether anyone may call the function over HTTP without a token.
     public: bool = False
     #: Requests for this host name, below this path, go to the function.
@@ -227,6 +229,12 @@ class FunctionSettings(Value):
                 f"with isolation `{self.isolation}` calls may write wherever their user can",
                 hint="Add `--isolation process`, or leave it out.",
             )
+        if not self.internet and (self.isolation == "none" or self.port is not None):
+            raise SpecError(
+                "internet",
+                "web servers, and functions with isolation `none`, need their sockets",
+                hint="Choose `--isolation process` or `container`, without `--port`.",
+            )
         for path in self.writable:
             if not path.startswith("/") or ":" in path:
                 raise SpecError("writable", f'"{path}" isn\'t an absolute path without colons')
@@ -288,6 +296,10 @@ class FunctionConfig(FunctionSettings):
     registry: str | None = None
     #: Calls that a new version must answer before serving: `x=1 y=2 => 3`.
     checks: tuple[str, ...] = ()
+    #: For language models and forms. The deploy writes these into the label with the parameters.
+    tool: Tool = "on"
+    description: str = ""
+    parameters: tuple[str, ...] = ()
 
     @model_validator(mode="after")
     def _has_one_origin(self) -> Self:

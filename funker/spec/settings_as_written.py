@@ -36,7 +36,13 @@ def settled(fields: Mapping[str, Any]) -> dict[str, Any]:
     scale = fields.get("scale")
     if fields.get("replicas") is None:
         scale = scale or {}
-    return {**with_server_defaults(fields), "scale": scale}
+    # Without a network, the function's key needs no rights either.
+    is_offline = str(fields.get("internet")).lower() == "false"
+    return {
+        **({"may_call": ()} if is_offline else {}),
+        **with_server_defaults(fields),
+        "scale": scale,
+    }
 
 
 def written(function: FunctionSettings) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from funker.rpc.messages import KINDS
 ROOT = Path(__file__).resolve().parents[2]
 DOCUMENTS = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
 #: Requests of the page that are for nobody else.
-OF_THE_PAGE = {"me", "invite", "invite_to_app"}
+OF_THE_PAGE = {"me", "invite", "invite_to_app", "tools"}
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)

@@ -19,6 +19,7 @@ calls      the latest calls and their outcomes
 nodes      the nodes and their replicas
 open_page  open: the page or a web app in a browser
 invite     links with which colleagues sign in to web apps
+mcp        a key for a language model, and the line for its client
 secret     secrets for functions
 keys       keys, and what they may call and serve
 up         up, down: the controller

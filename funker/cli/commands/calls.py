@@ -178,7 +178,9 @@ def _row(record: CallRecord, *, now: float) -> dict[str, object]:
         "run": milliseconds(record.run_ms),
         "cpu": _computed(record.cpu_us),
         "memory": size(record.memory),
-        "source": (record.source or "-").partition(":")[0],
+        "source": f"mcp:{record.caller}"
+        if record.source == "mcp"
+        else (record.source or "-").partition(":")[0],
         "replica": record.replica or "-",
         "age": "-" if record.at is None else age(now - record.at),
     }

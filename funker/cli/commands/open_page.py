@@ -67,14 +67,16 @@ def _of_app(name: str, backend: Backend) -> str:
     door, host = invite.door_of(app, backend), app.http.get("host")
     # The app's pages call their neighbours by paths.
     beside = [each.name for each in backend.functions() if host and each.http.get("host") == host]
-    (code,) = invite.codes(backend, _new_key(backend, [app.name, *beside]).key, 1, _CODE_S)
+    (code,) = invite.codes(
+        backend, new_key(backend, _PREFIX, [app.name, *beside], _LASTS_S).key, 1, _CODE_S
+    )
     return f"{door}#now={code}"
 
 
 def _of_page(backend: Backend) -> str:
     from funker.backends.address_owners import owner_of_host
 
-    address = _address(backend)
+    address = page_address(backend)
     if owner := owner_of_host(urlsplit(address).hostname or "", backend.functions()):
         raise UsageError(
             f"the page can't be at {address}: the function {owner} has this host name",
@@ -83,7 +85,7 @@ def _of_page(backend: Backend) -> str:
     return f"{address}/#/sign-in/{_code(backend)}"
 
 
-def _address(backend: Backend) -> str:
+def page_address(backend: Backend) -> str:
     """Return the page's address without a path. Raises `UsageError`."""
     from funker.spec.http_address import Address
 
@@ -114,23 +116,23 @@ def _is_here(address: str) -> bool:
     return True
 
 
-def _new_key(backend: Backend, call: Sequence[str]) -> NewKey:
-    """Create a key for this user, and remove the expired ones."""
+def new_key(backend: Backend, prefix: str, call: Sequence[str], lasts: float) -> NewKey:
+    """Create a key for this user, and remove the expired keys whose names begin alike."""
     from funker.keys import create_key
 
     known = backend.keys()
     for key in known:
-        if key.name.startswith(_PREFIX) and key.is_expired(time.time()):
+        if key.name.startswith(prefix) and key.is_expired(time.time()):
             backend.remove_key(key.name)
-    name = f"{_PREFIX}{_user()}-{secrets.token_hex(3)}"
-    return create_key(backend, name, call=call, serve=(), lasts=_LASTS_S)
+    name = f"{prefix}{_user()}-{secrets.token_hex(3)}"
+    return create_key(backend, name, call=call, serve=(), lasts=lasts)
 
 
 def _code(backend: Backend) -> str:
     """Create a key for the page, and return the code that gives the page its token."""
     from funker.rpc.call_encoding import answer, encode_value, request
 
-    made = _new_key(backend, ("*", JOBS, FLEET))
+    made = new_key(backend, _PREFIX, ("*", JOBS, FLEET), _LASTS_S)
     content_type, body = encode_value({"do": "invite", "token": made.token})
     with backend.controller() as controller:
         return str(answer(controller.run(request(PAGE, body, content_type)))["code"])

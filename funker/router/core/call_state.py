@@ -947,7 +947,7 @@ class CallStates:
         if said.visit and said.seen:  # the gateway reports the requests
             return
         source = "call" if said.http is None else "http"
-        if said.source and self._access.may_serve(peer, JOBS):
+        if said.source == "mcp" or (said.source and self._access.may_serve(peer, JOBS)):
             source = said.source
         header = frames[1] if frames and error is None else b""
         ended = record(call, error, replica, now, source=source, frames=frames)

@@ -125,7 +125,11 @@ def _serve(find: worker.Finder, default_name: str) -> NoReturn:
     token = ""
     try:
         options = settings(os.environ)
-        if options.router and (token := own_token(os.environ)):
+        if not options.internet:
+            from funker_runtime.sandbox import no_internet
+
+            find = functools.partial(no_internet.load, find)
+        elif options.router and (token := own_token(os.environ)):
             # For calls to other functions, from any program in this one.
             os.environ.setdefault("FUNKER_URL", GATEWAY_URL)
             os.environ.setdefault("FUNKER_TOKEN", token)

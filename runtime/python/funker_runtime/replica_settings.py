@@ -30,6 +30,7 @@ FUNKER_MAX_CALLS  with `none`: replace the handler's process after so many calls
 FUNKER_MAX_MEMORY  with `none`: replace the handler's process when it uses so many bytes (never)
 FUNKER_ULIMITS    limits of each call's process: `as=BYTES,cpu=SECONDS,fsize=BYTES,nofile=N,nproc=N`
 FUNKER_WRITABLE   with `process`: paths that calls may write to and share, separated by colons
+FUNKER_INTERNET   `False`: the handler gets no sockets, no token and no key
 FUNKER_LOG        how lines are logged: `json` or `plain` (`json`; on a terminal `plain`)
 FUNKER_LOG_LIMIT  how many bytes a call may log (1048576)
 """
@@ -86,6 +87,7 @@ class Settings(NamedTuple):
     max_memory: int = 0
     ulimits: Mapping[str, int] = {}
     writable: tuple[str, ...] = ()
+    internet: bool = True
     #: The HTTP port of the program. 0: the program isn't a server.
     server_port: int = 0
 
@@ -120,6 +122,7 @@ def settings(environ: Mapping[str, str]) -> Settings:
         max_memory=_bytes(environ, "FUNKER_MAX_MEMORY", 0),
         ulimits=_ulimits(environ),
         writable=_writable(environ),
+        internet=environ.get("FUNKER_INTERNET", "").lower() not in ("false", "0"),
         server_port=_server_port(environ, isolation),
     )
 

@@ -27,7 +27,8 @@ def test_a_deployer_sets_and_repeats_what_the_table_allows(
     given = parsed(options)
     fields = given.fields()
     config = FunctionConfig(name="add", image="add:1", **fields)
-    runs = FunctionSettings(name="add", **fields)
+    stored = {name: fields[name] for name in fields.keys() & FunctionSettings.model_fields.keys()}
+    runs = FunctionSettings(name="add", **stored)
     assert with_operators(config, runs, ()) == config
     operators = {SETTINGS[name].field for name in given.given if SETTINGS[name].deployers != "set"}
     if operators and options != _SAME:

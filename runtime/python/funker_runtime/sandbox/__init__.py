@@ -9,6 +9,7 @@ shared_memory       files that calls leave in /dev/shm
 cleanup             ends the processes that a call started, and removes its files
 
 landlock            keeps calls from writing elsewhere
+no_internet         keeps a function from sockets, and its calls from its key
 seccomp             refuses system calls that leave traces outside of files
 process_priorities  which processes' priority, CPUs and limits a call may change
 capabilities        root's powers that calls lose

@@ -82,6 +82,8 @@ class CallSetup:
             landlock.restrict(self._rules[self._directory])
             for rules in self._rules.values():
                 os.close(rules)
+        if no_internet := sys.modules.get("funker_runtime.sandbox.no_internet"):
+            no_internet.hide_key()
         for seed in self._seeding:
             seed()
 

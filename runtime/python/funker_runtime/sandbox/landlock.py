@@ -1,8 +1,8 @@
 """Landlock, the kernel's sandbox for unprivileged processes.
 
 https://docs.kernel.org/userspace-api/landlock.html. Landlock denies all handled operations, except
-where a rule allows them. Restrictions are final, and children inherit them. This module handles
-writing, never reading or executing. Later ABI versions of the kernel handle more:
+where a rule allows them. Restrictions are final, and children inherit them. `Sandbox` handles
+writing, and `hiding` handles reading. Later ABI versions of the kernel handle more:
 
     1   5.13   writing, creating and removing files
     2   5.19   moving files between directories (in 1 always denied)
@@ -14,6 +14,7 @@ In all versions, a sandboxed process can't trace processes outside, nor read the
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import os
 import struct
@@ -27,7 +28,7 @@ _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 _CREATE_RULESET_VERSION = 1
 _RULE_PATH_BENEATH = 1
 
-_WRITE_FILE = 1 << 1
+_WRITE_FILE, _READ_FILE = 1 << 1, 1 << 2
 _REMOVE_DIR, _REMOVE_FILE = 1 << 4, 1 << 5
 _MAKE_ANYTHING = 0b1111111 << 6  # character device … symbolic link
 _REFER = 1 << 13
@@ -89,22 +90,38 @@ class Sandbox:
         size = len(self._attributes)
         ruleset = _call(_CREATE_RULESET, self._attributes, size)
         try:
-            self._allow(ruleset, directory, self._writes)
+            _allow(ruleset, directory, self._writes)
             for path, access in self._shared:
-                self._allow(ruleset, path, access)
+                _allow(ruleset, path, access)
         except BaseException:
             os.close(ruleset)
             raise
         return ruleset
 
-    def _allow(self, ruleset: int, path: str, access: int) -> None:
-        fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
-        try:
-            # struct landlock_path_beneath_attr, which is packed.
-            rule = struct.pack("=Qi", access, fd)
-            _call(_ADD_RULE, ruleset, _RULE_PATH_BENEATH, rule)
-        finally:
-            os.close(fd)
+
+def hiding(hidden: str) -> int:
+    """Return rules that allow to read any file but those at this path. Raises `OSError`.
+
+    Rules can only allow. So everything beside the path and beside its parents gets a rule.
+    """
+    handled = _READ_FILE | (_REFER if abi() >= 2 else 0)
+    ruleset = _call(_CREATE_RULESET, struct.pack("=Q", handled), 8)
+    while (parent := os.path.dirname(hidden)) != hidden:  # noqa: PTH120
+        for entry in os.scandir(parent):
+            if entry.path != hidden and not entry.is_symlink():
+                with contextlib.suppress(OSError):  # the entry has just gone
+                    _allow(ruleset, entry.path, handled if entry.is_dir() else _READ_FILE)
+        hidden = parent
+    return ruleset
+
+
+def _allow(ruleset: int, path: str, access: int) -> None:
+    fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
+    try:
+        # struct landlock_path_beneath_attr, which is packed.
+        _call(_ADD_RULE, ruleset, _RULE_PATH_BENEATH, struct.pack("=Qi", access, fd))
+    finally:
+        os.close(fd)
 
 
 def restrict(rules: int) -> None:

@@ -22,10 +22,10 @@ import errno
 import platform
 import struct
 
-_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER = 22, 2
+_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, _PR_SET_NO_NEW_PRIVS = 22, 2, 38
 
-# BPF: load a word of seccomp_data; jump if equal, if greater or equal; return.
-_LD, _JEQ, _JGE, _RET = 0x20, 0x15, 0x35, 0x06
+# BPF: load a word of seccomp_data; jump if equal, if greater or equal; return; and.
+_LD, _JEQ, _JGE, _RET, _AND = 0x20, 0x15, 0x35, 0x06, 0x54
 _NUMBER, _ARCHITECTURE, _ARGUMENTS = 0, 4, 16
 
 _ALLOW, _ERRNO, _ASK = 0x7FFF0000, 0x00050000, 0x7FC00000
@@ -58,6 +58,11 @@ PROCESS_SECOND = frozenset(n for n, _ in _PRIORITIES.get(platform.machine(), ())
 _IOCTL = {"x86_64": 16, "aarch64": 29}
 #: FS_IOC_SETFLAGS, the same for 32 bits, FS_IOC_FSSETXATTR, TIOCSTI.
 _REQUESTS = (0x40086602, 0x40046602, 0x401C5820, 0x5412)
+
+#: socketpair; and socket, connect, bind and io_uring_setup.
+_SOCKETS = {"x86_64": (53, (41, 42, 49, 425)), "aarch64": (199, (198, 203, 200, 425))}
+#: Types of sockets that can send to any address: SOCK_DGRAM, SOCK_RAW.
+_UNCONNECTED = (2, 3)
 
 _X32 = 0x40000000
 
@@ -98,13 +103,7 @@ def program(machine: str, *, asks: bool) -> bytes:
     # the whole process.
     scheduling = _step(_RET, _ASK if asks else _ALLOW)
     judged = _step(_RET, _ASK) if asks else _refuse(errno.EPERM)
-    code = [
-        _load(_ARCHITECTURE),
-        *_unless(_ARCHITECTURES[machine], _refuse(errno.ENOSYS)),
-        _load(_NUMBER),
-    ]
-    if machine == "x86_64":
-        code += [_step(_JGE, _X32, 0, 1), _refuse(errno.ENOSYS)]
+    code = _beginning(machine)
     for error, numbers in _REFUSED[machine].items():
         for number in numbers:
             code += _when(number, [_refuse(error)])
@@ -122,6 +121,31 @@ def program(machine: str, *, asks: bool) -> bytes:
         requests += _when(request, [_refuse(errno.ENOTTY)])
     code += _when(_IOCTL[machine], [*requests, _step(_RET, _ALLOW)])
     return b"".join([*code, _step(_RET, _ALLOW)])
+
+
+def forbid_sockets() -> None:
+    """Leave this process and its future children only connected pairs of sockets.
+
+    No Unix socket either: Docker listens at one. Call this with one thread. Raises as `install`.
+    """
+    machine, unreachable = platform.machine(), _refuse(errno.ENETUNREACH)
+    (pair, others), code = _SOCKETS[machine], _beginning(machine)
+    for number in others:
+        code += _when(number, [unreachable])
+    types = [step for kind in _UNCONNECTED for step in _when(kind, [unreachable])]
+    code += _when(pair, [_load(_ARGUMENTS + 8), _step(_AND, 0xF), *types])
+    text = b"".join([*code, _step(_RET, _ALLOW)])
+    libc, filter = ctypes.CDLL(None, use_errno=True), _Program(len(text) // 8, text)
+    libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+    if libc.prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, ctypes.byref(filter), 0, 0) != 0:
+        raise OSError(ctypes.get_errno(), "can't filter system calls")
+
+
+def _beginning(machine: str) -> list[bytes]:
+    """Refuse the system calls of other architectures, and load the number."""
+    code = [_load(_ARCHITECTURE), *_unless(_ARCHITECTURES[machine], _refuse(errno.ENOSYS))]
+    x32 = [_step(_JGE, _X32, 0, 1), _refuse(errno.ENOSYS)] if machine == "x86_64" else []
+    return [*code, _load(_NUMBER), *x32]
 
 
 def _step(operation: int, value: int, then: int = 0, otherwise: int = 0) -> bytes:

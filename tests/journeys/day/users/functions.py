@@ -41,3 +41,23 @@ class Buyer(User):
         with self.promise(runs=1 + member) as promise:
             answer = self.call("order", key=promise.key, member=member)
             assert answer == ("95" if member else "99"), answer
+
+
+class Model(User):
+    """Calls tools over MCP: quick ones, and one that takes longer than clients wait in silence."""
+
+    every = 30.0
+
+    def arrive(self) -> None:
+        code = (
+            "import time\nfrom notes import begin\n"
+            "def handle(key: str, seconds: int):\n    begin(key); time.sleep(seconds); return 'ok'"
+        )
+        self.deploy("research", code, "--isolation=process", "--no-internet", "--timeout=90s")
+
+    def turn(self) -> None:
+        for seconds in (0, 0, 65 if self.day.seconds >= 600 else 6):
+            with self.promise() as promise:
+                params = {"name": "research", "arguments": {"key": promise.key, "seconds": seconds}}
+                told = self.ask("/mcp", {"id": 1, "method": "tools/call", "params": params})
+                assert '"isError": false' in told, told

@@ -1,0 +1,83 @@
+"""A tool's call over `/mcp` beside the same call over HTTP, and a warm run in the sandbox.
+
+One caller at a time takes turns between the ways, on this machine.
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+import os
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from benchmarks.report import Report, at_most, main, percentile
+from benchmarks.router import free_port
+from funker.backends.local.backend import Local
+from funker.deploy import deploy_function, open_source
+from funker.keys import create_key
+from funker.project.reader import of_directory
+from funker.spec import FunctionConfig
+
+EXAMPLES = Path(__file__).resolve().parent.parent / "examples"
+#: Targets in milliseconds: more than over HTTP, and for `print(1)`.
+MORE_MS, SANDBOX_MS = 1.0, 100.0
+
+
+def measure(report: Report, *, calls: int) -> None:
+    own = {name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")}
+    with tempfile.TemporaryDirectory(prefix="fk-", dir="/tmp") as place:
+        backend, port = Local({**own, "FUNKER_STATE_DIR": place}), free_port()
+        backend.up({"FUNKER_HTTP": str(port)})
+        try:
+            for name in ("add", "sandbox"):
+                settings = {"isolation": "process", **of_directory(str(EXAMPLES / name), own)}
+                config = FunctionConfig(name=name, source=str(EXAMPLES / name), **settings)
+                deploy_function(config, open_source(config), backend)
+            token = create_key(backend, "model", call=["*"], serve=[]).token
+            compare(report, http.client.HTTPConnection("127.0.0.1", port), token, calls)
+        finally:
+            backend.down()
+
+
+def compare(report: Report, gateway: http.client.HTTPConnection, token: str, calls: int) -> None:
+    headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+
+    def way(path: str, body: object, expected: bytes) -> Callable[[], float]:
+        def ask() -> float:
+            began = time.perf_counter()
+            gateway.request("POST", path, json.dumps(body).encode(), headers)
+            answer = gateway.getresponse().read()
+            assert expected in answer, answer
+            return (time.perf_counter() - began) * 1000
+
+        return ask
+
+    numbers = {"x": 1, "y": 2}
+    message = {"id": 1, "method": "tools/call", "params": {"name": "add", "arguments": numbers}}
+    plain, tool = way("/function/add", numbers, b"3"), way("/mcp", message, b'"text": "3"')
+    over_http, over_mcp = zip(*[(plain(), tool()) for _ in range(calls)], strict=True)
+    floor = percentile(over_http, 50)
+    report.add(
+        "a tool's call, median",
+        percentile(over_mcp, 50),
+        "ms",
+        floor=floor,
+        floor_is="the same call over HTTP",
+        target=at_most(floor + MORE_MS, f"{MORE_MS:g} ms more"),
+    )
+    run = way("/function/sandbox", {"code": "print(1)"}, b"1\\n")
+    report.add(
+        "`print(1)` in the sandbox, median",
+        percentile([run() for _ in range(calls // 10)], 50),
+        "ms",
+        floor=floor,
+        floor_is="a call that adds",
+        target=at_most(SANDBOX_MS, "a model doesn't notice"),
+    )
+
+
+if __name__ == "__main__":
+    main("tools", measure, calls=1000)

@@ -1,0 +1,102 @@
+"""`funker mcp`: gives a language model a key for some functions."""
+
+from __future__ import annotations
+
+import base64
+import json
+import shlex
+import sys
+from typing import Annotated, Literal
+from urllib.parse import quote
+
+import typer
+
+from funker.cli import options, output
+from funker.cli.backend_choice import Session
+from funker.cli.commands.open_page import new_key, page_address
+from funker.cli.exit_codes import UsageError
+from funker.cli.output import Format, as_data
+from funker.rpc.key_permissions import covers
+
+_CLIENTS = {
+    "claude": "Claude Code: run",
+    "vscode": "VS Code: run",
+    "cursor": "Cursor: open this address",
+    "claude-desktop": "Claude Desktop: Settings, Developer, Edit Config",
+}
+
+
+def mcp(
+    ctx: typer.Context,
+    patterns: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="PATTERN", help="What the model may call: weather, 'shop_*', '*'."),
+    ] = None,
+    client: Annotated[
+        Literal["claude", "vscode", "cursor", "claude-desktop"] | None,
+        typer.Option("--for", help="Print only the line for this client."),
+    ] = None,
+    expires: Annotated[
+        str, typer.Option(metavar="DURATION", help="Let the key expire after this long.")
+    ] = "90d",
+    stdio: Annotated[
+        bool,
+        typer.Option(
+            "--stdio", help="Pass a client's messages to FUNKER_MCP_URL, with FUNKER_TOKEN."
+        ),
+    ] = False,
+    format: options.Output = None,
+    json: options.Json = False,
+) -> None:
+    """Make functions tools of a language model: print a line to paste into its client.
+
+    The line has the token of a new key, which may call these functions and no others.
+    """
+    from funker.spec.parameters import read
+    from funker.spec.values import MAX_LIFE_S, parse_duration, parse_patterns
+
+    session: Session = ctx.obj
+    if stdio:
+        from funker.cli.mcp_bridge import pass_on
+
+        pass_on(session.environ)
+        return
+    form = options.chosen(format, json, default=Format.TABLE)
+    backend = session.backend()
+    functions = {each.name: read(each.labels).is_tool for each in backend.functions()}
+    if not (call := parse_patterns(patterns or (), field="call")):
+        example = " ".join([name for name in functions if functions[name]][:2]) or "NAME"
+        hint = f"`funker mcp {example}`, for example, or `funker mcp '*'` for all functions."
+        raise UsageError("say what the model may call", hint=hint)
+    # A short name of a stack's function is no pattern for its key.
+    call = tuple(each if {*each} & {*"*?"} else backend.find(each).name for each in call)
+    if others := [name for name in functions if covers(call, name) and not functions[name]]:
+        output.warn(f"no tools: {', '.join(others)}. They need `--description` or `--parameter`")
+    # Some clients look for `localhost` only at ::1.
+    url = f"{page_address(backend)}/mcp".replace("//localhost:", "//127.0.0.1:")
+    lasts = parse_duration(expires, field="expires", most=MAX_LIFE_S)
+    made = new_key(backend, "model-", call, lasts)
+    name, lines = made.key.name, _lines(url, made.token)
+    everything = "".join(f"# {_CLIENTS[each]}\n{line}\n\n" for each, line in lines.items())
+    fields = {"name": name, "url": url, "token": made.token, "clients": lines}
+    output.data(as_data(fields, form) or (f"{lines[client]}\n" if client else everything))
+    later = ", also those deployed later" if "*" in "".join(call) else ""
+    output.note(f"For {expires}, the key {name} may call {', '.join(call)}{later}.")
+    output.note(f"`funker calls` shows what the model does, and `funker keys rm {name}` ends it.")
+
+
+def _lines(url: str, token: str) -> dict[str, str]:
+    there = {"url": url, "headers": {"Authorization": f"Bearer {token}"}}
+    program = {
+        "command": sys.executable,
+        "args": ["-m", "funker.cli.main", "mcp", "--stdio"],
+        "env": {"FUNKER_MCP_URL": url, "FUNKER_TOKEN": token},
+    }
+    config = quote(base64.b64encode(json.dumps(there).encode()), safe="")
+    return {
+        "claude": f"claude mcp add --transport http funker {url} "
+        f"--header 'Authorization: Bearer {token}'",
+        "vscode": f"code --add-mcp {shlex.quote(json.dumps({'name': 'funker', **there}))}",
+        "cursor": f"cursor://anysphere.cursor-deeplink/mcp/install?name=funker&config={config}",
+        "claude-desktop": json.dumps({"mcpServers": {"funker": program}}),
+    }

@@ -1,0 +1,52 @@
+"""Passes messages between `/mcp` and a client that only starts programs, like Claude Desktop."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import sys
+import threading
+from collections.abc import Mapping
+from http.client import HTTPException
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+from funker.cli.exit_codes import UsageError
+from funker.spec import mcp_messages
+
+_writing = threading.Lock()
+
+
+def pass_on(environ: Mapping[str, str]) -> None:
+    """Work until stdin ends. Each message has a thread, so that a slow call holds up no other."""
+    url, token = environ.get("FUNKER_MCP_URL"), environ.get("FUNKER_TOKEN")
+    if not (url and token):
+        hint = "`funker mcp NAME --for claude-desktop` prints the settings."
+        raise UsageError("--stdio needs FUNKER_MCP_URL and FUNKER_TOKEN", hint=hint)
+    headers = {"authorization": f"Bearer {token}", "mcp-session-id": secrets.token_hex(16)}
+    for line in filter(bytes.strip, sys.stdin.buffer):
+        threading.Thread(target=_send, args=(line, url, headers), daemon=True).start()
+
+
+def _send(line: bytes, url: str, headers: Mapping[str, str]) -> None:
+    message = mcp_messages.Message()
+    try:
+        message = mcp_messages.read(line)
+        try:
+            answer = urlopen(Request(url, line, {**headers, **mcp_messages.headers_for(message)}))  # noqa: S310
+        except HTTPError as error:
+            answer = error
+        with answer:
+            for part in answer:
+                if (said := part.removeprefix(b"data: ")).startswith(b"{"):
+                    _say(said.strip())
+    except (OSError, HTTPException, ValueError, mcp_messages.Refused) as error:
+        words = f"the message didn't pass through {url}: {error}. `funker up` starts the gateway"
+        failed = message.answer(error={"code": mcp_messages.INTERNAL, "message": words})
+        _say(json.dumps(failed).encode())
+
+
+def _say(message: bytes) -> None:
+    with _writing:
+        sys.stdout.buffer.write(message + b"\n")
+        sys.stdout.buffer.flush()

@@ -1,0 +1,112 @@
+"""Reads and writes the messages of the Model Context Protocol, for a server of tools. Pure.
+
+Since 2026-07-28, each request says in `_meta` which version it speaks. Earlier clients begin with
+`initialize`. Neither needs anything to be stored, so any gateway process can answer any message.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from funker import __version__
+
+#: Versions without a handshake, and those with `initialize`, the newest first.
+MODERN, LEGACY = ("2026-07-28",), ("2025-11-25", "2025-06-18", "2025-03-26")
+#: Codes of errors.
+NO_JSON, INVALID, NO_METHOD, WRONG_PARAMS, INTERNAL = -32700, -32600, -32601, -32602, -32603
+_MISMATCH, _UNSUPPORTED = -32020, -32022
+#: For lists of tools, which depend on the token.
+CACHED = {"ttlMs": 10_000, "cacheScope": "private"}
+_META = "io.modelcontextprotocol/"
+_SERVER = {"name": "funker", "version": __version__}
+
+
+class Refused(Exception):
+    """Raised if the answer is an error of JSON-RPC."""
+
+    def __init__(self, code: int, message: str, status: int = 200, **data: Any) -> None:
+        super().__init__(message)
+        self.status = status
+        self.error = {"code": code, "message": message, **({"data": data} if data else {})}
+
+
+class Message(NamedTuple):
+    #: None: no answer is wanted.
+    id: Any = None
+    method: str = ""
+    params: Mapping[str, Any] = {}
+    meta: Mapping[str, Any] = {}
+
+    @property
+    def version(self) -> Any:
+        """None for earlier clients."""
+        return self.meta.get(f"{_META}protocolVersion")
+
+    def result(self, fields: Mapping[str, Any]) -> dict[str, Any]:
+        about = {"resultType": "complete", "_meta": {f"{_META}serverInfo": _SERVER}}
+        return self.answer(result={**(about if self.version else {}), **fields})
+
+    def answer(self, **fields: Any) -> dict[str, Any]:
+        return {"jsonrpc": "2.0", **({} if self.id is None else {"id": self.id}), **fields}
+
+
+def read(body: bytes) -> Message:
+    """Raises `Refused`."""
+    try:
+        fields = json.loads(body)
+    except (ValueError, RecursionError):
+        raise Refused(NO_JSON, "the body isn't JSON", 400) from None
+    if not isinstance(fields, dict):
+        raise Refused(INVALID, "the body has to be one message", 400)
+    params = _object(fields, "params")
+    _object(params, "arguments")
+    return Message(
+        fields.get("id"), str(fields.get("method", "")), params, _object(params, "_meta")
+    )
+
+
+def _object(fields: Mapping[str, Any], name: str) -> dict[str, Any]:
+    if not isinstance(found := fields.get(name) or {}, dict):
+        raise Refused(WRONG_PARAMS, f"{name} has to be an object", 400)
+    return found
+
+
+def headers_for(message: Message) -> dict[str, str]:
+    """Return the headers in which a modern client repeats its message."""
+    if message.version is None:
+        return {}
+    named = {"mcp-name": str(message.params.get("name"))} if message.method == "tools/call" else {}
+    return {"mcp-protocol-version": str(message.version), "mcp-method": message.method, **named}
+
+
+def check_version(message: Message, sent: Mapping[bytes, bytes]) -> None:
+    """Raises `Refused` for an unknown version, and for headers that contradict the message."""
+    said = sent.get(b"mcp-protocol-version", b"").decode("latin-1") or LEGACY[-1]
+    if (version := message.version or said) not in (*MODERN, *LEGACY):
+        known = [*MODERN, *LEGACY]
+        raise Refused(_UNSUPPORTED, "unsupported version", 400, supported=known, requested=version)
+    for name in ("protocolVersion", "clientCapabilities") if version in MODERN else ():
+        if _META + name not in message.meta:
+            raise Refused(WRONG_PARAMS, f"_meta lacks {_META}{name}", 400)
+    for name, value in headers_for(message).items():
+        plain = value.encode(errors="replace")
+        if sent.get(name.encode()) not in (plain, b"=?base64?%b?=" % base64.b64encode(plain)):
+            raise Refused(_MISMATCH, f"the header {name} isn't {value!r}", 400)
+
+
+def about(message: Message) -> dict[str, Any]:
+    """Return the result of a request that is not about tools. Raises `Refused`."""
+    known: dict[str, Any] = {"capabilities": {"tools": {}}}
+    if message.method == "initialize":
+        version = (
+            wanted if (wanted := message.params.get("protocolVersion")) in LEGACY else LEGACY[0]
+        )
+        return {**known, "protocolVersion": version, "serverInfo": _SERVER}
+    if message.method == "server/discover":
+        return {**known, "supportedVersions": [*MODERN, *LEGACY], **CACHED}
+    if message.method == "ping" and not message.version:
+        return {}
+    raise Refused(NO_METHOD, f"no method {message.method}", 404 if message.version else 200)

@@ -1,0 +1,44 @@
+"""Keeps a function with `--no-internet` from all sockets, and its calls from its key."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import TYPE_CHECKING
+
+from funker.rpc.key_files import find_client_file
+from funker_runtime.replica_settings import SettingError
+from funker_runtime.sandbox import landlock, seccomp
+
+if TYPE_CHECKING:
+    from funker_runtime.handlers.handler import Handler
+    from funker_runtime.isolation.worker import Finder
+    from funker_runtime.replica_settings import Settings
+
+#: Landlock's rules without the key, for each call. Empty: there is no key, or no Landlock.
+_rules: list[int] = []
+
+
+def load(find: Finder, settings: Settings) -> Handler:
+    """Restrict this process for good, and load the handler. Raises `SettingError`."""
+    try:
+        seccomp.forbid_sockets()
+    except (OSError, KeyError) as error:
+        raise SettingError(f"this machine can't keep calls from networks: {error}") from None
+    if key := find_client_file(os.environ):
+        with contextlib.suppress(OSError):
+            _rules.append(landlock.hiding(os.path.realpath(key.path)))
+    os.environ.pop("FUNKER_KEY_FILE", None)
+    if settings.isolation == "container":
+        hide_key()
+    return find(settings)
+
+
+def hide_key() -> None:
+    """Keep this process from the key's file, and from the memory of the front, which has the key.
+
+    Not for the zygote, because Landlock forbids mounts.
+    """
+    while _rules:
+        landlock.restrict(rules := _rules.pop())
+        os.close(rules)

@@ -1,0 +1,54 @@
+"""Uses tools with the official client of MCP, 1.x or 2.x, and prints what a model would see.
+
+Arguments: `http` or `stdio`, and the output of `funker mcp --json`.
+"""
+
+import asyncio
+import contextlib
+import json
+import sys
+
+import mcp
+from mcp.client.streamable_http import streamable_http_client
+
+IS_NEW = hasattr(mcp, "Client")
+
+
+@contextlib.asynccontextmanager
+async def connected(way, told):
+    if way == "stdio":
+        program = json.loads(told["clients"]["claude-desktop"])["mcpServers"]["funker"]
+        transport = mcp.stdio_client(mcp.StdioServerParameters(**program))
+    else:
+        http = __import__("httpx2" if IS_NEW else "httpx")
+        headers = {"Authorization": f"Bearer {told['token']}"}
+        client = http.AsyncClient(headers=headers, trust_env=False, timeout=60)
+        transport = streamable_http_client(told["url"], http_client=client)
+    if IS_NEW:
+        async with mcp.Client(transport) as session:
+            yield session
+    else:
+        async with transport as streams, mcp.ClientSession(*streams[:2]) as session:
+            await session.initialize()
+            yield session
+
+
+async def main(way, told):
+    progress = []
+
+    async def note(_progress, _total, message):
+        progress.append(message)
+
+    async with connected(way, json.loads(told)) as session:
+        seen = {
+            "list": await session.list_tools(),
+            "right": await session.call_tool("weather", {"city": "Oslo"}),
+            "wrong": await session.call_tool("weather", {"unit": "K", "day": 1}),
+            "picture": await session.call_tool("mirror", {"photo": "data:;base64,iVBORw0KGgo="}),
+            "parts": await session.call_tool("count", {"to": 2}, progress_callback=note),
+        }
+    seen = {name: each.model_dump(by_alias=True, exclude_none=True) for name, each in seen.items()}
+    print(json.dumps({**seen, "progress": progress}))
+
+
+asyncio.run(main(*sys.argv[1:]))
