@@ -56,6 +56,14 @@ if TYPE_CHECKING:
     from funker.rpc.jobs import Job
     from funker.rpc.publishing import publish
     from funker_runtime import handle
+    from funker_runtime.handlers.durable_steps import (
+        StepFailed,
+        idempotency_key,
+        progress,
+        sleep,
+        step,
+        wait_for,
+    )
     from funker_runtime.handlers.hooks import after_fork
     from funker_runtime.handlers.http import Request, Response
     from funker_runtime.handlers.subscribers import subscriber
@@ -83,19 +91,29 @@ __all__ = [
     "Request",
     "Response",
     "RouterUnavailable",
+    "StepFailed",
     "Unauthorized",
     "after_fork",
     "aio",
     "call",
     "function",
     "handle",
+    "idempotency_key",
+    "progress",
     "publish",
+    "sleep",
+    "step",
     "stream",
     "submit",
     "subscriber",
+    "wait_for",
 ]
 
 _HOMES = {
+    **dict.fromkeys(
+        ("StepFailed", "idempotency_key", "progress", "sleep", "step", "wait_for"),
+        "funker_runtime.handlers.durable_steps",
+    ),
     "after_fork": "funker_runtime.handlers.hooks",
     "aio": "funker.rpc.aio",
     "Function": "funker.rpc.client",

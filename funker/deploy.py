@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from funker.announcements import announce
 from funker.backends.base import Backend, Deployment, Prepared
 from funker.images import git
 from funker.images.errors import SourceError
 from funker.images.handler_arguments import missing_without_a_body, signature_of
 from funker.images.source import Source
-from funker.progress import announce
 from funker.spec import FunctionConfig, FunctionSpec, remedies
 
 

@@ -18,18 +18,21 @@ import asyncio
 import contextlib
 import functools
 import inspect
+import tempfile
 import threading
+import time
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
+from typing import Any, NamedTuple
 from unittest import mock
 
 from funker.function_names import choose
-from funker.rpc import loop_transport, shared_transports
-from funker.rpc.call_encoding import decode_value
-from funker.rpc.errors import CallError, FunctionError
-from funker.rpc.messages import Call, Error, Result
+from funker.rpc import loop_transport, running_call, shared_transports
+from funker.rpc.call_encoding import decode_value, encode_value
+from funker.rpc.errors import CallError, FunctionError, FunkerError
+from funker.rpc.messages import JSON, PAUSE, Call, Error, Result
+from funker_runtime.handlers import durable_steps
 from funker_runtime.handlers.handler import invoke
 from funker_runtime.handlers.loader import prepared
 
@@ -56,6 +59,68 @@ def functions(
         mock.patch.multiple(loop_transport, run=run, begin=run, run_directly=run),
     ):
         yield double.calls
+
+
+class JobRun(NamedTuple):
+    """What a tested job has returned, and the answers of its steps, sleeps and waits by name."""
+
+    value: Any
+    steps: dict[str, Any]
+
+
+def job(
+    handler: Callable[..., Any],
+    /,
+    *,
+    answers: Mapping[str, Any] | None = None,
+    retries: int = 0,
+    **arguments: Any,
+) -> JobRun:
+    """Run a handler with steps as a job does, but without waiting.
+
+        run = funker.testing.job(handle, order=17, answers={"approved": True})
+        assert run.steps["charge"] == "pay_17"
+
+    The handler starts again from the top after each step of its main line, as after a crash. So a
+    test finds code that takes another way then. Waits without one of the `answers` time out.
+    """
+    from funker.jobs import step_requests, steps
+    from funker.jobs.store import NewJob, Store
+
+    now = time.time()
+
+    def ask(fields: Mapping[str, Any], **_: float) -> Any:
+        kind = getattr(step_requests, fields["do"].title())
+        request = kind(**{name: value for name, value in fields.items() if name != "do"})
+        try:
+            with store.transaction():
+                return request.apply(store, running, now)
+        except FunkerError as error:
+            raise FunctionError(error.message, hint=error.hint) from None
+
+    with (
+        tempfile.TemporaryDirectory() as place,
+        contextlib.closing(Store(f"{place}/jobs.db")) as store,
+        mock.patch.object(durable_steps, "ask", ask),
+        contextlib.ExitStack() as cleanup,
+    ):
+        cleanup.callback(running_call.begin, {})
+        (running,) = store.begin(store.add([NewJob("test", retries=retries)], now), now, {})
+        for name, value in (answers or {}).items():
+            ask({"do": "answer", "id": running.id, "name": name, "value": value})
+        # A call without time pauses before its second step.
+        call = {"content_type": JSON, "job": running.id, "timeout_ms": 1e-9}
+        while True:
+            head, body = invoke(prepared(handler), call, encode_value(arguments)[1])
+            result = Result(id=running.id, content_type=head["content_type"], body=body)
+            if result.content_type != PAUSE:
+                break
+            now = steps.after_call(store, running, result, now).due_at
+        taken = [each for each in steps.of_job(store, running.id) if each.kind]
+    values = {
+        each.name: decode_value(each.answer_type, each.answer) for each in taken if each.answer
+    }
+    return JobRun(decode_value(result.content_type, body), values)
 
 
 class Functions:

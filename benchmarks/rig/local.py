@@ -31,7 +31,7 @@ from funker.backends.local.state import StateDirectory
 from funker.backends.local.temporary import temporary_controller
 from funker.images.source import read_source
 from funker.keys import create_key
-from funker.rpc.call_encoding import encode_value, invoke
+from funker.rpc.call_encoding import answer, encode_value, invoke
 from funker.rpc.key_permissions import FLEET, JOBS
 from funker.rpc.messages import BYTES
 from funker.spec import FunctionSpec
@@ -105,6 +105,10 @@ class LocalRig:
     def answer(self, name: str, body: bytes) -> bytes:
         """Call the function with these bytes, and return its answer."""
         return invoke(self._transport, name, body, BYTES, deadline=PATIENCE).body or b""
+
+    def ask_jobs(self, **fields: Any) -> Any:
+        content_type, body = encode_value(fields)
+        return answer(invoke(self._transport, JOBS, body, content_type, deadline=PATIENCE))
 
     def use_up(self, name: str, replica: Replica) -> float:
         """Call the function's only replica, and return the time of the replica's end

@@ -219,7 +219,7 @@ def opened(
     With `join` a running local controller is used. On a shared backend the names must be free
     (`NameTaken`), and `run` makes up a name.
     """
-    from funker.progress import shown_by
+    from funker.announcements import shown_by
 
     with contextlib.ExitStack() as until_the_end:
         with shown_by(output.note):

@@ -27,6 +27,7 @@ from funker.cli.commands import (
     dev,
     functions,
     invite,
+    job_steps,  # noqa: F401 - adds commands to `jobs`
     jobs,
     keys,
     logs,

@@ -228,7 +228,7 @@ def progress(*, elsewhere: bool = True) -> Iterator[Callable[[str], None]]:
 
     Elsewhere each step gets a line, or nothing is shown.
     """
-    from funker.progress import shown_by
+    from funker.announcements import shown_by
 
     place = (
         _moving_line()

@@ -55,6 +55,7 @@ def troubles(
     paces: Mapping[str, Pace] = {},
     dead_jobs: Mapping[str, int] = {},
     facts: Iterable[Fact] = (),
+    awaiting: Mapping[str, int] = {},
 ) -> dict[str, list[Trouble]]:
     """Return what to say of each function, the worst first."""
     facts = [each for each in facts if each.function and each.age_s >= STOPPED_S]
@@ -79,6 +80,9 @@ def troubles(
         ]
         about.sort(key=lambda trouble: LEVELS.index(trouble.level))
         found[name] = about or [*_about_rest(state)]
+        if number := awaiting.get(name):
+            jobs = "1 job waits" if number == 1 else f"{number} jobs wait"
+            found[name].append(Trouble("note", "answers", f"{jobs} for an answer"))
     return found
 
 

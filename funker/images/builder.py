@@ -22,6 +22,7 @@ from docker import DockerClient
 from docker.errors import APIError, DockerException, ImageNotFound
 from requests.exceptions import RequestException
 
+from funker.announcements import announce
 from funker.images.build_log import WITHOUT_BUILDKIT, BuildLog
 from funker.images.function_dockerfile import base_language, context, plan_function
 from funker.images.image_plan import Plan
@@ -31,7 +32,6 @@ from funker.images.runtime import runtime_files
 from funker.images.runtime_dockerfile import plan_runtime
 from funker.images.source import Source, check_syntax, read_source
 from funker.images.source_files import SourceFile
-from funker.progress import announce
 from funker.rpc.errors import FunkerError
 
 #: Seconds: the modification time of all files in an archive, so that times don't change a layer.

@@ -14,6 +14,7 @@ from docker import DockerClient
 
 import funker
 from funker import packaged
+from funker.announcements import announce
 from funker.images import runtime
 from funker.images.builder import (
     Image,
@@ -34,7 +35,6 @@ from funker.images.image_plan import (
 )
 from funker.images.language_versions import DEFAULT_BASE
 from funker.images.registry import PullError, pull
-from funker.progress import announce
 
 NAME = "funker-controller"
 #: The label with the hash.

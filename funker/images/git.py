@@ -20,12 +20,12 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from funker.announcements import announce
 from funker.images.errors import SourceError
 from funker.images.git_cache import COMMIT, Copy, RepositoryCache
 from funker.images.git_command import FETCH_TIMEOUT, LIST_TIMEOUT, FetchError, Unreachable, run_git
 from funker.images.source import Source, name_of, read_source
 from funker.images.source_address import Git, parse_source_address
-from funker.progress import announce
 
 
 class NoSuchRef(SourceError):

@@ -13,8 +13,8 @@ from docker.errors import DockerException
 from requests.exceptions import RequestException
 from urllib3.exceptions import HTTPError
 
+from funker.announcements import announce
 from funker.images.image_plan import TAG_DIGITS, repository
-from funker.progress import announce
 from funker.rpc.errors import FunkerError
 
 if TYPE_CHECKING:

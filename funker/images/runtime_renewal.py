@@ -14,6 +14,7 @@ from docker import DockerClient
 from docker.errors import DockerException
 from requests.exceptions import RequestException
 
+from funker.announcements import announce
 from funker.images import server_image
 from funker.images.builder import (
     BaseImageError,
@@ -34,7 +35,6 @@ from funker.images.image_plan import (
 from funker.images.own_dockerfile import finish_dockerfile
 from funker.images.runtime import VARIABLE, runtime_files, runtime_version
 from funker.images.runtime_dockerfile import APART, ENTRYPOINT, plan_runtime
-from funker.progress import announce
 
 
 def renew(reference: str, *, name: str, docker: DockerClient) -> Image | None:

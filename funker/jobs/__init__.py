@@ -2,6 +2,9 @@
 
 server              the process: its settings and its tasks
 jobs_function       answers `funker.jobs`: submit, list, cancel and retry jobs
+step_requests       its requests about steps
+steps               what a job has done: steps, sleeps and waits, with their answers
+fair_shares         lets only a few jobs of one customer run at a time
 async_functions     answers `funker.async`, which serves `/async-function/`
 runner              makes the calls of jobs that are due
 stopped_work        notices jobs and schedules that don't run, and a store that fails

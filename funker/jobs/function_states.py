@@ -108,6 +108,7 @@ class FunctionStates:
         self._asking = asyncio.Lock()
         self._last = States()
         self._dead: Mapping[str, int] = {}
+        self._awaiting: Mapping[str, int] = {}
         self._dead_at = 0.0
 
     async def read(self, *, is_new: bool = False) -> States:
@@ -138,7 +139,7 @@ class FunctionStates:
         functions = {
             name: _with_minutes(each, paces.get(name, UNKNOWN)) for name, each in functions.items()
         }
-        found = troubles(functions, paces, self._dead, status.facts)
+        found = troubles(functions, paces, self._dead, status.facts, self._awaiting)
         affected: dict[tuple[str, str], list[str]] = {}
         for name, theirs in found.items():
             for each in theirs:
@@ -153,8 +154,8 @@ class FunctionStates:
         await asyncio.to_thread(self._paces.read, now, present, compares_all=is_whole)
         if now >= self._dead_at + JOBS_S:
             created = {name: each.created for name, each in present.items()}
-            self._dead = await self._store_thread.run(
-                lambda store: store.failed_by_function(created)
+            self._dead, self._awaiting = await self._store_thread.run(
+                lambda store: (store.failed_by_function(created), store.awaiting())
             )
             self._dead_at = now
 

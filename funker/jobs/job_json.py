@@ -32,7 +32,23 @@ def describe(job: Job) -> dict[str, Any]:
         "started_at": time_text(job.started_at),
         "ended_at": time_text(job.ended_at),
         "error": f"{error['code']}: {error['message']}" if error else "",
+        "idempotency_key": job.idempotency_key or "",
+        "share": job.share,
+        "awaits": job.awaits if job.state == State.WAITING else "",
+        "progress": json.loads(job.progress) if job.progress else None,
+        "says": _says(job),
     }
+
+
+def _says(job: Job) -> str:
+    """Return what an unfinished job is doing, for people."""
+    if job.state == State.WAITING:
+        pause = f"waits for {job.awaits}" if job.awaits else "sleeps" * job.is_paused
+        return f"waits for its turn in {job.share}" if job.is_held else pause
+    if job.state != State.RUNNING or not job.progress:
+        return ""
+    told = json.loads(job.progress)
+    return f"{100 * told['fraction']:.0f} % {told['text']}".strip()
 
 
 def failures(jobs: Iterable[Job]) -> list[dict[str, Any]]:

@@ -2,8 +2,9 @@
 
     funker.call("funker.jobs", do="submit", function="add", value={"x": 1})
 
-Each request is a class below, with its parameters as fields. Callers see and change only their own
-jobs, except with the controller's own key, the key for stack files, or a key for `funker.fleet`.
+Each request is a class below or in `step_requests`, with its parameters as fields. Callers see and
+change only their own jobs, except with the controller's own key, the key for stack files, or a key
+for `funker.fleet`.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from funker.jobs import callbacks, job_json, job_retries
 from funker.jobs.call_history import CallHistory
 from funker.jobs.call_history_store import HistoryQuery
 from funker.jobs.callback_urls import MAX_URL, AllowedHosts
+from funker.jobs.fair_shares import AT_ONCE, MOST_AT_ONCE
 from funker.jobs.runner import Runner
 from funker.jobs.store import FINAL, Ended, Job, NewJob, State, Store
 from funker.jobs.store_thread import StoreThread
@@ -116,12 +118,22 @@ class Jobs:
         self.runner.wake()
         return id
 
-    async def find(self, id: str, caller: str) -> Job:
-        """Raises `NoSuchJob`."""
-        job = await self.store_thread.run(lambda store: store.get(id))
-        if job is None or not (caller == job.caller or await self.sees_all(caller)):
+    async def find(self, id: str, caller: str, *, or_of: str = "") -> Job:
+        """Return the caller's job with this id or idempotency key, or one of the function `or_of`.
+
+        Raises `NoSuchJob`, or `SpecError` if a key fits several jobs.
+        """
+        found = await self.store_thread.run(
+            lambda store: [job] if (job := store.get(id)) else store.with_key(id)
+        )
+        own = [job for job in found if caller == job.caller or job.function == or_of]
+        found = found if len(own) < len(found) and await self.sees_all(caller) else own
+        if not found:
             raise NoSuchJob(f"there is no job {id}", hint="`funker jobs ls` lists them.")
-        return job
+        if len(found) > 1:
+            hint = f"Use an id: {', '.join(f'{job.id} ({job.function})' for job in found[:3])}."
+            raise SpecError("id", f"{len(found)} jobs have the key {id}", hint=hint)
+        return found[0]
 
     async def sees_all(self, caller: str) -> bool:
         """Whether a key's owner may see and change the jobs of all callers."""
@@ -132,7 +144,7 @@ class Jobs:
         job = await self.find(id, caller)
         if job.state in FINAL or not wait:
             return job
-        with self.runner.end_of(id) as end:
+        with self.runner.end_of(job.id) as end:
             # The job may have ended before `end_of` was called.
             job = await self.find(id, caller)
             if job.state not in FINAL:
@@ -192,8 +204,15 @@ class Submit(JobsRequest):
     #: Seconds from now after which the job is pointless.
     deadline: Annotated[float | None, _seconds("deadline")] = None
     idempotent: bool = False
+    #: Whose job this is. Of the function's jobs with one share, only `at_once` run at a time.
+    share: str = Field(default="", max_length=255)
+    at_once: int | None = Field(default=None, ge=1, le=MOST_AT_ONCE)
+    #: Cancels the caller's jobs with the same text that haven't begun.
+    debounce: str = Field(default="", max_length=255)
 
     async def answer(self, jobs: Jobs, call: Call) -> object:
+        if self.at_once and not self.share:
+            raise SpecError("at_once", "there is no share", hint="Say whose job this is.")
         if self.delay and self.at:
             raise SpecError("at", "there is also a delay", hint="Set only one of them.")
         now = time.time()
@@ -217,6 +236,9 @@ class Submit(JobsRequest):
             # A repeated call must not create a second job.
             id=call.id,
             parent=call.parent or "",
+            share=self.share,
+            at_once=self.at_once or AT_ONCE,
+            debounce=self.debounce,
         )
         return {"id": await jobs.submit(job, call.service)}
 
@@ -286,15 +308,15 @@ class Cancel(_OneJob):
             now = time.time()
 
             def cancel(store: Store) -> bool:
-                if done := store.cancel(self.id, now):
+                if done := store.cancel(job.id, now):
                     store.add(callbacks.create(job, Ended(State.CANCELLED), now), now)
                 return done
 
             if await jobs.store_thread.run(cancel):
-                jobs.runner.notify_ended(self.id)
+                jobs.runner.notify_ended(job.id)
                 jobs.runner.wake()
             else:
-                jobs.runner.cancel(self.id)
+                jobs.runner.cancel(job.id)
             job = await jobs.ended(self.id, call.caller, CANCEL_S)
         return job_json.describe(job)
 

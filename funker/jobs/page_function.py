@@ -50,7 +50,7 @@ from funker.spec.request import Request, read_request
 POINTS = 180
 #: Seconds for `funker.fleet` to answer, and for which the answer is used again.
 FLEET_S, KNOWN_S = 5.0, 5.0
-#: The same for those who need a new answer. Each costs the engine a list of all services.
+#: Seconds between two new answers. Each costs the engine a list of all services.
 NEW_S = 0.2
 #: Seconds until a call that has just ended is stored.
 STORED_S = 2.0
@@ -110,8 +110,12 @@ class Page:
         """
         key, now = (do, name, version), time.monotonic()
         at, known = self._answers.get(key, (-math.inf, None))
-        if now < at + (NEW_S if is_new else KNOWN_S):
+        if is_new:  # all who ask meanwhile share the next answer
+            await asyncio.sleep(at + NEW_S - now)
+            at, known = self._answers.get(key, (-math.inf, None))
+        if now < at + (0 if is_new else KNOWN_S):
             return known
+        now = time.monotonic()
         fields = {"do": do, **({"name": name} if name else {})}
         try:
             call = request(FLEET, json.dumps(fields).encode(), deadline=FLEET_S)

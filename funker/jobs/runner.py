@@ -20,7 +20,7 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from typing import TypeVar
 
-from funker.jobs import callbacks, job_retries
+from funker.jobs import callbacks, job_retries, steps
 from funker.jobs.store import FINAL, LEASE_S, Due, Job, State, Store
 from funker.jobs.store_thread import STORE_S, StoreThread, keep_trying
 from funker.rpc.call_encoding import milliseconds
@@ -238,8 +238,7 @@ class Runner:
         now = time.time()
 
         def end(store: Store) -> tuple[State, bool]:
-            cancel_requested = isinstance(outcome, Error) and store.is_cancel_requested(job.id)
-            ended = job_retries.after_call(job, outcome, now, cancel_requested=cancel_requested)
+            ended = steps.after_call(store, job, outcome, now)
             callback = callbacks.create(job, ended, now, max_body=max_body())
             return ended.state, store.end(job, ended, now, callback)
 

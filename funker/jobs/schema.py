@@ -55,13 +55,29 @@ jobs = sa.Table(
     sa.Column("size", sa.BigInteger, nullable=False, server_default="0"),
     # The call whose function submitted the job; empty: none.
     sa.Column("parent", sa.String(32), nullable=False, server_default=""),
+    # Whether a waiting job's handler has asked for the pause, and for which answer, if any.
+    sa.Column("is_paused", sa.Boolean, nullable=False, server_default=sa.false()),
+    sa.Column("awaits", sa.Text, nullable=False, server_default=""),
+    # What the handler has last said of its progress, as JSON.
+    sa.Column("progress", sa.Text, nullable=False, server_default=""),
+    # Of the function's jobs with this share, `at_once` are due or run. The others are held.
+    sa.Column("share", sa.Text, nullable=False, server_default=""),
+    sa.Column("at_once", sa.Integer, nullable=False, server_default="0"),
+    sa.Column("is_held", sa.Boolean, nullable=False, server_default=sa.false()),
+    sa.Column("debounce", sa.Text, nullable=False, server_default=""),
 )
 _c = jobs.c
 # Conditions of partial indexes. A database uses such an index only if a query contains exactly the
 # same condition, so queries use these constants.
 IS_DUE = _c.is_due.is_(sa.true())
-IS_LATER = sa.and_(_c.state == sa.literal_column("'waiting'"), _c.is_due.is_(sa.false()))
+IS_WAITING = _c.state == sa.literal_column("'waiting'")
+IS_LATER = sa.and_(IS_WAITING, _c.is_due.is_(sa.false()), _c.is_held.is_(sa.false()))
+IS_HELD = _c.is_held.is_(sa.true())
+HAS_SHARE = _c.share != sa.literal_column("''")
+AWAITS = sa.and_(IS_WAITING, _c.awaits != sa.literal_column("''"))
+IS_DEBOUNCED = sa.and_(IS_WAITING, _c.debounce != sa.literal_column("''"))
 IS_RUNNING = _c.state == sa.literal_column("'running'")
+HAS_TURN = sa.and_(HAS_SHARE, sa.or_(IS_DUE, IS_RUNNING))
 IS_DONE = _c.state.in_([sa.literal_column("'done'"), sa.literal_column("'cancelled'")])
 IS_DEAD = _c.state.in_([sa.literal_column("'dead'"), sa.literal_column("'lost'")])
 IS_DERIVED = _c.source != sa.literal_column("'call'")
@@ -77,6 +93,11 @@ _index("jobs_later", _c.due_at, where=IS_LATER)
 _index("jobs_running", _c.owner, where=IS_RUNNING)
 _index("jobs_done", _c.ended_at, _c.size, where=IS_DONE)
 _index("jobs_dead", _c.ended_at, where=IS_DEAD)
+_index("jobs_held", _c.function, _c.share, _c.priority.desc(), _c.due_at, where=IS_HELD)
+_index("jobs_shared", _c.function, _c.share, where=HAS_TURN)
+_index("jobs_awaiting", _c.function, where=AWAITS)
+_index("jobs_debounced", _c.debounce, where=IS_DEBOUNCED)
+_index("jobs_by_key", _c.idempotency_key, where=HAS_KEY)
 sa.Index("jobs_by_state", _c.state, _c.created_at)
 sa.Index("jobs_by_function", _c.function, _c.state, _c.created_at)
 sa.Index("jobs_by_caller", _c.caller, _c.state, _c.created_at, _c.size)
@@ -95,12 +116,40 @@ _STATISTICS = {
     "jobs_running": "500 500",
     "jobs_done": "900000 1 1",
     "jobs_dead": "1000 1",
+    "jobs_held": "50000 5000 100 100 1",
+    "jobs_shared": "500 50 2",
+    "jobs_awaiting": "1000 100",
+    "jobs_debounced": "1000 1",
+    "jobs_by_key": "100000 1",
     "jobs_by_state": "1000000 200000 1",
     "jobs_by_function": "1000000 20000 4000 1",
     "jobs_by_caller": "1000000 100000 20000 1 1",
     "jobs_key": "100000 1000 100 1",
     "jobs_source": "100000 10 1",
 }
+
+#: See `funker.jobs.steps`.
+steps = sa.Table(
+    "steps",
+    metadata,
+    sa.Column("job", sa.String(32), primary_key=True),
+    sa.Column("name", sa.Text, primary_key=True),
+    sa.Column("kind", sa.String(16), nullable=False),
+    # As for jobs: waiting, running, done or dead.
+    sa.Column("state", sa.String(16), nullable=False),
+    # The place in the handler's main line, from 1. 0: in a branch.
+    sa.Column("position", sa.Integer, nullable=False),
+    # The job's attempt that ran the step last, and the handler's run. A router may repeat a call.
+    sa.Column("attempt", sa.Integer, nullable=False),
+    sa.Column("run", sa.Text, nullable=False),
+    sa.Column("failures", sa.Integer, nullable=False),
+    sa.Column("until", sa.Double),
+    sa.Column("answer", sa.LargeBinary),
+    sa.Column("answer_type", sa.Text, nullable=False),
+    sa.Column("error", sa.Text, nullable=False),
+    sa.Column("begun_at", sa.Double, nullable=False),
+    sa.Column("ended_at", sa.Double),
+)
 
 notes = sa.Table(
     "notes",
@@ -127,6 +176,8 @@ STEPS: Sequence[Sequence[str]] = (
         "DROP INDEX jobs_created",
         "DROP INDEX jobs_key",
     ),
+    # Held jobs aren't for later. Earlier programs would run them, and take a pause for an answer.
+    ("DROP INDEX IF EXISTS jobs_later",),
 )
 VERSION = len(STEPS) + 1
 
@@ -169,14 +220,15 @@ def migrate(connection: sa.Connection, name: str) -> None:
 
 
 def _set_statistics(connection: sa.Connection) -> None:
-    """Set the statistics once, as described at sqlite.org/optoverview.html."""
+    """Set the statistics of each index once, as described at sqlite.org/optoverview.html."""
     schema = "SELECT name FROM sqlite_schema WHERE name = 'sqlite_stat1'"
-    if connection.exec_driver_sql(schema).first() is not None:
+    if connection.exec_driver_sql(schema).first() is None:
+        connection.exec_driver_sql("ANALYZE notes")  # creates the table sqlite_stat1
+    known = {*connection.exec_driver_sql("SELECT idx FROM sqlite_stat1").scalars()}
+    if not (missing := [each for each in _STATISTICS.items() if each[0] not in known]):
         return
-    connection.exec_driver_sql("ANALYZE notes")  # creates the table sqlite_stat1
-    connection.exec_driver_sql(
-        "INSERT INTO sqlite_stat1 (tbl, idx, stat) VALUES ('jobs', ?, ?)", [*_STATISTICS.items()]
-    )
+    insert = "INSERT INTO sqlite_stat1 (tbl, idx, stat) VALUES ('jobs', ?, ?)"
+    connection.exec_driver_sql(insert, missing)
     connection.exec_driver_sql("ANALYZE sqlite_schema")  # loads the statistics
 
 

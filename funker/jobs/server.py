@@ -24,7 +24,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from funker.jobs import callback_requests, retention
+from funker.jobs import callback_requests, retention, step_requests  # noqa: F401 - adds requests
 from funker.jobs.async_functions import AsyncFunctions
 from funker.jobs.call_history import CallHistory
 from funker.jobs.call_history_store import CallHistoryStore

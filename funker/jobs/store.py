@@ -18,10 +18,14 @@ from typing import Any, NamedTuple
 
 import sqlalchemy as sa
 
+from funker.jobs import fair_shares
 from funker.jobs.database import Database, distinct_values
 from funker.jobs.schema import (
+    AWAITS,
     HAS_KEY,
+    HAS_SHARE,
     IS_DEAD,
+    IS_DEBOUNCED,
     IS_DERIVED,
     IS_DONE,
     IS_DUE,
@@ -30,6 +34,7 @@ from funker.jobs.schema import (
     jobs,
     notes,
     runners,
+    steps,
 )
 from funker.rpc.errors import Unauthorized
 from funker.rpc.jobs import FINAL as FINAL_STATES
@@ -95,6 +100,11 @@ class NewJob(NamedTuple):
     http: str = ""
     #: The id of the call whose function submitted the job, or empty.
     parent: str = ""
+    #: Whose job this is, and how many of the function's jobs with this share may run at once.
+    share: str = ""
+    at_once: int = 0
+    #: The job replaces the caller's jobs with the same text, unless they have begun.
+    debounce: str = ""
 
 
 class Job(NamedTuple):
@@ -132,6 +142,11 @@ class Job(NamedTuple):
     ended_at: float | None
     http: str
     parent: str = ""
+    share: str = ""
+    is_held: bool = False
+    is_paused: bool = False
+    awaits: str = ""
+    progress: str = ""
 
 
 class Due(NamedTuple):
@@ -153,6 +168,9 @@ class Ended(NamedTuple):
     answer_type: str = ""
     answer_http: str = ""
     error: Mapping[str, Any] | None = None
+    #: Whether the handler has asked for the pause, and for which answer, if any.
+    is_paused: bool = False
+    awaits: str = ""
 
 
 _c = jobs.c
@@ -169,6 +187,7 @@ _runs = (
     _c.state == State.RUNNING,
 )
 _end_mine = jobs.update().where(*_runs, _c.owner == sa.bindparam("me"))
+_locked = sa.select(*_without_bodies).where(_c.id == sa.bindparam("id")).with_for_update()
 
 
 class Store(Database):
@@ -209,7 +228,11 @@ class Store(Database):
             .with_for_update(skip_locked=True)
         )
         with self.transaction() as connection:
-            connection.execute(jobs.update().where(_c.id.in_(now_due)).values(is_due=True))
+            come = (
+                jobs.update().where(_c.id.in_(now_due)).values(is_due=~HAS_SHARE, is_held=HAS_SHARE)
+            )
+            for function, share in {*connection.execute(come.returning(_c.function, _c.share))}:
+                fair_shares.admit(self, function, share, now)
             heads: list[Any] = []
             for function in connection.execute(_functions_due).scalars().all():
                 if function not in busy:
@@ -252,7 +275,7 @@ class Store(Database):
 
         This happens after the clock was set back. Jobs with a time of their own keep their time.
         """
-        tried = (_c.attempt > 1, _c.due_at > now + BACKOFF_MAX_S)
+        tried = (_c.attempt > 1, ~_c.is_paused, _c.due_at > now + BACKOFF_MAX_S)
         with self.transaction() as connection:
             connection.execute(jobs.update().where(IS_LATER, *tried).values(due_at=now))
 
@@ -333,6 +356,8 @@ class Store(Database):
             "error": json.dumps(ended.error) if ended.error else "",
             "size": len(job.body) + len(ended.answer or b""),
             "unwanted": False,
+            "is_paused": ended.is_paused,
+            "awaits": ended.awaits,
         }
         if ended.state in FINAL:
             values["ended_at"] = now
@@ -344,6 +369,7 @@ class Store(Database):
                 # A job that nobody runs was stored before, but the answer to the commit was lost.
                 return connection.execute(sa.select(_c.id).where(*_runs), run).first() is None
             self.add(then, now)
+            fair_shares.admit(self, job.function, job.share, now)
             if ended.state in FINAL:
                 self.notify(f"ended {job.id}")
             return True
@@ -354,10 +380,11 @@ class Store(Database):
         Returns whether the job was waiting.
         """
         one = jobs.update().where(_c.id == id)
-        cancelled = {"state": State.CANCELLED, "ended_at": now, "is_due": False}
+        cancelled = {"state": State.CANCELLED, "ended_at": now, "is_due": False, "is_held": False}
         with self.transaction() as connection:
             waits = one.where(_c.state == State.WAITING).values(**cancelled)
-            if connection.execute(waits).rowcount:
+            if was := connection.execute(waits.returning(_c.function, _c.share)).first():
+                fair_shares.admit(self, was.function, was.share, now)
                 self.notify(f"ended {id}")
                 return True
             if connection.execute(one.where(IS_RUNNING).values(unwanted=True)).rowcount:
@@ -370,20 +397,40 @@ class Store(Database):
             query = sa.select(_c.unwanted).where(_c.id == id).with_for_update()
             return bool(connection.execute(query).scalar())
 
+    def locked(self, id: str) -> Job | None:
+        """Return a job without body and answer. No other process changes it before the commit."""
+        with self.transaction() as connection:
+            return next((Job(*row) for row in connection.execute(_locked, {"id": id})), None)
+
+    def wake_paused(self, id: str, now: float) -> None:
+        with self.transaction() as connection:
+            paused = jobs.update().where(_c.id == id, IS_LATER, _c.is_paused)
+            connection.execute(paused.values(due_at=now, awaits=""))
+
+    def note_progress(self, id: str, progress: str) -> None:
+        with self.transaction() as connection:
+            connection.execute(jobs.update().where(_c.id == id).values(progress=progress))
+
     def restart(self, ids: Sequence[str], now: float) -> int:
-        """Run finished jobs again from the start, and return how many."""
+        """Run finished jobs again, and return how many.
+
+        Steps with an answer stay, and so do failures after which the handler has gone on.
+        """
         values = {
-            "state": State.WAITING, "due_at": now, "is_due": True, "attempt": _c.attempt + 1,
+            "state": State.WAITING, "due_at": now, "is_due": ~HAS_SHARE, "attempt": _c.attempt + 1,
             "failures": 0, "answer": None, "error": "", "ended_at": None, "expires_at": None,
+            "is_paused": False, "awaits": "",
         }  # fmt: skip
         ended = (_c.id.in_(ids), _c.state.in_(FINAL))
         with self.transaction() as connection:
+            connection.execute(steps.delete().where(_of_jobs(*ended), _is_to_repeat))
             return connection.execute(jobs.update().where(*ended).values(**values)).rowcount
 
     def remove(self, ids: Sequence[str] | sa.Select[str]) -> int:
         """Remove finished jobs, and return how many."""
         ended = (_c.id.in_(ids), _c.state.in_(FINAL))
         with self.transaction() as connection:
+            connection.execute(steps.delete().where(_of_jobs(*ended)))
             return connection.execute(jobs.delete().where(*ended)).rowcount
 
     def remove_old(self, before: float, *, is_dead: bool = False) -> int:
@@ -432,6 +479,18 @@ class Store(Database):
             found = self._select(sa.select(*_of_job).where(_c.id == id))
             return found[0] if found else None
 
+    def with_key(self, key: str) -> list[Job]:
+        """Return the jobs with this idempotency key, of any caller and function."""
+        return self._select(
+            sa.select(*_of_job).where(HAS_KEY, _c.idempotency_key == key).limit(100)
+        )
+
+    def awaiting(self) -> dict[str, int]:
+        """Return how many jobs of each function wait for somebody's answer."""
+        query = sa.select(_c.function, sa.func.count()).where(AWAITS).group_by(_c.function)
+        with self.transaction() as connection:
+            return {row[0]: int(row[1]) for row in connection.execute(query)}
+
     def ls(
         self, *, function: str = "", state: str = "", caller: str | None = None, limit: int = 100
     ) -> list[Job]:
@@ -479,7 +538,8 @@ class Store(Database):
     def _add(self, job: NewJob, now: float) -> str:
         due_at = job.due_at or now
         values = job._asdict() | {
-            "id": job.id or secrets.token_hex(16), "due_at": due_at, "is_due": due_at <= now,
+            "id": job.id or secrets.token_hex(16), "due_at": due_at,
+            "is_due": due_at <= now and not job.share,
             "idempotency_key": job.idempotency_key or None, "size": len(job.body),
             "state": State.WAITING, "attempt": 1, "failures": 0, "routers": "{}",
             "answer_type": "", "answer_http": "", "error": "", "created_at": now,
@@ -488,8 +548,22 @@ class Store(Database):
             id: str | None = None
             while id is None:  # the existing job may have been removed just now
                 id = connection.execute(self._insert, values).scalar()
+                if id and job.debounce:
+                    self._cancel_replaced(job, id, now)
                 id = id or connection.execute(_same(job)).scalar()
             return id
+
+    def _cancel_replaced(self, job: NewJob, id: str, now: float) -> None:
+        same = (_c.debounce == job.debounce, *_of(job.function, job.caller), _c.id != id)
+        with self.transaction() as connection:
+            self.lock()  # or two jobs at the same moment wouldn't see each other
+            query = sa.select(_c.id).where(IS_DEBOUNCED, *same, _c.started_at.is_(None))
+            for replaced in connection.scalars(query.with_for_update()).all():
+                self.cancel(replaced, now)
+
+
+def _of_jobs(*which: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:
+    return steps.c.job.in_(sa.select(_c.id).where(*which))
 
 
 def _of(function: str, caller: str | None) -> list[sa.ColumnElement[bool]]:
@@ -511,3 +585,8 @@ def _same(job: NewJob) -> sa.Select[str]:
 
 _functions_due = distinct_values(_c.function, IS_DUE)
 _size_of_body = sa.func.length(_c.body)
+_other = steps.alias()
+_has_gone_on = sa.exists().where(
+    *(_other.c.job == steps.c.job, steps.c.position > 0, _other.c.position > steps.c.position)
+)
+_is_to_repeat = (steps.c.state == State.RUNNING) | ((steps.c.state == State.DEAD) & ~_has_gone_on)

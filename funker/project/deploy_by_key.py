@@ -9,11 +9,11 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from funker.announcements import announce, steps_of
 from funker.backends.base import Backend, Deployment
 from funker.backends.errors import DeployFailed
 from funker.deploy import open_source, prepared, warnings_of
 from funker.images.source import Source
-from funker.progress import announce, steps_of
 from funker.project.deployer import TakenBack, about_of, of_image
 from funker.project.reader import Wanted
 from funker.rpc.call_encoding import answer, request

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple, TypeVar
 
+from funker.announcements import announce, steps_of
 from funker.backends.address_owners import require_free
 from funker.backends.base import (
     Backend,
@@ -22,7 +23,6 @@ from funker.backends.errors import NameTaken
 from funker.deploy import open_source, prepared, warnings_of
 from funker.function_names import canary_of
 from funker.images.source import Source
-from funker.progress import announce, steps_of
 from funker.project import last_deploy
 from funker.project.contents import with_contents
 from funker.project.reader import Project, Wanted

@@ -33,13 +33,13 @@ from typing import TYPE_CHECKING, Annotated, Any, ClassVar
 from pydantic import AwareDatetime, BeforeValidator, Field
 
 from funker import __version__
+from funker.announcements import steps_of
 from funker.backends.address_owners import require_free
 from funker.backends.base import Backend, DeployedFunction, Deployment, LogLine
 from funker.backends.deployment import with_replicas
 from funker.backends.errors import NoPolicy, Overtaken
 from funker.function_names import canary_of
 from funker.images.runtime import program_version
-from funker.progress import steps_of
 from funker.project import deployed_environment
 from funker.reconciler import preview_rights
 from funker.reconciler.deployers_settings import settings_said, with_operators

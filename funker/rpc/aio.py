@@ -10,12 +10,21 @@ All calls of an event loop share one connection. A client has a connection of it
 
 from __future__ import annotations
 
+import importlib
 from typing import Any
 
 from funker.rpc import client
 from funker.rpc.answer_reader import Stream
 from funker.rpc.call_encoding import NOTHING, answer
 from funker.rpc.loop_transport import LoopTransport
+
+
+def __getattr__(name: str) -> Any:
+    """Return `step`, `sleep`, `wait_for` or `idempotency_key`, which only handlers need."""
+    if name not in ("step", "sleep", "wait_for", "idempotency_key"):
+        raise AttributeError(f"module 'funker.aio' has no attribute {name!r}")
+    steps = importlib.import_module("funker_runtime.handlers.durable_steps")
+    return getattr(steps, f"{name}_async", steps.idempotency_key)
 
 
 async def call(name: str, /, **kwargs: Any) -> Any:

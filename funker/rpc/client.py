@@ -129,6 +129,9 @@ class Function(NamedTuple):
         idempotency_key: str | None = None,
         callback: str | None = None,
         retries: int | None = None,
+        share: str | None = None,
+        at_once: int | None = None,
+        debounce: str | None = None,
     ) -> Submission:
         """Set options for a job, which the result's `submit` then submits.
 
@@ -140,8 +143,13 @@ class Function(NamedTuple):
         - `idempotency_key`: make only one job, however often the same key is submitted.
         - `callback`: send the job's result to this function or URL.
         - `retries`: retry a failed job this many times. The function may then run more than once.
+        - `share`: whose job this is. Only `at_once` jobs of a share run at a time, by default 2.
+        - `debounce`: cancel earlier jobs with the same text, unless they have begun.
         """
         options = {
+            "share": None if share is None else str(share),
+            "at_once": at_once,
+            "debounce": debounce,
             "delay": delay,
             "at": at and at.astimezone().isoformat(),
             "priority": priority,

@@ -45,7 +45,7 @@ def in_json(max_body: int) -> int:
 class Job:
     """A call in the background. `await job` returns the answer.
 
-    `Job(id)` finds an earlier job again.
+    `Job(id)` finds an earlier job again, by its id or its idempotency key.
     """
 
     def __init__(self, id: str, *, ask: Ask | None = None) -> None:
@@ -59,6 +59,16 @@ class Job:
         """Return the job's status: `state` is waiting, running, done, cancelled, dead or lost."""
         status: dict[str, Any] = self._ask({"do": "status", "id": self.id})
         return status
+
+    def answer(self, name: str, value: Any = None, /) -> bool:
+        """Answer what the job waits for. Returns False if there was an answer before."""
+        content_type, body = call_encoding.encode_value(value)
+        said = {"body": b64encode(body).decode(), "content_type": content_type}
+        return bool(self._ask({"do": "answer", "id": self.id, "name": name, **said})["is_new"])
+
+    def steps(self) -> list[dict[str, Any]]:
+        """Return what the job has done, and what it waits for."""
+        return list(self._ask({"do": "steps", "id": self.id}))
 
     def cancel(self) -> dict[str, Any]:
         """Cancel the job, even if it is running. Returns the job's status afterwards."""

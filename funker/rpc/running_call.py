@@ -8,8 +8,12 @@ from __future__ import annotations
 import os
 import re
 import sys
+import time
+from collections.abc import Mapping
 from contextvars import ContextVar
-from typing import NamedTuple
+from typing import Any, NamedTuple
+
+from funker.rpc.errors import FunkerError
 
 
 class RunningCall(NamedTuple):
@@ -42,3 +46,40 @@ def parent() -> str | None:
     running = of_context.get()
     id = os.environ.get("FUNKER_CALL_ID", "") if running is None else running.id
     return id if _is_id(id) else None
+
+
+class RunningJob:
+    """The call of a job. `run` is for `durable_steps`."""
+
+    def __init__(self, call: Mapping[str, Any]) -> None:
+        self.call, self.began = call, time.monotonic()
+        self.run: object = None
+
+
+#: The job of a process with one call at a time, and of a context in a process with several.
+_jobs: dict[str, RunningJob | None] = {}
+_job_of_context: ContextVar[RunningJob | None] = ContextVar("funker_running_job", default=None)
+
+
+def begin(call: Mapping[str, Any]) -> None:
+    """Note whether the call that begins belongs to a job."""
+    if "job" not in call and not _jobs:
+        return
+    found = RunningJob(call) if "job" in call else None
+    if of_context.get() is None:
+        _jobs["alone"], os.environ["FUNKER_JOB_ID"] = found, call.get("job", "")
+    else:
+        _jobs["several"] = None
+        _job_of_context.set(found)
+
+
+def job() -> RunningJob | None:
+    """Return the running call's job, if any. Raises `FunkerError` if nothing tells."""
+    if "several" not in _jobs:
+        return _jobs.get("alone")
+    if of_context.get() is None:
+        raise FunkerError(
+            "this thread doesn't know its call, because the process runs several. Start it with "
+            "`contextvars.copy_context().run`, or deploy with `--isolation process`"
+        )
+    return _job_of_context.get()

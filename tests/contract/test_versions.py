@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
+from funker.announcements import shown_by
 from funker.backends.base import Seen
 from funker.backends.errors import DeployFailed, Overtaken, Removed
-from funker.progress import shown_by
 from funker.rpc.errors import FunctionNotFound
 from funker.spec.version_history import About, is_same, rollback_target
 from tests.contract.test_changes import load, until_more

@@ -76,8 +76,10 @@ class Ground(ABC):
         """Deploy `program` under this name.
 
         A new `generation` makes a new version. `ledger` is another directory for the function's
-        events.
+        events, and `source` another program.
         """
+        if source := spec.pop("source", None):
+            self._prepared[name] = self.backend.prepare(source)
         if name not in self._prepared:
             self._prepared[name] = self._prepare(name)
         prepared = self._prepared[name]

@@ -88,6 +88,13 @@ def test_functions_keys_jobs_and_calls_go_on(release: Path, machine: Machine) ->
     assert machine.backend.find("greet").spec.triggers.schedule == "@daily"
     assert "ann" in [key["name"] for key in machine.funker.ok("keys", "ls", "--json").json]
 
+    store = next(machine.root.rglob("jobs.db"))
+    program = f"from funker.jobs.store import Store; Store({str(store)!r})"
+    older = subprocess.run(
+        [sys.executable, "-c", program], cwd=release, capture_output=True, text=True, check=False
+    )
+    assert "version 3" in older.stderr
+
 
 @pytest.mark.release
 @pytest.mark.swarm

@@ -18,6 +18,7 @@ from docker import DockerClient
 from docker.models.containers import Container
 from docker.types import EndpointSpec, RestartPolicy
 
+from funker.announcements import shown_by
 from funker.backends.errors import (
     DeployFailed,
     ImageMissing,
@@ -32,7 +33,6 @@ from funker.backends.swarm.engine import connect
 from funker.backends.swarm.relay_process import RelayContainer
 from funker.backends.swarm.services import Services
 from funker.images import builder
-from funker.progress import shown_by
 from funker.rpc.call_encoding import invoke
 from funker.rpc.errors import AmbiguousFunction, FunctionNotFound, ReplicaLost
 from funker.rpc.messages import BYTES, MAX_BODY

@@ -13,9 +13,9 @@ import pytest
 from docker import DockerClient
 
 import funker
+from funker.announcements import shown_by
 from funker.images.builder import BaseImageError, BuildError, Image, build
 from funker.images.language_versions import DEFAULT_BASE
-from funker.progress import shown_by
 
 ROOT = Path(__file__).resolve().parents[2]
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE

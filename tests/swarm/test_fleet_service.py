@@ -18,11 +18,11 @@ import pytest
 from ruamel.yaml import YAML
 
 from funker import Unauthorized, call
+from funker.announcements import shown_by
 from funker.backends.base import Prepared
 from funker.backends.swarm import images
 from funker.backends.swarm.engine import connect
 from funker.images.source import read_source
-from funker.progress import shown_by
 from tests.ports import free_port
 from tests.swarm.test_watchdog import BASE, watchdog_image
 

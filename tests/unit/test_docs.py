@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from funker.jobs import jobs_function, page_function
+from funker.jobs import jobs_function, page_function, step_requests  # noqa: F401 - adds requests
 from funker.reconciler import fleet_function
 from funker.rpc.messages import KINDS
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 import funker
-from funker.testing import functions
+from funker.testing import functions, job
 
 
 def add(x: int, y: int) -> int:
@@ -115,3 +115,31 @@ def test_a_handler_for_http_is_called_as_in_a_replica() -> None:
 
     with functions(order=Orders().handle):
         assert funker.call("order", id=3, more=True) == ["POST", 3]
+
+
+def test_a_job_starts_again_after_each_step_and_does_not_wait() -> None:
+    starts, charges = [], []
+
+    def handle(order):
+        starts.append(order)
+        funker.step("charge", charges.append, order)
+        funker.sleep("14d")
+        try:
+            return funker.step("add", add, 1, funker.wait_for("approved", within="1d"))
+        except TimeoutError:
+            return "late"
+
+    run = job(handle, order=17, answers={"approved": 2})
+    assert (run.value, run.steps["add"], charges) == (3, 3, [17])
+    assert len(starts) > 2
+    assert job(handle, order=18).value == "late"
+
+
+def test_a_job_finds_steps_whose_names_change() -> None:
+    def handle():
+        funker.step(f"charge {len(seen)}", seen.append, 1)
+        funker.step("thanks", int)
+
+    seen = []
+    with pytest.raises(funker.FunkerError, match="is new, but the job has already done"):
+        job(handle)

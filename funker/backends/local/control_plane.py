@@ -17,13 +17,13 @@ import time
 from collections.abc import Iterator, Mapping, Set
 from dataclasses import replace
 
+from funker.announcements import announce
 from funker.backends.errors import BackendError, ControllerFailed, NoController
 from funker.backends.local import agent_api, leftovers, up_options
 from funker.backends.local.paths import GATEWAY
 from funker.backends.local.state import AgentRunning, StateDirectory
 from funker.backends.local.up_options import OFF, UpOptions
 from funker.images.runtime import current_version, program_version
-from funker.progress import announce
 from funker.rpc.caller_settings import max_body
 from funker.rpc.errors import RouterUnavailable
 from funker.rpc.key_files import Keys, router_keys

@@ -16,9 +16,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from funker.announcements import announce
 from funker.backends.errors import BackendError
 from funker.backends.local.paths import xdg_home
-from funker.progress import announce
 
 if TYPE_CHECKING:
     from funker.images.languages.step import Step

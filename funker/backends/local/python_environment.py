@@ -16,9 +16,9 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from funker.announcements import announce
 from funker.backends.local.dependencies import cached, content_of, copy, run, run_step
 from funker.backends.local.runtime_files import interpreter
-from funker.progress import announce
 from funker.spec.text_files import TextError, read_text
 
 if TYPE_CHECKING:

@@ -15,9 +15,9 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
+from funker.announcements import shown_by
 from funker.backends.local import snapshot
 from funker.backends.local.state import StateDirectory
-from funker.progress import shown_by
 from funker.rpc.errors import FunkerError
 from funker_runtime.lifeline import lifeline
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import nullcontext
 from dataclasses import replace
 
+from funker.announcements import announce
 from funker.backends.base import Permit
 from funker.backends.deployment import Written, with_replicas
 from funker.backends.errors import DeployFailed, Overtaken, Removed
@@ -18,7 +19,6 @@ from funker.backends.local.control_plane import wait_for_replica
 from funker.backends.local.controller_keys import make_function_key, public_half
 from funker.backends.local.fleet import notify_agent
 from funker.backends.local.state import Record, StateDirectory
-from funker.progress import announce
 from funker.spec import FunctionSpec
 
 #: Seconds for which the agent may hold a request for news.

@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from funker import __version__
+from funker.announcements import announce
 from funker.backends.errors import ImageMissing
 from funker.backends.local import dockerfile_reader
 from funker.backends.local.dependencies import build_apart, copy, run, run_step
@@ -29,7 +30,6 @@ from funker.backends.local.process import remove_tree
 from funker.backends.local.python_environment import python_with
 from funker.backends.local.runtime_files import new_directory
 from funker.backends.local.state import NotUnderstood, StateDirectory
-from funker.progress import announce
 
 if TYPE_CHECKING:
     from funker.images.source import Source

@@ -9,6 +9,7 @@ from typing import Any
 
 import docker.errors
 
+from funker.announcements import announce
 from funker.backends.base import Prepared
 from funker.backends.errors import BackendError, ImageMissing
 from funker.backends.swarm.engine import Engine
@@ -17,7 +18,6 @@ from funker.images import builder, server_image
 from funker.images.builder import Image
 from funker.images.registry import push, pushed_before
 from funker.images.source import Source
-from funker.progress import announce
 
 #: Digits of an ID that docker shows. Fewer digits are a name.
 _ID_DIGITS = 12

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import copy
 
+from funker.announcements import announce
 from funker.backends.errors import MissingResource
 from funker.backends.swarm import function_keys
 from funker.backends.swarm.engine import Engine
@@ -17,7 +18,6 @@ from funker.backends.swarm.service_reader import Service, is_key, replicas_wante
 from funker.backends.swarm.service_spec import CLIENT_SECRET
 from funker.backends.swarm.services import Services
 from funker.backends.swarm.swarm_store import SwarmStore
-from funker.progress import announce
 from funker.spec.labels import KEY_LABEL
 
 

@@ -15,10 +15,10 @@ from typing import Any, TypeVar
 import docker.errors
 from docker.types import IPAMConfig, IPAMPool
 
+from funker.announcements import announce
 from funker.backends.errors import NetworkUnusable, SubnetClash
 from funker.backends.swarm.engine import Engine
 from funker.backends.swarm.placement import hostname
-from funker.progress import announce
 from funker.spec import SpecError
 
 NETWORK = "funker"

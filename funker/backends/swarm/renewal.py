@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 from dataclasses import replace
 
+from funker.announcements import announce
 from funker.backends import deployment
 from funker.backends.base import Deployment
 from funker.backends.deployment import Written
@@ -25,7 +26,6 @@ from funker.backends.swarm.services import Services
 from funker.backends.swarm.swarm_store import SwarmStore
 from funker.images.registry import push
 from funker.images.runtime_renewal import renew
-from funker.progress import announce
 from funker.spec import FunctionSpec
 from funker.spec.labels import IMAGE_LABEL
 from funker.spec.replica_variables import IMAGE_VARIABLE

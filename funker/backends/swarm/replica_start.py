@@ -6,6 +6,7 @@ import contextlib
 import time
 from collections.abc import Callable
 
+from funker.announcements import announce
 from funker.backends.errors import BackendError, DeployFailed, Overtaken
 from funker.backends.swarm import logs
 from funker.backends.swarm.engine import Engine
@@ -13,7 +14,6 @@ from funker.backends.swarm.relay_process import open_relay
 from funker.backends.swarm.service_reader import Service, policies_of, replicas_wanted
 from funker.backends.swarm.services import Services
 from funker.backends.swarm.tasks import ALIVE, PATIENCE, POLL, Task, TaskWatch, state_of
-from funker.progress import announce
 from funker.rpc.errors import CallError
 from funker.rpc.messages import Pong
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import docker.errors
 
+from funker.announcements import announce
 from funker.backends.base import Outcome, Permit
 from funker.backends.deployment import Running, Written, with_replicas
 from funker.backends.errors import BackendError, NameTaken, NoNodeFits, Removed
@@ -35,7 +36,6 @@ from funker.backends.swarm.services import Services
 from funker.backends.swarm.tasks import TaskWatch
 from funker.backends.swarm.trial import TRIAL_LABEL, try_out
 from funker.backends.swarm.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
-from funker.progress import announce
 from funker.spec import FunctionSpec, SpecError
 
 

@@ -13,6 +13,7 @@ import docker.auth
 import docker.errors
 
 from funker import function_names
+from funker.announcements import announce
 from funker.backends.errors import BackendError, NameTaken, NoPolicy, Removed
 from funker.backends.swarm.engine import Engine
 from funker.backends.swarm.network import gone_network
@@ -36,7 +37,6 @@ from funker.backends.swarm.tasks import (
     state_of,
     surplus_replicas,
 )
-from funker.progress import announce
 from funker.spec.labels import FUNCTION_LABEL, PINNED_LABEL, read_policies
 
 #: Attempts to write a service that other clients change at the same time.

@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from funker.announcements import announce
 from funker.backends.deployment import old_version_note
 from funker.backends.errors import BackendError, DeployFailed, ImageMissing, NoNodeFits, Overtaken
 from funker.backends.labelled_store import VersionStore
@@ -30,7 +31,6 @@ from funker.backends.swarm.services import Services
 from funker.backends.swarm.swarm_store import SwarmStore
 from funker.backends.swarm.tasks import PATIENCE, Task, TaskWatch
 from funker.backends.swarm.temporary_service import running
-from funker.progress import announce
 from funker.rpc.messages import Pong
 from funker.spec.values import MAX_NAME
 

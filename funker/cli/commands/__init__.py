@@ -14,6 +14,7 @@ jobs       submit, publish, jobs: calls that run later
 replay     runs a job's call again on this machine
 functions  ls, inspect, rm
 scale      sets the number of replicas
+job_steps  jobs steps, jobs answer
 logs       the output of functions
 calls      the latest calls and their outcomes
 nodes      the nodes and their replicas

@@ -122,8 +122,8 @@ def is_source(text: str) -> bool:
 
 def opened(config: FunctionConfig, *, update: bool = False) -> Source:
     """Return a function's source, and show how it is fetched."""
+    from funker.announcements import shown_by
     from funker.deploy import open_source
-    from funker.progress import shown_by
 
     with shown_by(output.note):
         return open_source(config, update=update)

@@ -38,7 +38,7 @@ _SCHEDULES = {
     "NEXT": "next_at",
 }  # fmt: skip
 
-Id = Annotated[str, typer.Argument(metavar="ID", help="The job.")]
+Id = Annotated[str, typer.Argument(metavar="ID", help="The job: its id, or its idempotency key.")]
 Ids = Annotated[list[str] | None, typer.Argument(metavar="ID", help="The jobs.")]
 OfFunction = Annotated[
     str,
@@ -85,6 +85,18 @@ def submit(
         bool,
         typer.Option("--idempotent", help="Run it again if a replica is lost. It may run twice."),
     ] = False,
+    share: Annotated[
+        str | None,
+        typer.Option(metavar="NAME", help="Whose job this is. Shares take turns."),
+    ] = None,
+    at_once: Annotated[
+        int | None,
+        typer.Option(metavar="N", min=1, help="Run at most N jobs of the share (default: 2)."),
+    ] = None,
+    debounce: Annotated[
+        str | None,
+        typer.Option(metavar="KEY", help="Cancel jobs with the same key that haven't begun."),
+    ] = None,
     way: options.Router = None,
     format: options.BareOutput = None,
     json: options.Json = False,
@@ -106,6 +118,9 @@ def submit(
         retries=retries,
         timeout=timeout,
         idempotent=idempotent,
+        share=share,
+        at_once=at_once,
+        debounce=debounce,
     )
     output.data(render_one(ask(ctx, way, fields), form, key="id"))
 
@@ -203,7 +218,7 @@ def inspect(
 ) -> None:
     """Show all details of a job."""
     form = options.chosen(format, json, default=Format.JSON)
-    found = ask(ctx, way, {"do": "inspect", "id": _whole(ctx, way, id)})
+    found = ask(ctx, way, {"do": "inspect", "id": whole_id(ctx, way, id)})
     output.data(as_yaml(found) if form is Format.YAML else as_json(found))
 
 
@@ -225,7 +240,7 @@ def result(
 
     form = options.chosen(format, json, default=Format.TABLE)
     seconds = None if timeout is None else parse_duration(timeout, field="timeout")
-    job = Job(_whole(ctx, way, id), ask=lambda fields: ask(ctx, way, fields))
+    job = Job(whole_id(ctx, way, id), ask=lambda fields: ask(ctx, way, fields))
     value = job.result(seconds)
     is_text = isinstance(value, str)  # printed like the answer of `funker call`
     content_type, body = (TEXT, value.encode()) if is_text else encode_value(value)
@@ -242,7 +257,7 @@ def cancel(
 ) -> None:
     """Cancel a job, even if it is running. Prints its state."""
     form = options.chosen(format, json, default=Format.NAME)
-    job = ask(ctx, way, {"do": "cancel", "id": _whole(ctx, way, id)})
+    job = ask(ctx, way, {"do": "cancel", "id": whole_id(ctx, way, id)})
     output.data(render_one(job, form, key="state"))
 
 
@@ -267,7 +282,7 @@ def _change(
 ) -> None:
     if not ids and not function:
         raise UsageError("the job's id is missing", hint="Give ids, or `--function NAME`.")
-    ids = [_whole(ctx, way, id) for id in ids]
+    ids = [whole_id(ctx, way, id) for id in ids]
     done = _of_function(
         ctx,
         way,
@@ -284,10 +299,12 @@ def _row(job: dict[str, Any], *, now: float) -> dict[str, Any]:
 
     due, created = (datetime.fromisoformat(job[at]).timestamp() for at in ("due_at", "created_at"))
     is_later = job["state"] == "waiting" and due > now
-    return {**job, "due": f"in {age(due - now)}" if is_later else None, "age": age(now - created)}
+    state = ": ".join(filter(None, (job["state"], job.get("says"))))
+    times = {"due": f"in {age(due - now)}" if is_later else None, "age": age(now - created)}
+    return {**job, **times, "state": state}
 
 
-def _whole(ctx: typer.Context, way: str | None, id: str) -> str:
+def whole_id(ctx: typer.Context, way: str | None, id: str) -> str:
     """Complete the first digits of a recent job's id.
 
     Raises `UsageError` if they fit several jobs.

@@ -182,6 +182,8 @@ class CallStates:
             return
         if ended is not None:
             self.ended.forget(message.id)
+        if message.source not in ("", "mcp") and not self._access.may_serve(peer, JOBS):
+            message = message.replace(source="")  # handlers would take the call for a job's
         caller = self._callers.meet(peer, now)
         call = OpenCall(message, caller, sum(map(len, frames[1:])), now)
         holder = self._replicas.orphan_holder(call.id) if message.resend else None
@@ -946,9 +948,7 @@ class CallStates:
             call.caller_name = self._access.caller(peer, said.credential, said.caller)
         if said.visit and said.seen:  # the gateway reports the requests
             return
-        source = "call" if said.http is None else "http"
-        if said.source == "mcp" or (said.source and self._access.may_serve(peer, JOBS)):
-            source = said.source
+        source = said.source or ("call" if said.http is None else "http")
         header = frames[1] if frames and error is None else b""
         ended = record(call, error, replica, now, source=source, frames=frames)
         if said.parent is not None and (parent := self._open.get(said.parent)) is not None:

@@ -31,8 +31,6 @@ _RENEWED = {
     "routers",
     "credential",
     "caller",
-    "source",
-    "parent",
 }
 #: All other fields, with the values that needn't be sent.
 _KEPT = {name: value for name, value in Call._sent.items() if name not in _RENEWED}

@@ -117,12 +117,13 @@ class Scheduler:
     def _present_or_canary(self, function: str, call: OpenCall) -> str:
         """Return the function or its canary, if the canary has a free replica.
 
-        The call's id decides, so that all routers choose alike.
+        The call's id decides, so that all routers choose alike. For a job, the job's id decides.
         """
         tried = self._replicas.pools.get(canary_of(function))
         if tried is None or not tried.free or not tried.policy.share:
             return function
-        return tried.function if crc32(call.id.encode()) < tried.policy.share * 2**32 else function
+        id = call.message.source if ":" in call.message.source else call.id
+        return tried.function if crc32(id.encode()) < tried.policy.share * 2**32 else function
 
     def requeue(self, call: OpenCall, *, at_head: bool) -> FunctionPool:
         """Queue a call again, before all new calls."""

@@ -43,7 +43,7 @@ import os
 import re
 import socket
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from funker.rpc.call_ledger import Identity
 from funker.rpc.caller_settings import router_address
@@ -125,6 +125,12 @@ def settings(environ: Mapping[str, str]) -> Settings:
         internet=environ.get("FUNKER_INTERNET", "").lower() not in ("false", "0"),
         server_port=_server_port(environ, isolation),
     )
+
+
+def time_limit_ms(call: Mapping[str, Any]) -> float:
+    """Return how long a call may run in this process's replica."""
+    own = 1000 * _seconds(os.environ, "FUNKER_TIMEOUT", TIMEOUT_S)
+    return min(own, call.get("timeout_ms") or own)
 
 
 def own_token(environ: Mapping[str, str]) -> str:

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
+from funker.announcements import shown_by
 from funker.backends.errors import DeployFailed
 from funker.backends.local.backend import Local
 from funker.images.source import read_source
-from funker.progress import shown_by
 from funker.rpc.errors import FunctionError
 
 BUNDLED = Path(sys.executable).with_name("node")  # scripts/test installs Node.js

@@ -112,4 +112,4 @@ def test_the_page_s_host_name_belongs_to_no_function() -> None:
 
 def test_the_gateway_s_own_paths_are_known() -> None:
     routes = {path.split("/")[1] for route in ROUTES if isinstance(path := route.path, str)}
-    assert routes - {""} == OWN_PATHS
+    assert routes - {""} | {"mcp"} == OWN_PATHS  # `Gateway` itself answers /mcp

@@ -12,6 +12,7 @@ from collections.abc import Collection, Sequence
 import docker.errors
 
 from funker import packaged
+from funker.announcements import announce
 from funker.backends.errors import ControllerFailed
 from funker.backends.swarm.control_plane import components, compose, readiness
 from funker.backends.swarm.control_plane.service_writer import write
@@ -21,7 +22,6 @@ from funker.backends.swarm.network import STACK, ensure_network, without_gone
 from funker.backends.swarm.service_reader import Service, constraints_of, container_of
 from funker.backends.swarm.tasks import POLL
 from funker.images.language_versions import DEFAULT_BASE
-from funker.progress import announce
 
 NETWORK = "funker-registry"
 #: The registry, and a forwarder to the registry on each node.

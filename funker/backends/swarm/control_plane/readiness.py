@@ -7,6 +7,7 @@ import functools
 import time
 from collections.abc import Collection
 
+from funker.announcements import announce
 from funker.backends.errors import BackendError, ControllerFailed, DeployFailed, ImageMissing
 from funker.backends.swarm import logs
 from funker.backends.swarm.control_plane import components
@@ -16,7 +17,6 @@ from funker.backends.swarm.replica_start import wait_for_tasks
 from funker.backends.swarm.service_reader import Service, replicas_wanted
 from funker.backends.swarm.services import Services
 from funker.backends.swarm.tasks import POLL, TaskWatch, problem_of, state_of
-from funker.progress import announce
 from funker.rpc.errors import FunkerError
 from funker.rpc.jobs import question
 from funker.rpc.messages import Result

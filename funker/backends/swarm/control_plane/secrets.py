@@ -12,6 +12,7 @@ import hashlib
 import time
 from collections.abc import Mapping
 
+from funker.announcements import announce
 from funker.backends.errors import MissingResource, NameTaken
 from funker.backends.labelled_store import Item, KeyStore
 from funker.backends.swarm import function_keys
@@ -21,7 +22,6 @@ from funker.backends.swarm.function_keys import ROUTER_LABEL
 from funker.backends.swarm.service_reader import container_of
 from funker.backends.swarm.service_spec import CLIENT_SECRET
 from funker.backends.swarm.swarm_store import SwarmStore
-from funker.progress import announce
 from funker.rpc.caddy_key import make_caddy_key
 from funker.rpc.key_files import make_client_key, make_keys, parse
 from funker.rpc.key_permissions import GATEWAY, gateway_key

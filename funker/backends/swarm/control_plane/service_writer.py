@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from funker.announcements import announce
 from funker.backends.errors import ControllerFailed, NameTaken
 from funker.backends.swarm.control_plane import components, current_settings
 from funker.backends.swarm.engine import Engine
@@ -15,7 +16,6 @@ from funker.backends.swarm.service_spec import same
 from funker.backends.swarm.services import Services
 from funker.backends.swarm.tasks import OVER, Task, comparable, problem_of, state_of
 from funker.backends.swarm.temporary_service import once_per_node, running, tasks_when
-from funker.progress import announce
 
 #: The temporary service that opens a port.
 _PORT_TRIAL = "funker-port"

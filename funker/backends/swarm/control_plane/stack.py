@@ -16,6 +16,7 @@ from typing import Any
 import docker.errors
 
 from funker import packaged
+from funker.announcements import announce
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, merged, without_defaults
 from funker.backends.errors import NetworkUnusable
 from funker.backends.swarm import placement, pruning_job
@@ -43,7 +44,6 @@ from funker.backends.swarm.network import (
 )
 from funker.backends.swarm.service_reader import Service, constraints_of, networks_of
 from funker.backends.swarm.services import Services
-from funker.progress import announce
 from funker.rpc.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.values import parse_address

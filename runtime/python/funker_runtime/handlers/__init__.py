@@ -12,6 +12,7 @@ streamed_answer         sends an answer while the handler makes it
 error_report            message and traceback of an exception, for the caller
 hooks                   `funker.after_fork`
 subscribers             `funker.subscriber`
+durable_steps           `funker.step`, `sleep` and `wait_for`
 event_loop              the event loop shared by hooks and calls
 
 program_handler         runs a program for each call

@@ -43,6 +43,8 @@ def describe(error: BaseException) -> dict[str, Any]:
         text = "(its text raised an exception in turn)"
     if type(error).__module__.partition(".")[0] == "funker_runtime":
         report = {"message": text, "exception_type": name, "traceback": ""}
+        if isinstance(error, CallError):  # a step's failure
+            return {**report, "traceback": error.traceback, "permanent": True}
         return {**report, "code": error.code} if isinstance(error, TooLarge | BadBody) else report
     if isinstance(error, CallError) and not _names(text, error.function):
         text = f"{error.function}: {text}"  # the called function

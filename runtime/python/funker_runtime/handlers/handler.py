@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from funker.rpc.messages import JSON
+from funker.rpc import running_call
+from funker.rpc.messages import JSON, PAUSE
 from funker_runtime.handlers.answer_encoding import Answer, encode
 from funker_runtime.handlers.body_to_arguments import (
     Parameters,
@@ -114,6 +115,14 @@ class ForeignError(Exception):
         self.description = description
 
 
+class Paused(BaseException):
+    """Raised to end a job's call in a process that stays. The text has a line for each step."""
+
+    @property
+    def answer(self) -> Answer:
+        return {"content_type": PAUSE}, str(self).encode()
+
+
 def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> Answer:
     """Run the handler on a call's body, and a coroutine to the end.
 
@@ -125,9 +134,13 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> Answer:
         from funker_runtime.handlers import streamed_body
 
         call, body = streamed_body.read_whole(call)
-    if isinstance(handler, RawHandler):
-        return handler.answer(call, body)
-    return to_answer(_call_function(handler, call, body), call)
+    running_call.begin(call)
+    try:
+        if isinstance(handler, RawHandler):
+            return handler.answer(call, body)
+        return to_answer(_call_function(handler, call, body), call)
+    except (Paused, BaseExceptionGroup) as end:
+        return _pause_in(end)
 
 
 async def respond(handler: Handler, call: Mapping[str, Any], body: bytes) -> Answer:
@@ -138,9 +151,24 @@ async def respond(handler: Handler, call: Mapping[str, Any], body: bytes) -> Ans
         from funker_runtime.handlers import streamed_body
 
         call, body = await asyncio.to_thread(streamed_body.read_whole, call)
-    if isinstance(handler, RawHandler):
-        return await handler.respond(call, body)
-    return await to_answer_async(_call_function(handler, call, body), call)
+    running_call.begin(call)
+    try:
+        if isinstance(handler, RawHandler):
+            return await handler.respond(call, body)
+        return await to_answer_async(_call_function(handler, call, body), call)
+    except (Paused, BaseExceptionGroup) as end:
+        return _pause_in(end)
+
+
+def _pause_in(end: BaseException) -> Answer:
+    """Return the answer for a pause, also of a task in a group. Raises any other `end`."""
+    found: BaseException | None = end
+    while isinstance(found, BaseExceptionGroup):
+        paused = found.subgroup(Paused)
+        found = paused and paused.exceptions[0]
+    if not isinstance(found, Paused):
+        raise end
+    return found.answer
 
 
 def _reads_stream(handler: Handler, call: Mapping[str, Any]) -> bool:

@@ -36,6 +36,7 @@ from funker_runtime.handlers.command import executable
 from funker_runtime.handlers.companion_process import CompanionProcess
 from funker_runtime.handlers.handler import ForeignError
 from funker_runtime.handlers.http import Headers, request_of
+from funker_runtime.replica_settings import time_limit_ms
 
 SCRIPT = os.path.join(os.path.dirname(os.path.dirname(__file__)), "node", "worker.mjs")  # noqa: PTH118, PTH120
 
@@ -109,11 +110,13 @@ class JavaScript(CompanionProcess):
         return {
             "directory": os.getcwd(),  # noqa: PTH109 - pathlib costs 5 ms of the start
             "given": {**given, "isRequest": bool(call.get("http"))},
+            "timeoutMs": time_limit_ms(call),
             "request": {
                 **http,
                 "headers": {**Headers(http["headers"])},
                 "contentType": call["content_type"],
                 "callId": call["id"],
+                "jobId": call.get("job", ""),
             },
         }
 

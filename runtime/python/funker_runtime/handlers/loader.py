@@ -61,6 +61,8 @@ def prepared(handler: Any) -> Handler:
     code = getattr(function, "__code__", None)
     if code and code.co_flags & _GENERATORS:
         from funker_runtime.handlers import streamed_answer  # noqa: F401 - before the call comes
+    if code and {"funker", "step"} <= {*code.co_names}:
+        from funker_runtime.handlers import durable_steps  # noqa: F401 - before the call comes
     if code and "request" in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]:
         from funker_runtime.handlers.http import RequestHandler
 

@@ -8,6 +8,8 @@ FUNKER_CALL_CONTENT_TYPE  the body's content type
 FUNKER_CALL_TIMEOUT_MS    how long the call may run, if the caller set a limit
 FUNKER_CALL_DEADLINE_MS   how long the caller will wait from now on, if there is a limit
 FUNKER_CALL_ATTEMPT       1 for the first try, 2 for the first retry, and so on
+FUNKER_CALL_CALLER        the name of the caller's key, if any
+FUNKER_CALL_JOB           the id of the call's job, if any
 FUNKER_CALL_TRACEPARENT   the trace that the call belongs to, if any
 FUNKER_SOURCE             the directory of the function's source
 FUNKER_URL                where functions are called over HTTP, if there is a gateway

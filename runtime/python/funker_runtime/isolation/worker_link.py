@@ -99,6 +99,8 @@ def call_header(call: Call) -> dict[str, Any]:
         "attempt": call.attempt,
         "traceparent": call.traceparent,
     }
+    if ":" in call.source:
+        header["job"] = call.source.partition(":")[2]
     if call.caller:
         header["caller"] = call.caller
     if call.http is not None:

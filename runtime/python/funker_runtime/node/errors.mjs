@@ -30,6 +30,7 @@ function parts(error) {
     message: beginning(text ? `${type}: ${text}` : type) + (error?.advice ?? ''),
     exception_type: type,
     traceback: traceback(error),
+    ...(error?.permanent === true && {permanent: true}),
   }
 }
 

@@ -9,6 +9,7 @@ const JSON_TYPE = 'application/json'
 const TEXT_TYPE = 'text/plain; charset=utf-8'
 const HTML_TYPE = 'text/html; charset=utf-8'
 const BYTES_TYPE = 'application/octet-stream'
+const PAUSE_TYPE = 'text/vnd.funker.pause'
 /** How an HTML page begins, as in answer_encoding.py. */
 const PAGE = /^\s*<(!doctype html|html|head|title|body|h1|div|table)[>\s]/i
 const STRING_OR_LONG = /"[^"\\]*(?:\\.[^"\\]*)*"|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/g
@@ -95,7 +96,7 @@ function reach(object, names) {
  * only concurrent calls have a signal.
  * @throws the handler's errors, and `ValueError` for an invalid body or answer.
  */
-export async function invoke(handler, given, request, signal) {
+export async function invoke(handler, given, request, signal, timeoutMs) {
   let value
   try {
     value = argument(given, request.body)
@@ -106,10 +107,29 @@ export async function invoke(handler, given, request, signal) {
     if (handler.length < 2) throw error
     value = request.body // the handler can judge the body, with the request at hand
   }
-  const answer = await handler(value, {request, signal})
+  const {steps, paused} = stepsFor(request, signal, timeoutMs)
+  const answer = await Promise.race([handler(value, {request, signal, ...steps}), paused])
+  if (answer instanceof Pause) return {head: {content_type: PAUSE_TYPE}, body: Buffer.from(answer.names)}
   // Without `instanceof`: naming the class for the first time takes Node.js 20 ms.
   if (Object.prototype.toString.call(answer) === '[object Response]') return encodeResponse(answer)
   return isStreamed(answer) ? encodeParts(answer) : encode(answer)
+}
+
+/** The answer of a job that goes on later. */
+class Pause {
+  constructor(names) {
+    this.names = names
+  }
+}
+
+/** Returns `step`, `sleep`, `waitFor` and `progress`, whose module loads at their first use. */
+function stepsFor(request, signal, timeoutMs) {
+  let pause, loaded
+  const paused = new Promise((resolve) => { pause = (names) => resolve(new Pause(names)) })
+  const fullAt = Date.now() + timeoutMs / 2
+  const load = () => (loaded ??= import('./steps.mjs').then(({stepsOf}) => stepsOf(request, {fullAt, signal, pause})))
+  const lazy = (name) => [name, async (...given) => (await load())[name](...given)]
+  return {steps: Object.fromEntries(['step', 'sleep', 'waitFor', 'progress'].map(lazy)), paused}
 }
 
 /** Whether the answer is an iterator or a stream. Arrays and buffers are neither. */

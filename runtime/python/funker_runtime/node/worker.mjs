@@ -39,10 +39,10 @@ async function prepare(name, shared) {
   }
 }
 
-async function run({directory, given, request}, body, {id, signal} = {}) {
+async function run({directory, given, request, timeoutMs}, body, {id, signal} = {}) {
   try {
     process.chdir(directory)
-    const answer = await invoke(handler, given, {...request, body}, signal)
+    const answer = await invoke(handler, given, {...request, body}, signal, timeoutMs)
     if (answer.parts === undefined) channel.send({answer: answer.head, id}, answer.body)
     else await stream(answer, id, signal)
   } catch (error) {

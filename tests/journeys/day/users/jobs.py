@@ -135,3 +135,43 @@ class Publisher(User):
         with self.promise(runs=2) as promise:
             told: Any = json.loads(self.ask("/events/parcel.new", {"key": promise.key}, status=202))
             assert {*told[0]["jobs"]} == {"packer", "greeter"}, told
+
+
+class Buyer(User):
+    """Orders, and approves each order some minutes later, whatever has happened meanwhile."""
+
+    every = 30.0
+
+    def arrive(self) -> None:
+        self._orders: list[str] = []
+        self.deploy("purchase", PURCHASE, "--isolation", "process")
+
+    def turn(self) -> None:
+        with self.promise() as promise:
+            key = promise.key
+            self.run("submit", "purchase", f"key={key}", "--idempotency-key", key, "--share", "me")
+            self._orders.append(key)
+        if len(self._orders) > 10:
+            self._approve(self._orders.pop(0))
+
+    def leave(self) -> None:
+        for key in self._orders:
+            self._approve(key)
+
+    def _approve(self, key: str) -> None:
+        with self.promise() as promise:
+            self.run("jobs", "answer", key, "approved", promise.key)
+            assert self.run("jobs", "result", key) == promise.key
+
+
+PURCHASE = """
+import funker
+from notes import begin
+
+def handle(key):
+    funker.step("charge", begin, key)
+    approval = funker.wait_for("approved", within="1h")
+    funker.sleep(0.5)
+    funker.step("thanks", begin, approval)
+    return approval
+"""

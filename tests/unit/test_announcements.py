@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from funker.progress import announce, shown_by, steps_of
+from funker.announcements import announce, shown_by, steps_of
 
 
 def test_steps_of_all_threads_are_shown() -> None:

@@ -3,7 +3,7 @@
     announce("building funker/add:1f3a9c")
 
 The command line shows the steps (`cli/output.py`), and the reconciler logs them. In other programs
-the logger `funker.progress` has them, from the level INFO.
+the logger `funker.announcements` has them, from the level INFO.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import logging
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 
-log = logging.getLogger("funker.progress")
+log = logging.getLogger("funker.announcements")
 #: The function that this thread deploys. Several functions may be deployed at once.
 _function = ContextVar("function", default="")
 

@@ -1,0 +1,86 @@
+"""The processor time of a job's step beside that of a whole job, and of jobs that sleep.
+
+The time is that of all processes of a controller on this machine, with `isolation: process`.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import time
+from pathlib import Path
+from typing import Any
+
+from benchmarks.report import Report, at_most, main, percentile
+from benchmarks.rig.local import LocalRig
+
+HANDLER = """
+import funker
+
+def handle(steps=0, sleep=0):
+    for number in range(steps):
+        funker.step(str(number), int)
+    if sleep:
+        funker.sleep(sleep)
+"""
+TURNS, JOBS, STEPS = 5, 100, 10
+#: Seconds for which sleeping jobs are watched.
+IDLE_S = 10
+
+
+def measure(report: Report, *, sleepers: int) -> None:
+    with tempfile.TemporaryDirectory() as source, LocalRig() as rig:
+        Path(source, "handler.py").write_text(HANDLER)
+        rig.function("order", replicas=1, source=Path(source), isolation="process")
+
+        def submit(jobs: int, **value: Any) -> float:
+            """Return the milliseconds of processor time for a job, until it ends or sleeps."""
+            before = _busy_ms()
+            for _ in range(jobs):
+                rig.ask_jobs(do="submit", function="order", value=value)
+            while rig.ask_jobs(do="ls", state="running", limit=1) or _is_due(rig):
+                time.sleep(0.05)
+            return (_busy_ms() - before) / jobs
+
+        turns = [(submit(JOBS), submit(JOBS, steps=STEPS)) for _ in range(TURNS)]
+        plain, with_steps = (percentile(each, 50) for each in zip(*turns, strict=True))
+        assert rig.ask_jobs(do="count")["done"] == 2 * TURNS * JOBS
+        report.add(
+            "processor time for a step",
+            (with_steps - plain) / STEPS,
+            "ms",
+            floor=plain,
+            floor_is="a job without steps",
+            target=at_most(0.6 * plain, "0.6 of a job"),
+        )
+        floor = _idle_ms()
+        submit(sleepers, sleep="1d")
+        report.add(
+            f"processor time in a second, while {sleepers} jobs sleep",
+            _idle_ms(),
+            "ms",
+            floor=floor,
+            floor_is="none sleeps",
+            target=at_most(floor + 10, "1 % of a core more"),
+        )
+
+
+def _is_due(rig: LocalRig) -> bool:
+    return any(not job["says"] for job in rig.ask_jobs(do="ls", state="waiting", limit=1))
+
+
+def _idle_ms() -> float:
+    time.sleep(IDLE_S)  # the history of the calls is still being written
+    before = _busy_ms()
+    time.sleep(IDLE_S)
+    return (_busy_ms() - before) / IDLE_S
+
+
+def _busy_ms() -> float:
+    """Return the processor time of the whole machine, without that of this process."""
+    user, nice, system = map(int, Path("/proc/stat").read_text(encoding="ascii").split()[1:4])
+    return 1000 * ((user + nice + system) / os.sysconf("SC_CLK_TCK") - time.process_time())
+
+
+if __name__ == "__main__":
+    main("steps", measure, sleepers=10_000)

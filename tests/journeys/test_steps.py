@@ -1,0 +1,257 @@
+"""Jobs with steps: orders that wait for a person, while replicas die and versions change."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections import Counter
+from typing import Any
+
+import pytest
+
+from funker.jobs.store import Store
+from funker.rpc.call_encoding import answer, encode_value, invoke
+from funker.rpc.jobs import answered
+from tests.integration.local.conftest import PATIENCE
+from tests.journeys.conftest import Home, LocalHome
+
+#: Each run of a step's function submits a job, which outlives any replica on any backend.
+HANDLERS = """
+import asyncio, os, time
+from concurrent.futures import ThreadPoolExecutor
+
+import funker
+
+CHARGE = os.environ.get("CHARGE", "charge")
+
+def effect(name):
+    funker.function("effects").later(delay="1h").submit(key=funker.idempotency_key())
+    return name
+
+def die_once():
+    first = funker.step("first call", os.getenv, "FUNKER_CALL_ID")
+    return lambda: first == os.environ["FUNKER_CALL_ID"] and os._exit(9)
+
+def order():
+    paid = funker.step(CHARGE, effect, "paid")
+    if not funker.wait_for("approved", within="14d"):
+        return funker.step("refund", effect, "refunded")
+    funker.sleep(0.2)
+    return [paid, funker.step("thanks", effect, b"thanks").decode()]
+
+def between():
+    funker.step("charge", effect, "paid")
+    die_once()()
+    return funker.step("thanks", effect, "thanked")
+
+def within():
+    die = die_once()
+    return funker.step("charge", lambda: (effect("paid"), die())[0])
+
+def declined():
+    try:
+        funker.step("charge", lambda: effect(0) / 0)
+    except funker.StepFailed as error:
+        funker.sleep(0)
+        return funker.step("undo", effect, error.exception_type)
+
+def threads():
+    def branch(number):
+        if number == 0:
+            funker.sleep(0.3, name="nap")
+        return funker.step(f"part {number}", effect, number)
+    with ThreadPoolExecutor(4) as pool:
+        return list(pool.map(branch, range(4)))
+
+def report():
+    funker.progress(0.4, "page 12")
+    time.sleep(600)
+
+def handle(do):
+    return globals()[do]()
+
+async def gathered():
+    async def branch(number):
+        if number == 0:
+            await funker.aio.sleep(0.3, name="nap")
+        return await funker.aio.step(f"part {number}", asyncio.to_thread, effect, number)
+    parts = await asyncio.gather(*map(branch, range(4)))
+    return [*parts, await funker.aio.wait_for("approved", within=60)]
+"""
+JAVASCRIPT = """
+export default async (_, {step, sleep, waitFor}) => {
+  const first = await step('charge', Math.random)
+  const parts = await Promise.all([0, 1].map((number) => step(`part ${number}`, () => number)))
+  const approved = await waitFor('approved', {within: '14d'})
+  await sleep(0.1)
+  const late = await waitFor('never', {within: 0}).catch((error) => error.name)
+  return {first, parts, approved, late}
+}
+"""
+
+
+def deploy(home: Home, name: str, *options: str, isolation: str = "process") -> None:
+    if "effects" not in home.funker.ok("ls", "-q").stdout.split():
+        home.funker.ok("deploy", home.write("def handle(key): pass", "effects"))
+    home.funker.ok(
+        "deploy", home.write(HANDLERS, "steps"), name, "--isolation", isolation, *options
+    )
+
+
+def ask(home: Home, **fields: Any) -> Any:
+    content_type, body = encode_value(fields)
+    with home.backend.transport() as transport:
+        return answer(invoke(transport, "funker.jobs", body, content_type, deadline=PATIENCE))
+
+
+def submit(home: Home, function: str, do: str = "", **options: Any) -> str:
+    value = {"do": do} if do else {}
+    return ask(home, do="submit", function=function, value=value, **options)["id"]
+
+
+def until(home: Home, job: str, **expected: Any) -> dict[str, Any]:
+    give_up = time.monotonic() + PATIENCE
+    while not expected.items() <= (status := ask(home, do="status", id=job)).items():
+        assert time.monotonic() < give_up, status
+        time.sleep(0.05)
+    return status
+
+
+def result(home: Home, job: str) -> Any:
+    found = ask(home, do="result", id=job, wait=60)
+    assert found["state"] == "done", found
+    return answered(found)
+
+
+def effects(home: Home, job: str) -> Counter[str]:
+    """Count how often each step of a job has run."""
+    listed = ask(home, do="ls", function="effects", limit=1000)
+    keys = (ask(home, do="inspect", id=each["id"])["input"]["value"]["key"] for each in listed)
+    return Counter(key.partition(":")[2] for key in keys if key.startswith(job))
+
+
+def test_an_order_waits_for_a_person_and_goes_on_in_the_next_version(home: Home) -> None:
+    deploy(home, "order")
+    job = submit(home, "order", "order", idempotency_key="order-17")
+    until(home, job, awaits="approved")
+    assert "waiting: waits for approved" in home.funker.ok("jobs", "ls").stdout
+    assert "in 13d" in home.funker.ok("jobs", "steps", "order-17").stdout
+    deploy(home, "order", "-e", "VERSION=2")
+    home.funker.ok("jobs", "answer", "order-17", "approved", "true")
+    assert result(home, "order-17") == ["paid", "thanks"]
+    assert effects(home, job) == {"charge": 1, "thanks": 1}
+    assert "waits for nothing" in home.funker("jobs", "answer", job, "approved", "false").stderr
+
+    lost, goes_on = submit(home, "order", "within"), submit(home, "order", "between")
+    assert "the step 'charge' may have run" in until(home, lost, state="lost")["error"]
+    home.funker.ok("jobs", "answer", lost, "charge", "found in the bank")
+    home.funker.ok("jobs", "retry", lost)
+    assert (result(home, lost), effects(home, lost)) == ("found in the bank", {"charge": 1})
+    assert result(home, goes_on) == "thanked"
+    assert effects(home, goes_on) == {"charge": 1, "thanks": 1}
+
+
+@pytest.fixture(scope="module")
+def shop(local_home: LocalHome) -> LocalHome:
+    deploy(local_home, "shop")
+    return local_home
+
+
+@pytest.mark.parametrize("isolation", ["container", "none"])
+def test_each_isolation_has_steps(shop: LocalHome, isolation: str) -> None:
+    deploy(shop, isolation, isolation=isolation)
+    jobs = [submit(shop, isolation, "order") for _ in range(2)]
+    for job, approved in zip(jobs, (True, False), strict=True):
+        until(shop, job, awaits="approved")
+        ask(shop, do="answer", id=job, name="approved", value=approved)
+    assert [result(shop, job) for job in jobs] == [["paid", "thanks"], "refunded"]
+    assert effects(shop, jobs[1]) == {"charge": 1, "refund": 1}
+
+
+def test_a_renamed_step_stops_the_job_until_the_name_is_back(shop: LocalHome) -> None:
+    deploy(shop, "renamed")
+    job = submit(shop, "renamed", "order")
+    until(shop, job, awaits="approved")
+    shop.until(lambda: "1 job waits for an answer" in shop.funker.ok("ls").stdout, "the note")
+    deploy(shop, "renamed", "-e", "CHARGE=charge card")
+    ask(shop, do="answer", id=job, name="approved", value=True)
+    error = until(shop, job, state="dead")["error"]
+    assert "'charge card' is new, but the job has already done 'charge'" in error
+    shop.funker.ok("rollback", "renamed")
+    shop.funker.ok("jobs", "retry", job)
+    assert result(shop, job) == ["paid", "thanks"]
+    assert effects(shop, job) == {"charge": 1, "thanks": 1}
+
+
+def test_a_step_runs_again_only_with_retries_or_if_it_is_idempotent(shop: LocalHome) -> None:
+    again = submit(shop, "shop", "within", idempotent=True)
+    declined = submit(shop, "shop", "declined", retries=1)
+    assert (result(shop, again), effects(shop, again)) == ("paid", {"charge": 2})
+    assert result(shop, declined) == "ZeroDivisionError"
+    assert effects(shop, declined) == {"charge": 2, "undo": 1}
+
+
+@pytest.mark.parametrize("isolation", ["process", "none"])
+def test_branches_go_on_while_one_sleeps(shop: LocalHome, isolation: str) -> None:
+    name = f"gathered-{isolation}"
+    deploy(shop, name, "--handler", "handler:gathered", isolation=isolation)
+    threads, tasks = submit(shop, "shop", "threads"), submit(shop, name)
+    ask(shop, do="answer", id=tasks, name="approved", value="early")
+    assert (result(shop, threads), result(shop, tasks)) == ([0, 1, 2, 3], [0, 1, 2, 3, "early"])
+    for job in (threads, tasks):
+        assert effects(shop, job) == {f"part {number}": 1 for number in range(4)}
+        ended = {step["name"]: step["ended_at"] for step in ask(shop, do="steps", id=job)}
+        assert ended["part 3"] < ended["nap"] < ended["part 0"]
+
+
+def test_javascript_has_steps(shop: LocalHome) -> None:
+    source = shop.sources / "script"
+    source.mkdir()
+    (source / "handler.mjs").write_text(JAVASCRIPT)
+    shop.funker.ok("deploy", source, "--isolation", "process")
+    job = submit(shop, "script")
+    until(shop, job, awaits="approved")
+    first = ask(shop, do="steps", id=job)[0]["value"]
+    ask(shop, do="answer", id=job, name="approved", value=1)
+    expected = {"first": first, "parts": [0, 1], "approved": 1, "late": "TimeoutError"}
+    assert result(shop, job) == expected
+
+
+def test_a_call_cannot_wait(shop: LocalHome) -> None:
+    said = shop.funker("call", "shop", "do=order")
+    assert "only a job can wait" in said.stderr
+
+
+def test_only_the_present_call_begins_a_step_and_strangers_do_not_answer(shop: LocalHome) -> None:
+    job = submit(shop, "shop", "order")
+    until(shop, job, awaits="approved")
+    token = shop.funker.ok("keys", "create", "ann", "--call", "funker.jobs", "--json").json["token"]
+    for fields, text in (
+        ({"do": "begin", "run": "1"}, "present call"),
+        ({"do": "answer"}, "no job"),
+    ):
+        body = json.dumps({"id": job, "name": "approved", **fields})
+        assert text in shop.ask("/function/funker.jobs", body, "application/json", token=token)[1]
+
+
+def test_a_job_knows_the_call_that_has_submitted_it(shop: LocalHome) -> None:
+    job = submit(shop, "shop", "between", idempotent=True)
+    result(shop, job)
+    latest = ask(shop, do="ls", function="effects", limit=1)[0]["id"]
+    store = Store(str(next(shop.root.rglob("jobs.db"))))
+    assert store.get(latest).parent
+    store.close()
+
+
+def test_shares_take_turns_and_progress_shows(shop: LocalHome) -> None:
+    deploy(shop, "reports", "--slots", "4")
+    many = [submit(shop, "reports", "report", share="big") for _ in range(20)]
+    assert result(shop, submit(shop, "reports", "declined", share="small")) == "ZeroDivisionError"
+    until(shop, many[0], says="40 % page 12")
+    assert "running: 40 % page 12" in shop.funker.ok("jobs", "ls", "reports").stdout
+    until(shop, many[2], says="waits for its turn in big")
+    ask(shop, do="cancel", id=many[0])
+    until(shop, many[2], state="running")
+    ask(shop, do="cancel_waiting", functions=["reports"])
+    for job in many[1:3]:
+        ask(shop, do="cancel", id=job)

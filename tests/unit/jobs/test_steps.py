@@ -1,0 +1,109 @@
+"""The store's rules for steps, on SQLite and PostgreSQL."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+import pytest
+
+from funker.jobs import steps
+from funker.jobs.steps import StepRefused
+from funker.jobs.store import Job, NewJob, State, Store
+from funker.rpc.messages import JSON, PAUSE, Error, Result
+from funker.spec import SpecError
+from tests.unit.jobs.test_store import begun
+
+NOW = datetime(2027, 1, 1, 12, tzinfo=UTC).timestamp()
+LOST = Error(code="replica_lost", message="the replica is gone")
+
+
+@pytest.fixture
+def job(store: Store) -> Job:
+    store.add([NewJob("order")], NOW)
+    return begun(store, NOW)[0]
+
+
+def answer(store: Store, job: Job, name: str, body: bytes = b"1") -> bool:
+    return steps.answer(store, job, NOW, name=name, content_type=JSON, body=body)[1]
+
+
+def end(store: Store, job: Job, outcome: Error | str) -> Job:
+    """End the job's call with an error, or with a pause for a step."""
+    if isinstance(outcome, str):
+        outcome = Result(id=job.id, content_type=PAUSE, body=outcome.encode())
+    store.end(job, steps.after_call(store, job, outcome, NOW), NOW)
+    return store.get(job.id)
+
+
+def test_the_first_answer_counts(store: Store, job: Job) -> None:
+    assert [answer(store, job, "approved", body) for body in (b"1", b"2")] == [True, False]
+    wait = steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="1d")
+    assert (wait.state, wait.answer) == (State.DONE, b"1")
+
+
+def test_a_run_may_repeat_its_question_but_no_other_run_gets_the_step(
+    store: Store, job: Job
+) -> None:
+    for _ in range(2):
+        assert steps.begin(store, job, NOW, name="charge", run="a").state == State.RUNNING
+    with pytest.raises(StepRefused):
+        steps.begin(store, job, NOW, name="charge", run="b")
+    assert end(store, job, LOST).state == State.LOST
+
+
+def test_an_answer_between_the_last_look_and_the_pause_wakes_the_job(
+    store: Store, job: Job
+) -> None:
+    steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="14d")
+    answer(store, job, "approved")
+    assert end(store, job, "approved").due_at == NOW
+
+
+@pytest.mark.parametrize(
+    ("until", "hours"),
+    [("2d", 48), (3600, 1), ("2027-01-01T15:00+01:00", 2), ("CRON_TZ=Asia/Tokyo 0 9 * * *", 12)],
+)
+def test_a_sleep_ends_after_a_duration_at_a_time_or_at_a_tick(
+    store: Store, job: Job, until: str, hours: int
+) -> None:
+    steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until=until)
+    assert end(store, job, "nap").due_at == NOW + 3600 * hours
+
+
+def test_a_sleep_without_a_time_is_refused(store: Store, job: Job) -> None:
+    with pytest.raises(SpecError, match="'soon' is no duration, time or schedule"):
+        steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until="soon")
+
+
+def test_three_crashes_at_one_place_end_the_job(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="charge", run="a")
+    answer(store, job, "charge")
+    states = [end(store, job, LOST).state]
+    while states[-1] == State.WAITING:
+        states.append(end(store, begun(store, NOW + 3600)[0], LOST).state)
+    assert states == [State.WAITING, State.WAITING, State.LOST]
+
+
+def test_answers_over_the_limit_are_refused(store: Store, job: Job) -> None:
+    answer(store, job, "first", bytes(steps.MAX_BYTES))
+    with pytest.raises(SpecError, match="the limit is"):
+        answer(store, job, "second")
+    steps.begin(store, job, NOW, name="third", run="a")
+    answer(store, job, "third")
+    assert {step.name: step.state for step in steps.of_job(store, job.id)}["third"] == State.DEAD
+
+
+def test_steps_go_with_their_job(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="charge", run="a")
+    end(store, job, LOST)
+    store.remove([job.id])
+    assert steps.of_job(store, job.id) == []
+
+
+def test_a_new_process_wakes_no_sleeper(store: Store, job: Job, place: str) -> None:
+    steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until="14d")
+    end(store, job, "nap")
+    after = Store(place)
+    after.limit_retry_delays(NOW)
+    assert (after.due(NOW + 3600, limit=10, busy=()), after.next_due()) == ([], NOW + 14 * 86400)
+    after.close()
