@@ -67,7 +67,7 @@ class Live(NamedTuple):
         from funker.spec.canary import share_of
 
         function = self.function
-        marks = [each.says for each in self.troubles]
+        marks = [each.says_here for each in self.troubles]
         if self.cut_off:
             marks = ["unreachable: no router"]
         if share := share_of(function.labels):

@@ -242,6 +242,7 @@ def described(record: CallRecord, *, now: float) -> list[str]:
     if record.run_ms is not None and record.at is not None:
         head += f", {age(now - record.at)} ago"
         head += f" (queued {milliseconds(record.queue_ms)}"
+        head += f", of which starting {milliseconds(record.cold_ms)}" if record.cold_ms else ""
         head += f", start {milliseconds(record.start_ms)}"
         head += f", run {milliseconds(record.run_ms)})"
     return [head, *(f"  {line}" for line in (record.message or "").splitlines())]

@@ -64,7 +64,7 @@ class Exchange(Answerer):
         self.is_waiting = True
         self._received, self._framing, self._request = received, received.framing, request
         self._connection, self._directory, self._trace = received.connection, directory, trace
-        self._began = time.monotonic()
+        self._began = self._admitted = time.monotonic()
         # When the server must have answered, or sent more of the answer.
         timeout = request.client_timeout()
         self._due = self._began + (visits.patience if timeout is None else timeout)
@@ -89,7 +89,7 @@ class Exchange(Answerer):
 
     def admit(self, visit: Visit) -> None:
         """Use this visit for the request."""
-        self.is_waiting = False
+        self.is_waiting, self._admitted = False, time.monotonic()
         self._visit = visit
         connection = visit.connection
         if connection is not None and connection.is_reusable and not connection.has_news():
@@ -351,9 +351,11 @@ class Exchange(Answerer):
             server.transport.resume_reading()  # this client may have been slow, the next isn't
             took_ms = round((now - self._began) * 1000)
             sizes = self._received.size, self._answer_size
+            waited_ms = round((self._admitted - self._began) * 1000)
             if self._trace is not None and (self._status or code == CANCELLED):
                 self._trace.end(self._status, took_ms, code, message)
-            visit.note(Receipt(self._request.label, self._status, took_ms, code, message, *sizes))
+            label = self._request.label
+            visit.note(Receipt(label, self._status, took_ms, code, message, *sizes, waited_ms))
             server.unused_since = now
             is_clean = self._is_sent and self._framing.is_begun and not code
             if (

@@ -36,6 +36,8 @@ ASKED = 256
 RECEIPTS = 20
 #: Seconds between two remedies for a server that may be held up by another connection.
 REMEDY_S = 0.05
+#: Milliseconds of waiting for a visit that must not count as the app's own time.
+DELAYED_MS = 250
 #: Errors of a replica that ended while a visit began, and the seconds until the gateway asks for
 #: another visit. No request was sent.
 LOST, AGAIN_S = (FunctionCrashed.code, ReplicaLost.code), 0.05
@@ -153,9 +155,9 @@ class Visit:
             self.connection = None
 
     def note(self, served: Receipt) -> None:
-        """Count a request. Failed requests, the first and the slowest get a receipt."""
+        """Count a request. The first, the slowest, failed and delayed ones get a receipt."""
         is_notable = served.code or served.status >= 500 or served.took_ms > self._slowest_ms
-        if is_notable and len(self._served.receipts) < RECEIPTS:
+        if (is_notable or served.waited_ms >= DELAYED_MS) and len(self._served.receipts) < RECEIPTS:
             self._slowest_ms = max(served.took_ms, self._slowest_ms)
             self._served.receipts.append(served)
         else:

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from math import sqrt
 from typing import NamedTuple, Self
 
-from funker.rpc.call_minutes import CallMinute, milliseconds, quantile_ms
+from funker.rpc.call_minutes import START, CallMinute, milliseconds, quantile_ms
 
 #: Fewest calls for a comparison.
 FEWEST = 20
@@ -39,7 +39,7 @@ class Counts(NamedTuple):
     errors: int = 0
     #: Answered calls by their duration, as in `CallMinute`.
     took: Mapping[int, int] = {}
-    #: Milliseconds by part: `OWN`, `QUEUE`, and the names of other functions.
+    #: Milliseconds by part: `OWN`, `QUEUE`, `START`, and the names of other functions.
     spent: Mapping[str, int] = {}
 
     @classmethod
@@ -50,8 +50,9 @@ class Counts(NamedTuple):
         for minute in minutes:
             calls, errors = calls + minute.calls, errors + minute.errors
             took.update(minute.took)
-            spent[QUEUE] += minute.queue_ms
-            spent[OWN] += max(0, minute.run_ms - sum(minute.others.values()))
+            start_ms = minute.others.get(START, 0)
+            spent[QUEUE] += minute.queue_ms - start_ms
+            spent[OWN] += max(0, minute.run_ms + start_ms - sum(minute.others.values()))
             spent.update(minute.others)
         return cls(calls, errors, dict(took), dict(spent))
 
@@ -74,6 +75,9 @@ class Pace(NamedTuple):
     spent: Mapping[str, int] = {}
     calls: int = 0
     errors: int = 0
+    #: A slow version whose calls are still among the recent ones, and when the next one came.
+    slow_version: int = 0
+    mended_at: float = 0.0
 
     @property
     def main_part(self) -> str:

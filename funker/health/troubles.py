@@ -6,10 +6,13 @@ causes are found first.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
+from datetime import UTC, datetime
 from typing import Any, NamedTuple, Self
 
 from funker.health.pace import FEWEST, QUEUE, UNKNOWN, Pace, is_failing, is_over
+from funker.rpc.call_minutes import START
 from funker.rpc.status import NO_START, Fact, FunctionStatus
 
 #: `bad`: calls fail. `slow`: calls take long. `note`: worth a word, but nothing is wrong.
@@ -18,6 +21,8 @@ LEVELS = ("bad", "slow", "note")
 PATIENCE_S = 1.0
 #: Seconds until something counts as stopped. A controller restarts within 20 s.
 STOPPED_S = 30.0
+#: Seconds without calls that are worth a word, and for which calls are remembered.
+QUIET_S, KNOWN_S = 3600.0, 7 * 86_400.0
 #: Kinds of troubles in which nothing runs any more.
 STOPPED = ("start", "circle", "schedule", "due")
 #: What keeps calls waiting, by the autoscaler's `limit`.
@@ -31,8 +36,8 @@ _LIMITS = {
 class Trouble(NamedTuple):
     #: One of `LEVELS`.
     level: str
-    #: `start`, `circle`, `errors`, `schedule`, `due`, `jobs`, `waiting`, `slow`, or the state of a
-    #: function without trouble.
+    #: `start`, `circle`, `errors`, `schedule`, `due`, `jobs`, `waiting`, `slow`, `recovering`,
+    #: `answers`, `quiet`, or the state of a function without trouble.
     kind: str
     says: str
     #: The function to look at next. Empty: this one.
@@ -41,6 +46,14 @@ class Trouble(NamedTuple):
     since: int = 0
     median_ms: float | None = None
     was_ms: float | None = None
+    #: The Unix time that `says` names in UTC. 0: none.
+    at: float = 0.0
+
+    @property
+    def says_here(self) -> str:
+        """`says` in this machine's time zone."""
+        here = f"{datetime.fromtimestamp(self.at, UTC).astimezone():%H:%M}"
+        return re.sub(r"\d\d:\d\d UTC$", here, self.says) if self.at else self.says
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
@@ -66,6 +79,7 @@ def troubles(
         or (is_failing(state.recent.errors, state.recent.calls) and not _is_over(state))
     }
     slow = {name for name, each in paces.items() if each.is_slower}
+    mended = {name: at for name in paces if (at := _mended_at(name, paces))}
     found = {}
     for name, state in functions.items():
         its_pace = paces.get(name, UNKNOWN)
@@ -76,7 +90,11 @@ def troubles(
             *_about_stopped(each for each in facts if each.function == name),
             *_about_jobs(dead_jobs.get(name, 0)),
             *_about_waiting(state),
-            *_about_pace(name, its_pace, slow),
+            *(
+                _about_recovery(its_pace, mended[name])
+                if name in mended
+                else _about_pace(name, its_pace, slow)
+            ),
         ]
         about.sort(key=lambda trouble: LEVELS.index(trouble.level))
         found[name] = about or [*_about_rest(state)]
@@ -182,6 +200,37 @@ def _about_waiting(state: FunctionStatus) -> Iterator[Trouble]:
         yield Trouble("slow", "waiting", f"{waiting}, {why}" if why else waiting)
 
 
+def _mended_at(name: str, paces: Mapping[str, Pace], callers: tuple[str, ...] = ()) -> float:
+    """Return when a slow version was replaced, of the function or one that it waits for, or 0."""
+    its_pace = paces.get(name, UNKNOWN)
+    if its_pace.mended_at and not its_pace.is_slower:
+        return its_pace.mended_at
+    if name in callers or name not in paces or its_pace.is_slower is False:
+        return 0.0
+    return _mended_at(its_pace.main_part, paces, (*callers, name))
+
+
+def _about_recovery(its_pace: Pace, at: float) -> Iterator[Trouble]:
+    is_own = its_pace.mended_at == at and not its_pace.is_slower
+    cause = "" if is_own else its_pace.main_part
+    why = f"because of {cause}" if cause else f"in version {its_pace.slow_version}"
+    since = f"{datetime.fromtimestamp(at, UTC):%H:%M} UTC"
+    yield Trouble("note", "recovering", f"Was slow {why}. Recovering since {since}", cause, at=at)
+
+
+def about_quiet(state: FunctionStatus, last_at: float, now: float) -> Iterator[Trouble]:
+    """Say that nobody calls a function. `last_at` is when its last stored call was, or 0."""
+    heard_s = now if state.last_call_s is None else state.last_call_s
+    quiet_s = min(now - (last_at or state.created or 0.0), heard_s)
+    if quiet_s < QUIET_S or state.inflight or state.queued:
+        return
+    hours = int(quiet_s // 3600)
+    says = f"No calls for {hours} h" if hours < 48 else f"No calls for {hours // 24} days"
+    if not last_at and state.last_call_s is None:
+        says = "Never called" if quiet_s < KNOWN_S else "No calls for a week or more"
+    yield Trouble("note", "quiet", says)
+
+
 def _about_pace(name: str, its_pace: Pace, slow: set[str]) -> Iterator[Trouble]:
     part = its_pace.main_part
     now_ms, was_ms = its_pace.median_ms, its_pace.was_ms
@@ -190,8 +239,8 @@ def _about_pace(name: str, its_pace: Pace, slow: set[str]) -> Iterator[Trouble]:
     elif its_pace.is_slower:
         since = its_pace.slower_since
         when = f" since version {since}" if since else ""
-        why = ", as calls wait for a free replica" if part == QUEUE else ""
-        yield Trouble("slow", "slow", f"Slow{when}{why}", "", since, now_ms, was_ms)
+        why = {QUEUE: ", as calls wait for a free replica", START: ", as calls wait for a start"}
+        yield Trouble("slow", "slow", f"Slow{when}{why.get(part, '')}", "", since, now_ms, was_ms)
 
 
 def is_stopped(state: FunctionStatus) -> bool:

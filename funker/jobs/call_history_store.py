@@ -111,6 +111,7 @@ class HistoryQuery(NamedTuple):
     after: str = ""
     #: Whether the slowest come first, instead of the latest.
     slowest: bool = False
+    until: float = 0.0
 
 
 class CallHistoryStore:
@@ -169,6 +170,8 @@ class CallHistoryStore:
             query = query.where(_c.id >= search.id, _c.id < f"{search.id}g")
         if search.since:
             query = query.where(_c.ended_at >= search.since)
+        if search.until:
+            query = query.where(_c.ended_at < search.until)
         if search.failed:
             query = query.where(_c.failed)
         with self._database.transaction() as connection:

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from funker.function_names import Environment, Environments
 from funker.health.pace import UNKNOWN, Counts, Pace
-from funker.health.troubles import Trouble, troubles
+from funker.health.troubles import Trouble, about_quiet, troubles
 from funker.jobs.database import BadStore
 from funker.jobs.paces import LINE_MIN, Paces, Present
 from funker.jobs.store_thread import StoreThread
@@ -109,6 +109,7 @@ class FunctionStates:
         self._last = States()
         self._dead: Mapping[str, int] = {}
         self._awaiting: Mapping[str, int] = {}
+        self._last_calls: Mapping[str, float] = {}
         self._dead_at = 0.0
 
     async def read(self, *, is_new: bool = False) -> States:
@@ -140,6 +141,9 @@ class FunctionStates:
             name: _with_minutes(each, paces.get(name, UNKNOWN)) for name, each in functions.items()
         }
         found = troubles(functions, paces, self._dead, status.facts, self._awaiting)
+        for name, at in self._last_calls.items():
+            if name in functions:
+                found[name] += about_quiet(functions[name], at, now)
         affected: dict[tuple[str, str], list[str]] = {}
         for name, theirs in found.items():
             for each in theirs:
@@ -157,6 +161,7 @@ class FunctionStates:
             self._dead, self._awaiting = await self._store_thread.run(
                 lambda store: (store.failed_by_function(created), store.awaiting())
             )
+            self._last_calls = await asyncio.to_thread(self._paces.last_calls, now, present)
             self._dead_at = now
 
     def _lines(self, now: float) -> dict[str, list[float | None]]:

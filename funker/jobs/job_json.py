@@ -5,18 +5,20 @@ from __future__ import annotations
 import json
 import re
 from base64 import b64encode
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Any
 
-from funker.jobs.store import Ended, Job, State
+from funker.jobs.store import FINAL, Ended, Job, State
 from funker.rpc.messages import JSON, Error, Result, media_type
 from funker.spec.values import date_and_time, rfc3339
 
+#: Characters of an input in a list of jobs.
+BRIEF = 200
 _NUMBER = re.compile(r"\d+")
 
 
-def describe(job: Job) -> dict[str, Any]:
-    """Return a job without its input and its result."""
+def describe(job: Job, stopped: Container[str] = ()) -> dict[str, Any]:
+    """Return a job without its input and its result. `stopped` functions have no replicas."""
     error = json.loads(job.error) if job.error else {}
     return {
         "id": job.id,
@@ -36,8 +38,18 @@ def describe(job: Job) -> dict[str, Any]:
         "share": job.share,
         "awaits": job.awaits if job.state == State.WAITING else "",
         "progress": json.loads(job.progress) if job.progress else None,
-        "says": _says(job),
+        "says": (job.state not in FINAL and why_not(job.function, stopped)) or _says(job),
     }
+
+
+def why_not(function: str, stopped: Container[str]) -> str:
+    return f"can't run: {function} is stopped" if function in stopped else ""
+
+
+def brief(job: Job) -> str:
+    """Return the beginning of a job's input, if the input is text."""
+    text = job.body.decode(errors="replace")[:BRIEF]
+    return "" if "\0" in text or "\ufffd" in text else text
 
 
 def _says(job: Job) -> str:

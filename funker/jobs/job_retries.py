@@ -40,6 +40,13 @@ def call_id(job: Job) -> str:
     return blake2b(f"{job.id}:{job.attempt}".encode(), digest_size=16).hexdigest()
 
 
+def last_calls(job: Job, limit: int = 20) -> list[dict[str, object]]:
+    """Return the attempts that have begun, each with the id of its call."""
+    last = job.attempt - (job.state == State.WAITING or job.started_at is None)
+    attempts = range(max(1, last - limit + 1), last + 1)
+    return [{"attempt": each, "id": call_id(job._replace(attempt=each))} for each in attempts]
+
+
 def may_run_twice(job: Job) -> bool:
     """Whether the job allows a second run. The function may allow it, too."""
     return job.idempotent or bool(job.retries)

@@ -18,7 +18,7 @@ from typing import Annotated, Any
 
 from pydantic import AwareDatetime, Base64Bytes, BeforeValidator, Field
 
-from funker.jobs import callbacks, job_json, job_retries
+from funker.jobs import callbacks, job_json, job_retries, job_search
 from funker.jobs.call_history import CallHistory
 from funker.jobs.call_history_store import HistoryQuery
 from funker.jobs.callback_urls import MAX_URL, AllowedHosts
@@ -244,21 +244,25 @@ class Submit(JobsRequest):
 
 
 class Ls(JobsRequest):
-    """List the latest jobs."""
+    """List the latest jobs, or those with all words of `search`. See `job_search`."""
 
     do = "ls"
     function: str = ""
     state: State | None = None
+    search: str = Field(default="", max_length=500)
     limit: int = Field(default=100, ge=1, le=1000)
 
     async def answer(self, jobs: Jobs, call: Call) -> object:
         caller = None if await jobs.sees_all(call.caller) else call.caller
+        state = self.state or ""
         found = await jobs.store_thread.run(
-            lambda store: store.ls(
-                function=self.function, state=self.state or "", caller=caller, limit=self.limit
+            lambda store: job_search.find(
+                store, self.search, function=self.function, state=state, caller=caller,
+                limit=self.limit,
             )
-        )
-        return [job_json.describe(job) for job in found]
+        )  # fmt: skip
+        stopped = jobs.runner.stopped
+        return [job_json.describe(job, stopped) | {"brief": job_json.brief(job)} for job in found]
 
 
 class _OneJob(JobsRequest):
@@ -271,11 +275,11 @@ class Status(_OneJob):
     do = "status"
 
     async def answer(self, jobs: Jobs, call: Call) -> object:
-        return job_json.describe(await jobs.find(self.id, call.caller))
+        return job_json.describe(await jobs.find(self.id, call.caller), jobs.runner.stopped)
 
 
 class Inspect(_OneJob):
-    """Return a job with its `input` and result, and with its HTTP request if any."""
+    """Return a job with its `input`, its result, its last `calls`, and its HTTP request if any."""
 
     do = "inspect"
 
@@ -283,7 +287,9 @@ class Inspect(_OneJob):
         job = await jobs.find(self.id, call.caller)
         given = job_json.content(job.body, job.content_type)
         http = {"http": json.loads(job.http)} if job.http else {}
-        return {**job_json.describe(job), "input": given, **http, **job_json.result(job)}
+        about = job_json.describe(job, jobs.runner.stopped)
+        calls = job_retries.last_calls(job)
+        return {**about, "input": given, **http, **job_json.result(job), "calls": calls}
 
 
 class Result(_OneJob):
@@ -411,7 +417,9 @@ class Schedules(JobsRequest):
     async def answer(self, jobs: Jobs, call: Call) -> object:
         grants = await jobs.history.grants(call.caller)
         return [
-            {**each, "may_run": covers(grants, each["function"])}
+            each
+            | {"may_run": covers(grants, each["function"])}
+            | {"says": job_json.why_not(each["function"], jobs.runner.stopped)}
             for each in await jobs.triggers.schedules()
             if self.function in ("", each["function"])
         ]

@@ -64,6 +64,12 @@ class MinutesStore:
             found = connection.execute(query).one_or_none()
         return (0, 0) if found is None else (found[0], found[1])
 
+    def last(self, function: str, since: float) -> int:
+        """Return the beginning of a function's last minute with calls. 0: there is none."""
+        query = sa.select(sa.func.max(_c.at)).where(_c.function == function, _c.at >= since)
+        with self._database.transaction() as connection:
+            return connection.scalar(query) or 0
+
     def version_before(self, function: str, version: int, since: float, at: float) -> int | None:
         """Return the version that ran before this one, which began at this time. None: none."""
         with self._database.transaction() as connection:

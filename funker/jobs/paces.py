@@ -9,9 +9,10 @@ import math
 import time
 from collections import defaultdict
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from funker.health.pace import FEWEST, UNKNOWN, Counts, Pace, pace
+from funker.health.troubles import QUIET_S
 from funker.jobs.minutes_store import MinutesStore
 from funker.rpc.call_minutes import MINUTE_S, RECENT_MIN, CallMinute
 
@@ -56,6 +57,7 @@ class Paces:
         #: The last `LINE_MIN` minutes, by function.
         self.minutes: Mapping[str, list[CallMinute]] = {}
         self.paces: dict[str, Pace] = {}
+        self._last_calls: dict[tuple[str, float], tuple[float, float]] = {}
 
     def read(
         self, now: float, functions: Mapping[str, Present], *, compares_all: bool = False
@@ -103,7 +105,30 @@ class Paces:
                 earlier = Counts.of(each for each in recent if each.at < since)
             self.paces[name] = pace(
                 counts, past.before, earlier, version=past.since, last=said or UNKNOWN
-            )
+            )._replace(**self._mended(name, present, [each for each in own if each.at >= since]))
+
+    def _mended(self, name: str, present: Present, recent: list[CallMinute]) -> dict[str, Any]:
+        """Return the fields of a `Pace` if the present version has replaced a slow one."""
+        old = [each for each in recent if each.version != present.version]
+        counts = Counts.of(each for each in old if each.version == old[-1].version)
+        if counts.calls < FEWEST:
+            return {}
+        version, new = old[-1].version, (each for each in recent if each.version == present.version)
+        at = next((each.at for each in new), old[-1].at + MINUTE_S)
+        past = self._past(name, present._replace(version=version), at)
+        was = pace(counts, past.before, past.earlier, version=past.since)
+        return {"slow_version": version, "mended_at": at} if was.is_slower else {}
+
+    def last_calls(self, now: float, functions: Mapping[str, Present]) -> dict[str, float]:
+        """Return when functions without recent calls were called last. 0: not within a week."""
+        known, self._last_calls = self._last_calls, {}
+        for name, (_, created) in functions.items():
+            if name not in self.minutes and now >= created + QUIET_S:
+                read_at, at = known.get((name, created), (-math.inf, 0.0))
+                if now >= read_at + PAST_S:
+                    read_at, at = now, self._store.last(name, created)
+                self._last_calls[name, created] = read_at, at
+        return {name: at for (name, _), (_, at) in self._last_calls.items()}
 
     def _past(self, function: str, present: Present, now: float) -> _Past:
         version, born = present

@@ -17,7 +17,8 @@ from typing import Any, NamedTuple
 
 from pydantic import Field
 
-from funker.health.pace import Counts
+from funker.health.pace import OWN, QUEUE, Counts
+from funker.health.troubles import is_stopped
 from funker.jobs import sign_in_codes
 from funker.jobs.call_history import CallHistory
 from funker.jobs.call_history_store import HistoryQuery
@@ -27,7 +28,7 @@ from funker.jobs.minutes_store import MinutesStore
 from funker.jobs.store_thread import StoreThread
 from funker.rpc.call_contents import CallContents
 from funker.rpc.call_encoding import answer, request
-from funker.rpc.call_minutes import MINUTE_S, RECENT_MIN, CallMinute, quantile_ms
+from funker.rpc.call_minutes import MINUTE_S, RECENT_MIN, START, CallMinute, quantile_ms
 from funker.rpc.errors import (
     CallError,
     FunctionNotFound,
@@ -86,7 +87,13 @@ class Page:
         kind, fields = read_request(call, REQUESTS)
         grants = await self.history.grants(call.caller)
         asker = Asker(call.caller, tuple(grants), accepts_gzip(call))
-        answer = await kind(**fields).answer(self, asker)
+        try:
+            answer = await kind(**fields).answer(self, asker)
+        except NoSuchCall as error:
+            if call.http is None:
+                raise
+            said = {"error": "not_found", "message": error.message, "hint": error.hint}
+            return json_answer(404, said)
         return answer if isinstance(answer, Result) else as_result(answer, compress=asker.gzip)
 
     async def sign_in(self, call: Call) -> object:
@@ -273,6 +280,7 @@ class Function(PageRequest):
             "spent": spent,
             "callers": [*filter(sees, states.callers(name))],
             "scaling": scaling.get("reason", ""),
+            "is_stopped": is_stopped(states.functions[name]),
             "signature": read_signature(known.get("labels", {})).to_json(),
             "failed": await self._first(page, asker, failed=True),
             "slowest": await self._first(page, asker, slowest=True, since=states.at - SLOWEST_S),
@@ -289,7 +297,7 @@ class Function(PageRequest):
 
 
 def _is_shown(part: str, sees: Sees) -> bool:
-    return part in ("", "queue") or sees(part)
+    return part in (OWN, QUEUE, START) or sees(part)
 
 
 def _series(kept: Sequence[CallMinute], until: int, minutes: int) -> dict[str, Any]:
@@ -339,6 +347,7 @@ class Calls(PageRequest):
     failed: bool = False
     slowest: bool = False
     since: float = 0.0
+    until: float = 0.0
     after: str = Field(default="", pattern="^([0-9a-f]{32})?$")
     limit: int = Field(default=20, ge=1, le=200)
 
@@ -363,6 +372,7 @@ def _brief(record: CallRecord, contents: CallContents | None) -> dict[str, Any]:
         "began": round((record.at or 0.0) - record.took_ms / 1000, 3),
         "took_ms": record.took_ms,
         "queue_ms": record.queue_ms or 0,
+        "cold_ms": record.cold_ms or 0,
         "input": given[:BRIEF],
     }
 

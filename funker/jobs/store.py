@@ -492,10 +492,21 @@ class Store(Database):
             return {row[0]: int(row[1]) for row in connection.execute(query)}
 
     def ls(
-        self, *, function: str = "", state: str = "", caller: str | None = None, limit: int = 100
+        self,
+        *,
+        function: str = "",
+        state: str = "",
+        caller: str | None = None,
+        limit: int = 100,
+        beginning: int = 0,
     ) -> list[Job]:
-        """Return the latest jobs without bodies and answers. None: of all callers."""
-        query = sa.select(*_without_bodies).where(*_of(function, caller))
+        """Return the latest jobs without answers. None: of all callers.
+
+        The jobs have the first `beginning` bytes of their bodies.
+        """
+        body = sa.func.coalesce(sa.func.substr(_c.body, 1, beginning), b"", type_=sa.LargeBinary)
+        columns = (body if beginning and each.name == "body" else each for each in _without_bodies)
+        query = sa.select(*columns).where(*_of(function, caller))
         query = query.order_by(_c.created_at.desc()).limit(limit)
         found = []
         with self.transaction():

@@ -1,5 +1,6 @@
 // Calls of functions with the reader's key. Everything on the page is such a call.
 import { useEffect, useRef, useState } from "preact/hooks";
+import { parse } from "./figures.js";
 import { key } from "./key.js";
 
 export class Refused extends Error {
@@ -26,18 +27,19 @@ export async function call(name, body, signal) {
     signal,
   };
   const response = await fetch(`/function/${encodeURIComponent(name)}`, request).catch((error) => lose(error, signal));
-  if (response.status < 500) dispatchEvent(new Event("connected"));
+  if (response.status <= 500) dispatchEvent(new Event("connected"));
   return response;
 }
 
 // The answer of one of Funker's own functions: ask("page", {do: "functions"}). Throws `Refused`.
 export async function ask(part, fields, signal) {
   const response = await call(`funker.${part}`, JSON.stringify(fields), signal);
+  // One job's input and answers keep their long numbers.
   // Errors of a proxy in between aren't JSON, and say nothing. But an answer that breaks off is no answer.
-  const answer = await response.json().catch((error) => (response.ok ? lose(error, signal) : {}));
+  const answer = await response.text().then(part === "jobs" && fields.id ? parse : JSON.parse).catch((error) => (response.ok ? lose(error, signal) : {}));
   if (!response.ok) {
     const refused = new Refused(response.status, answer);
-    if (response.status >= 500) dispatchEvent(new Event("cut-off"));
+    if (response.status > 500) dispatchEvent(new Event("cut-off")); // 500 is a function's own answer
     if (response.status === 401 || response.status === 403) {
       // Each valid key may ask for the page, so this one isn't valid any more.
       if (part === "page") dispatchEvent(new CustomEvent("signed-out", { detail: refused.message }));

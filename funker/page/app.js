@@ -3,44 +3,28 @@ import { render } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { ask, askAhead } from "./api.js";
 import { Controller } from "./controller.js";
+import { who } from "./figures.js";
 import { FunctionsPage, LIST } from "./functions.js";
 import { html } from "./html.js";
 import { findKey, key } from "./key.js";
 import { later } from "./later.js";
+import { place, usePlace } from "./place.js";
 import { SignIn } from "./sign-in.js";
 
 const FunctionPage = later(() => import("./function.js").then((file) => file.FunctionPage));
 const CallPage = later(() => import("./call.js").then((file) => file.CallPage));
 const JobsPage = later(() => import("./jobs.js").then((file) => file.JobsPage));
+const JobPage = later(() => import("./job.js").then((file) => file.JobPage));
+const GoTo = later(() => import("./go-to.js").then((file) => file.GoTo));
 const NodesPage = later(() => import("./nodes.js").then((file) => file.NodesPage));
 
-// `#/function/price?input=…` stays in the browser, so no function's URL can be in its way.
-function place() {
-  const [path, query] = location.hash.slice(2).split("?");
-  const [page = "", name = ""] = path.split("/");
-  return { page, name: decodeURIComponent(name), query: new URLSearchParams(query) };
-}
-
-function usePlace() {
-  const [now, setNow] = useState(place);
-  useEffect(() => {
-    const moved = () => {
-      setNow(place());
-      scrollTo(0, 0);
-      document.getElementById("main")?.focus({ preventScroll: true }); // so that screen readers read the new page
-    };
-    addEventListener("hashchange", moved);
-    return () => removeEventListener("hashchange", moved);
-  }, []);
-  return now;
-}
-
-const TITLES = { jobs: "Jobs", nodes: "Nodes", call: "Call" };
+const TITLES = { jobs: "Jobs", nodes: "Nodes", call: "Call", job: "Job" };
 
 function App({ me: known, refused: atFirst }) {
   const { page, name, query } = usePlace();
   const [me, setMe] = useState(known);
   const [refused, setRefused] = useState(atFirst);
+  const [isGoing, setGoing] = useState(false);
   const leave = ({ detail }) => {
     key.forget();
     setRefused(typeof detail === "string" ? detail : "");
@@ -48,22 +32,31 @@ function App({ me: known, refused: atFirst }) {
   };
   useEffect(() => {
     addEventListener("signed-out", leave);
-    return () => removeEventListener("signed-out", leave);
+    addEventListener("keydown", (event) => {
+      if (event.key !== "k" || !(event.ctrlKey || event.metaKey)) return;
+      event.preventDefault();
+      setGoing(true);
+    });
   }, []);
+  useEffect(() => {
+    if (me) key.offer();
+  }, [me]);
   useEffect(() => {
     document.title = [TITLES[page] ?? name, "Funker"].filter(Boolean).join(" · ");
   }, [page, name]);
   if (!me) return html`<${SignIn} refused=${refused} meet=${() => ask("page", { do: "me" }).then(setMe)} />`;
   return html`
     <a class="skip" href="#main" onClick=${skip}>Skip to the content</a>
-    <${Bar} me=${me} page=${page} leave=${leave} />
+    <${Bar} me=${me} page=${page} leave=${leave} goTo=${() => setGoing(true)} />
+    ${isGoing && html`<${GoTo} me=${me} close=${() => setGoing(false)} />`}
     <main id="main" tabindex="-1">
       <${Controller} me=${me} />
       ${page === "function" ? html`<${FunctionPage} key=${name} name=${name} query=${query} me=${me} />`
       : page === "call" ? html`<${CallPage} id=${name} me=${me} />`
-      : page === "jobs" && me.may.jobs ? html`<${JobsPage} me=${me} />`
+      : page === "jobs" && me.may.jobs ? html`<${JobsPage} query=${query} me=${me} />`
+      : page === "job" && me.may.jobs ? html`<${JobPage} key=${name} id=${name} />`
       : page === "nodes" && me.may.fleet ? html`<${NodesPage} />`
-      : html`<${FunctionsPage} me=${me} />`}
+      : html`<${FunctionsPage} query=${query} me=${me} />`}
     </main>`;
 }
 
@@ -86,10 +79,10 @@ function useConnection() {
   return isUp;
 }
 
-function Bar({ me, page, leave }) {
+function Bar({ me, page, leave, goTo }) {
   const isConnected = useConnection();
   const pages = [["", "Functions"], me.may.jobs && ["jobs", "Jobs"], me.may.fleet && ["nodes", "Nodes"]].filter(Boolean);
-  const here = page in { jobs: 1, nodes: 1 } ? page : "";
+  const here = { jobs: "jobs", job: "jobs", nodes: "nodes" }[page] ?? "";
   return html`
     <header class="bar">
       <a class="brand" href="#/">Funker</a>
@@ -98,12 +91,10 @@ function Bar({ me, page, leave }) {
       </nav>
       ${isConnected ? html`<span class="who">${who(me.name)}${me.backend === "local" && " on this machine"}</span>`
         : html`<span class="who slow" role="alert">Not connected. These are the last figures</span>`}
+      <button class="plain go" aria-keyshortcuts="Control+K Meta+K" title="Ctrl-K or ⌘K" onClick=${goTo}>Go to …</button>
       <button class="plain" onClick=${leave}>Sign out</button>
     </header>`;
 }
-
-// `funker open` makes keys like page-ann-0f3a9c.
-const who = (name) => /^page-(.+)-\w{6}$/.exec(name)?.[1] ?? name;
 
 // `funker open` leads here with a code, which works once and stays in no address.
 async function enter() {

@@ -2,8 +2,11 @@
 // `defaultValue`, since preact would put a `value` back over what is being typed.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { call } from "./api.js";
-import { duration, json, parse, pretty } from "./figures.js";
+import { asJson, duration, isJson, json, parse, pretty } from "./figures.js";
 import { html } from "./html.js";
+
+// More optional fields than these are folded away.
+const FEW = 4;
 
 export function CallForm({ name, signature, given, me }) {
   const [answer, setAnswer] = useState(null);
@@ -16,6 +19,9 @@ export function CallForm({ name, signature, given, me }) {
   }, []);
   const parameters = signature.takes_body ? null : signature.parameters;
   const before = read(given);
+  const optional = parameters?.filter((each) => !each.required && before[each.name] === undefined) ?? [];
+  const folded = optional.length > FEW ? optional : [];
+  const field = (each) => html`<${Field} key=${each.name} each=${each} value=${before[each.name]} />`;
   const send = async (event) => {
     event.preventDefault();
     // A call may do anything. On this machine that is a developer's wish, elsewhere it is production.
@@ -24,7 +30,7 @@ export function CallForm({ name, signature, given, me }) {
     setPhase("busy");
     const began = performance.now();
     try {
-      const response = await call(name, parameters ? values(parameters, form) : asTyped(form.get("body") || "{}"));
+      const response = await call(name, parameters ? values(parameters, form) : asJson(form.get("body") || "{}"));
       const text = await response.text();
       setAnswer({ status: response.status, text, id: response.headers.get("x-call-id"), took: performance.now() - began });
     } catch (error) {
@@ -36,7 +42,8 @@ export function CallForm({ name, signature, given, me }) {
     <section class="call-form">
       <h2>Call it</h2>
       <form onSubmit=${send}>
-        ${parameters?.map((each) => html`<${Field} key=${each.name} each=${each} value=${before[each.name]} />`)}
+        ${parameters?.filter((each) => !folded.includes(each)).map(field)}
+        ${folded.length > 0 && html`<details><summary>${folded.length} optional</summary>${folded.map(field)}</details>`}
         ${parameters?.length === 0 && html`<p class="soft">It takes no input.</p>`}
         ${!parameters && html`<label for="body">Input, as JSON or text</label><textarea id="body" name="body" rows="4" spellcheck=${false} defaultValue=${given ?? ""}></textarea>`}
         ${phase === "ask"
@@ -81,22 +88,10 @@ function values(parameters, form) {
   const given = [];
   for (const { name, type } of parameters) {
     const text = form.get(name);
-    const value = type === "bool" ? `${text !== null}` : text && (takesText(type) ? JSON.stringify(text) : asTyped(text));
+    const value = type === "bool" ? `${text !== null}` : text && (takesText(type) ? JSON.stringify(text) : asJson(text));
     if (value) given.push(`${JSON.stringify(name)}: ${value}`);
   }
   return `{${given.join(", ")}}`;
-}
-
-// What is no JSON is a text.
-const asTyped = (text) => (isJson(text) ? text : JSON.stringify(text));
-
-function isJson(text) {
-  try {
-    JSON.parse(text);
-    return true;
-  } catch {
-    return false;
-  }
 }
 
 function Answer({ it }) {

@@ -1,36 +1,37 @@
 // A function's calls: the slowest, the failed, or the latest, with bars to compare them by.
-import { useEffect, useState } from "preact/hooks";
-import { ask, useAnswer } from "./api.js";
+import { useState } from "preact/hooks";
+import { useAnswer } from "./api.js";
 import { Choice } from "./choice.js";
-import { clock } from "./clock.js";
+import { clock, hour } from "./clock.js";
 import { brief, duration } from "./figures.js";
 import { html } from "./html.js";
+import { choose, numberIn } from "./place.js";
 
-const LIMIT = 12, HOUR_S = 3600;
+const LIMIT = 12, MOST = 200;
 const KINDS = [["slowest", "Slowest"], ["failed", "Failed"], ["latest", "Latest"]];
-const NONE = { slowest: "No calls in the last hour.", failed: "No call has failed.", latest: "No call has ended yet." };
+const NONE = { slowest: "No calls in this time.", failed: "No call has failed in this time.", latest: "No call has ended yet." };
 
-export function CallList({ name, trouble }) {
-  const [kind, setKind] = useState({ errors: "failed", slow: "slowest" }[trouble?.kind] ?? "latest");
-  const [older, setOlder] = useState([]);
+// The calls are those of the graphs' `minutes`, or of the time that the reader has marked there.
+export function CallList({ name, trouble, query, minutes }) {
+  const [usual] = useState({ errors: "failed", slow: "slowest" }[trouble?.kind] ?? "latest");
+  const kind = query.get("calls") in NONE ? query.get("calls") : usual;
+  const [from, to, limit] = [numberIn(query, "from", 0), numberIn(query, "to", 0), numberIn(query, "rows", LIMIT, MOST)];
   // To the minute, or each second would be another question.
-  const since = kind === "slowest" ? Math.floor(Date.now() / 60_000) * 60 - HOUR_S : 0;
-  const fields = { do: "calls", function: name, failed: kind === "failed", slowest: kind === "slowest", since, limit: LIMIT };
-  const { value: newest } = useAnswer("page", fields, older.length ? 0 : 4);
-  useEffect(() => setOlder([]), [kind]);
-  const calls = newest && [...newest, ...older];
-  const isMore = calls?.length > 0 && calls.length % LIMIT === 0;
-  const more = async () => setOlder([...older, ...await ask("page", { ...fields, after: calls.at(-1).id })]);
+  const since = from || (kind === "latest" ? 0 : 60 * (Math.floor(Date.now() / 60_000) - minutes));
+  const fields = { do: "calls", function: name, failed: kind === "failed", slowest: kind === "slowest", since, until: to, limit };
+  const { value: calls } = useAnswer("page", fields, since && minutes > 60 ? 30 : 4);
   const most = Math.max(...(calls ?? []).map((call) => call.took_ms), 1);
   return html`
     <section>
       <div class="head">
-        <h2>Calls</h2>
-        <${Choice} label="Which calls" choices=${KINDS} value=${kind} choose=${setKind} />
+        <h2>Calls${from > 0 && html`, ${clock(from, { isBrief: true })}–${hour(to)} <button class="plain clear" aria-label="Calls of any time" onClick=${() => choose({ from: 0, to: 0 })}>×</button>`}</h2>
+        <${Choice} label="Which calls" choices=${KINDS} value=${kind} choose=${(calls) => choose({ calls, rows: 0 })} />
       </div>
-      ${calls?.length === 0 && html`<p class="empty">${NONE[kind]}</p>`}
+      ${calls?.length === 0 && html`<p class="empty">${NONE[from && kind === "latest" ? "slowest" : kind]}</p>`}
       <ul class="calls ${calls?.some((call) => call.message) ? "" : "plain"}">${calls?.map((call) => html`<${Call} key=${call.id} call=${call} most=${most} />`)}</ul>
-      ${isMore && html`<button class="plain link more" onClick=${more}>Show more</button>`}
+      ${calls?.length >= limit && (limit < MOST
+        ? html`<button class="plain link more" onClick=${() => choose({ rows: 2 * limit })}>Show more</button>`
+        : html`<p class="empty">For other calls, mark a time in a graph.</p>`)}
     </section>`;
 }
 
@@ -39,7 +40,7 @@ function Call({ call, most }) {
   return html`
     <li>
       <a href="#/call/${call.id}">
-        <time>${clock(call.began)}</time>
+        <time title=${clock(call.began)}>${clock(call.began).split(", ").at(-1)}</time>
         <span class="said">${brief(call.input) || html`<span class="soft">–</span>`}</span>
         <span class="said bad" title=${call.message}>${isBad && (call.message || call.outcome)}</span>
         <span class="track" aria-hidden="true"><i style=${{ width: `${(100 * call.took_ms) / most}%` }}></i></span>

@@ -9,10 +9,11 @@ document.head.append(Object.assign(document.createElement("link"), style));
 const isDark = matchMedia("(prefers-color-scheme: dark)");
 
 // `series` are `{values, color, kind: "line" | "bars"}`, `marks` are `{at, text}`, newest first, and
-// `format` is for the axis. `onPlace` hears which point the pointer is at, or null.
-export function Chart({ at, series, marks, format, onPlace, label }) {
+// `format` is for the axis. `onPlace` hears which point the pointer is at, or null, and `onMark`
+// the first and the last point of a click or drag.
+export function Chart({ at, series, marks, format, onPlace, onMark, label }) {
   const box = useRef(), plot = useRef(), now = useRef({});
-  now.current = { marks, onPlace, data: [at, ...series.map((each) => each.values)] };
+  now.current = { marks, onPlace, onMark, data: [at, ...series.map((each) => each.values)] };
   useEffect(() => {
     let watch;
     const draw = async () => {
@@ -57,10 +58,10 @@ function options(UPlot, box, series, format, now) {
     height: HEIGHT,
     padding: [18, 0, 0, 0],
     legend: { show: false },
-    cursor: { sync: { key: "minutes" }, points: { show: false }, drag: { x: false }, y: false },
+    cursor: { sync: { key: "minutes" }, points: { show: false }, drag: { x: true, setScale: false }, y: false },
     scales: {
       x: { range: (plot, from, to) => [from - step(plot) / 2, to + step(plot) / 2] },
-      y: { range: (plot) => [0, top(plot.data.slice(1).flat())] },
+      y: { range: (plot) => [0, top(plot.data.slice(1))] },
     },
     axes: [
       { ...axis, grid: { show: false }, size: 24, space: 72, values: ticks },
@@ -79,9 +80,18 @@ function options(UPlot, box, series, format, now) {
     ],
     hooks: {
       draw: [(plot) => drawMarks(plot, now.current.marks, ink, font)],
+      ready: [(plot) => listen(plot, now)],
       setCursor: [(plot) => now.current.onPlace(plot.cursor.idx ?? null)],
     },
   };
+}
+
+function listen(plot, now) {
+  const point = (event) => plot.posToIdx(event.clientX - plot.over.getBoundingClientRect().left);
+  plot.over.addEventListener("mousedown", (down) => {
+    const mark = (up) => plot.over.isConnected && now.current.onMark(...[point(down), point(up)].sort((a, b) => a - b));
+    if (down.button === 0) addEventListener("mouseup", mark, { once: true });
+  });
 }
 
 // Points without neighbours, of which no line is drawn.
@@ -96,12 +106,12 @@ const step = ({ data: [at] }) => (at.length > 1 ? at[1] - at[0] : 60);
 // The lowest end of the scale. With a lower one, the axis would repeat rounded numbers.
 const LEAST = 4;
 
-// The end of the scale. One outlier mustn't flatten all other points, so what is far above the usual is
-// cut off.
-function top(values) {
-  const sorted = values.filter((value) => value > 0).sort((a, b) => a - b);
-  if (!sorted.length) return LEAST;
-  return Math.max(LEAST, 1.1 * Math.min(sorted.at(-1), 3 * sorted[Math.floor(sorted.length * 0.9)]));
+// The end of the scale. One outlier mustn't flatten all other points, so a lone point far above its
+// neighbours is cut off. Two high points in a row are an incident.
+function top(series) {
+  const known = series.map((values) => values.filter((value) => value > 0));
+  const steady = known.flatMap((values) => values.map((value, n) => Math.min(value, Math.max(values[n - 1] ?? 0, values[n + 1] ?? 0) || value)));
+  return Math.max(LEAST, 1.1 * Math.min(Math.max(0, ...known.flat()), 3 * Math.max(0, ...steady)));
 }
 
 function drawMarks({ ctx, bbox, valToPos, scales }, marks, ink, font) {
@@ -111,7 +121,7 @@ function drawMarks({ ctx, bbox, valToPos, scales }, marks, ink, font) {
   ctx.lineWidth = ratio;
   ctx.font = font.replace("11px", `${11 * ratio}px`);
   ctx.setLineDash([3 * ratio, 3 * ratio]);
-  let before = Infinity; // the newest comes first, and keeps its label
+  let before = bbox.left + bbox.width; // the newest comes first; labels without room move left
   for (const { at, text } of marks) {
     if (at < scales.x.min || at > scales.x.max) continue;
     const x = Math.round(valToPos(at, "x", true)) + 0.5;
@@ -119,11 +129,10 @@ function drawMarks({ ctx, bbox, valToPos, scales }, marks, ink, font) {
     ctx.moveTo(x, bbox.top - 14 * ratio);
     ctx.lineTo(x, bbox.top + bbox.height);
     ctx.stroke();
-    if (before - x < 28 * ratio) continue;
-    const isLeft = x + 30 * ratio > bbox.left + bbox.width;
-    before = isLeft ? x - 28 * ratio : x;
+    const isLeft = x + 28 * ratio > before, end = Math.min(x, before);
+    before = isLeft ? end - 24 * ratio : x;
     ctx.textAlign = isLeft ? "right" : "left";
-    ctx.fillText(text, x + (isLeft ? -4 : 4) * ratio, bbox.top - 6 * ratio);
+    ctx.fillText(text, end + (isLeft ? -4 : 4) * ratio, bbox.top - 6 * ratio);
   }
   ctx.restore();
 }

@@ -13,3 +13,13 @@ export function clock(at, { isBrief = false } = {}) {
 
 export const day = (at) => DAY.format(new Date(at * 1000));
 export const hour = (at) => MINUTE.format(new Date(at * 1000));
+
+// "today 18:00", or "29 Feb 2028, 06:00".
+export function date(at) {
+  const then = new Date(at * 1000), today = new Date(), year = then.getFullYear();
+  if (then.toDateString() === today.toDateString()) return `today ${hour(at)}`;
+  return `${day(at)}${year === today.getFullYear() ? "" : ` ${year}`}, ${hour(at)}`;
+}
+
+// A trouble's sentence, with its time in the reader's zone.
+export const saysHere = ({ says, at }) => (at ? says.replace(/\d\d:\d\d UTC$/, hour(at)) : says);

@@ -7,9 +7,10 @@ const SAID_MS = 4000;
 
 export function Confirm({ text, sure, yes = text, done, act, main = false, plain = false }) {
   const [phase, setPhase] = useState("");
-  const first = useRef();
+  const first = useRef(), isUsed = useRef(false);
   useLayoutEffect(() => {
-    if (phase === "ask") first.current.focus();
+    if (phase === "ask" || (!phase && isUsed.current)) first.current.focus(); // also back, after Cancel
+    isUsed.current = Boolean(phase) && phase !== "done";
   }, [phase]);
   useEffect(() => {
     if (phase !== "done") return;
@@ -22,11 +23,11 @@ export function Confirm({ text, sure, yes = text, done, act, main = false, plain
       await act();
       setPhase(done ? "done" : "");
     } catch (error) {
-      setPhase([error.message, error.hint].filter(Boolean).join(". "));
+      setPhase([error.message.replace(/\.$/, ""), error.hint].filter(Boolean).join(". "));
     }
   };
   const kind = plain ? "plain link" : main ? "main" : "";
-  if (!phase) return html`<button class=${kind} onClick=${() => setPhase("ask")}>${text}</button>`;
+  if (!phase) return html`<button class=${kind} ref=${first} onClick=${() => setPhase("ask")}>${text}</button>`;
   if (phase === "busy") return html`<button disabled class=${kind}>${text} …</button>`;
   if (phase === "done") return html`<span class="confirm soft" role="status">${done}</span>`;
   const isAsking = phase === "ask";

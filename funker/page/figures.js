@@ -10,6 +10,9 @@ export function duration(ms) {
   return minutes < 2880 ? `${Math.floor(minutes / 60)} h` : `${Math.floor(minutes / 1440)} days`;
 }
 
+// Medians come from counts by size, and may be off by an eighth.
+export const about = (ms) => (ms >= 32 ? `≈ ${duration(Number(ms.toPrecision(2)))}` : duration(ms));
+
 // Times are seconds since 1970.
 export function ago(at, now = Date.now() / 1000) {
   const gone = Math.round(now - at);
@@ -17,7 +20,7 @@ export function ago(at, now = Date.now() / 1000) {
 }
 
 export function until(at, now = Date.now() / 1000) {
-  return at - now < 1 ? "now" : `in ${duration((at - now) * 1000)}`;
+  return at - now < 1 ? "now" : `in ${at - now < 60 ? `${Math.round(at - now)} s` : duration((at - now) * 1000)}`;
 }
 
 export const seconds = (iso) => Date.parse(iso) / 1000;
@@ -28,11 +31,11 @@ export function rate(perSecond) {
   return perSecond >= 0.095 ? perSecond.toFixed(1) : "< 0.1";
 }
 
-// 100 % are all, and a few are more than 0 %.
+// Rounded down, as in `funker/health`: 100 % are all. A few are more than 0 %.
 export function percent(share) {
   if (share == null) return "–";
   if (share === 0 || share === 1) return `${share * 100} %`;
-  return share < 0.01 ? "< 1 %" : `${Math.min(99, Math.round(share * 100))} %`;
+  return share < 0.01 ? "< 1 %" : `${Math.floor(share * 100 + 1e-9)} %`;
 }
 
 export const bytes = (n) => (n == null ? "–" : n < 1e6 ? `${Math.ceil(n / 1000)} kB` : `${Math.round(n / 1e6)} MB`);
@@ -46,6 +49,21 @@ const MARK = "\uE000", numbers = /"(?:\\.|[^"\\])*"|-?\d[\d.eE+-]{15,}/g;
 export const parse = (text) => JSON.parse(text.replace(numbers, (it) => (it[0] === '"' ? it : `"${MARK}${it}"`)));
 export const json = (value, indent) => JSON.stringify(value, null, indent).replace(/"\uE000([^"]*)"/g, "$1");
 const isText = (value) => typeof value === "string" && value[0] !== MARK;
+
+export function isJson(text) {
+  try {
+    JSON.parse(text);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+// What somebody has typed. What is no JSON is a text.
+export const asJson = (text) => (isJson(text) ? text : JSON.stringify(text));
+
+// `funker open` makes keys like page-ann-0f3a9c.
+export const who = (name) => /^page-(.+)-\w{6}$/.exec(name)?.[1] ?? name;
 
 // An input in a line: `{"cart": "c1", "items": 2}` is «cart c1, items 2».
 export function brief(text) {

@@ -1,10 +1,9 @@
 // One function: what is wrong and what to do; its figures over time; its calls; the rest.
-import { useState } from "preact/hooks";
 import { useAnswer } from "./api.js";
 import { CallForm } from "./call-form.js";
 import { CallList } from "./call-list.js";
 import { count, duration } from "./figures.js";
-import { Graphs } from "./graphs.js";
+import { Graphs, MINUTES } from "./graphs.js";
 import { html } from "./html.js";
 import { NothingYet } from "./nothing-yet.js";
 import { Output } from "./output.js";
@@ -12,23 +11,23 @@ import { Trouble } from "./trouble.js";
 import { Versions } from "./versions.js";
 
 export function FunctionPage({ name, query, me }) {
-  const [minutes, setMinutes] = useState(60);
+  const last = MINUTES.has(query.get("last")) ? query.get("last") : "1h", minutes = MINUTES.get(last);
   const { value: it, error, reload } = useAnswer("page", { do: "function", name, minutes }, 2);
   if (!it) return html`<${NothingYet} title=${name} error=${error} />`;
   return html`
     <h1>${name}</h1>
     ${it.signature.doc && html`<p class="soft">${it.signature.doc.split("\n\n")[0]}</p>`}
-    ${it.troubles.map((trouble) => html`<${Trouble} key=${trouble.kind} it=${it} trouble=${trouble} me=${me} reload=${reload} />`)}
-    <${Graphs} it=${it} minutes=${minutes} setMinutes=${setMinutes} />
+    ${it.troubles.map((trouble, n) => html`<${Trouble} key=${trouble.kind} it=${it} trouble=${trouble} isFirst=${n === 0} me=${me} reload=${reload} />`)}
+    <${Graphs} it=${it} last=${last} />
     <div class="columns">
       <div>
-        <${CallList} name=${name} trouble=${it.troubles[0]} />
+        <${CallList} name=${name} trouble=${it.troubles[0]} query=${query} minutes=${minutes} />
         ${me.may.fleet && html`<${Output} name=${name} />`}
       </div>
       <aside>
-        <${CallForm} key=${query.get("input")} name=${name} signature=${it.signature} given=${query.get("input")} me=${me} />
         <${Versions} it=${it} me=${me} reload=${reload} />
         <${Facts} it=${it} />
+        <${CallForm} key=${query.get("input")} name=${name} signature=${it.signature} given=${query.get("input")} me=${me} />
       </aside>
     </div>`;
 }
@@ -57,7 +56,7 @@ function Facts({ it }) {
       schedule && ["Schedule", html`<code>${schedule}</code>`],
       subscribe.length > 0 && ["Events", subscribe.join(", ")],
       ["Time limit", duration(timeout_s * 1000)],
-      ["Fresh for each call", { none: "nothing", process: "a process", container: "a replica" }[isolation] ?? isolation],
+      ["Each call runs in", { none: "the same process", process: "a fresh process", container: "a fresh replica" }[isolation] ?? isolation],
       variables.length > 0 && ["Variables", variables.join(", ")],
       secrets.length > 0 && ["Secrets", secrets.join(", ")],
     );

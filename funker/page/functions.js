@@ -1,16 +1,20 @@
 // All functions: those that need somebody first, each with the reason in a sentence.
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
 import { useAnswer } from "./api.js";
+import { Choice } from "./choice.js";
+import { saysHere } from "./clock.js";
 import { count, duration, percent, rate, until } from "./figures.js";
 import { html } from "./html.js";
 import { NothingYet } from "./nothing-yet.js";
+import { choose } from "./place.js";
 import { Spark } from "./spark.js";
 import { useWindow } from "./window.js";
 
 // Causes before what they cause. The functions come in the order of their names, which holds them still.
 const isTroubled = ({ level }) => level === "bad" || level === "slow";
 const hasFailed = ({ troubles }) => troubles.some((each) => each.kind === "errors");
-const urgency = (it) => (!isTroubled(it) ? (hasFailed(it) ? 2 : 3) : it.troubles.every((each) => each.cause) ? 1 : 0);
+const has = (it, kind) => it.troubles.some((each) => each.kind === kind);
+const urgency = (it) => (!isTroubled(it) ? (hasFailed(it) || has(it, "recovering") ? 2 : it.show ? 4 : 3) : it.troubles.every((each) => each.cause) ? 1 : 0);
 const share = (it) => (it.calls ? it.errors / it.calls : -1);
 const byName = (a, b) => (a.name < b.name ? -1 : 1);
 const ORDERS = {
@@ -28,13 +32,19 @@ const COLUMNS = [
 
 export const LIST = ["page", { do: "functions" }];
 
-let lastFilter = ""; // for those who come back
+const GROUPS = [["", "All", () => true], ["look", "Need a look", isTroubled], ["quiet", "Quiet", (it) => has(it, "quiet")]];
+// With fewer functions, a glance does it.
+const MANY = 10;
 
-export function FunctionsPage({ me }) {
+export function FunctionsPage({ query, me }) {
   const { value, error } = useAnswer(...LIST, 2);
-  const [filter, setFilter] = useState(lastFilter);
-  lastFilter = filter;
-  const [order, setOrder] = useState("state");
+  const filter = query.get("filter") ?? "", setFilter = (filter) => choose({ filter });
+  const order = Object.hasOwn(ORDERS, query.get("order")) ? query.get("order") : "state", setOrder = (order) => choose({ order });
+  const [group, , isInGroup] = GROUPS.find(([id]) => id === query.get("show")) ?? GROUPS[0];
+  useEffect(() => {
+    const troubled = value?.functions.filter(isTroubled).length;
+    document.title = troubled ? `(${troubled}) Funker` : "Funker";
+  }, [value]);
   const field = useRef();
   useEffect(() => {
     const slash = (event) => {
@@ -50,7 +60,7 @@ export function FunctionsPage({ me }) {
   if (!all.length) return me.may.all ? html`<${None} />` : html`<h1>Functions</h1><p class="empty">Your key may call none of them.</p>`;
   const wanted = filter.toLowerCase();
   const fits = (it) => it.name.toLowerCase().includes(wanted) || it.preview?.toLowerCase() === wanted || it.troubles.some((each) => each.says.toLowerCase().includes(wanted));
-  const found = (wanted ? all.filter(fits) : withPreviewsAsOne(all, setFilter)).sort(ORDERS[order]);
+  const found = (wanted || group ? all.filter(isInGroup).filter(fits) : withPreviewsAsOne(all, setFilter)).sort(ORDERS[order]);
   const open = (event) => {
     if (event.key === "Enter" && found.length && !found[0].show) location.hash = `#/function/${found[0].name}`;
   };
@@ -63,9 +73,11 @@ export function FunctionsPage({ me }) {
       ${all.length > 1 && html`<input ref=${field} type="search" placeholder="Filter" aria-label="Filter functions" aria-keyshortcuts="/"
         value=${filter} onInput=${(event) => setFilter(event.target.value)} onKeyDown=${open} />`}
     </div>
+    ${(all.length >= MANY || group) && html`<${Choice} label="Which functions" value=${group} choose=${(show) => choose({ show })}
+      choices=${GROUPS.map(([id, text, isIn]) => [id, `${text} ${all.filter(isIn).length.toLocaleString()}`])} />`}
     ${found.length
       ? html`<${Table} found=${found} order=${order} setOrder=${setOrder} />`
-      : html`<p class="empty">No function has “${filter}” in its name or state.</p>`}`;
+      : html`<p class="empty">${filter ? `No function has “${filter}” in its name or state.` : "There is none."}</p>`}`;
 }
 
 // Ten previews mustn't hide production. Each is one line at the end, which opens to show its functions.
@@ -138,10 +150,11 @@ function Row({ it, place }) {
 // What is wrong, in words; the function that is to blame is a link.
 function States({ troubles }) {
   if (!troubles.length) return html`<span class="soft">OK</span>`;
-  return troubles.map(({ level, says, cause }, n) => {
+  return troubles.map((trouble, n) => {
+    const { level, cause } = trouble, says = saysHere(trouble);
     const at = cause ? says.lastIndexOf(cause) : -1;
     const [before, after] = at < 0 ? [says, ""] : [says.slice(0, at), says.slice(at + cause.length)];
-    return html`${n > 0 && html`<span class="soft"> · </span>`}<span class=${level} title=${says}>${before}${at >= 0 && html`<a href="#/function/${cause}">${cause}</a>`}${after}</span>`;
+    return html`${n > 0 && html`<span class="soft"> · </span>`}<span class=${level === "note" ? "soft" : level} title=${says}>${before}${at >= 0 && html`<a href="#/function/${cause}">${cause}</a>`}${after}</span>`;
   });
 }
 

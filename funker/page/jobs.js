@@ -1,23 +1,37 @@
 // Work for later: what has failed for good, what runs at set times, and the latest jobs.
-import { useState } from "preact/hooks";
+import { useRef } from "preact/hooks";
 import { ask, useAnswer } from "./api.js";
 import { Choice } from "./choice.js";
+import { clock, date } from "./clock.js";
 import { Confirm } from "./confirm.js";
-import { ago, count, seconds, until } from "./figures.js";
+import { ago, brief, count, seconds, until } from "./figures.js";
 import { html } from "./html.js";
 import { NothingYet } from "./nothing-yet.js";
+import { choose, numberIn } from "./place.js";
 
 const STATES = [["", "All"], ["waiting", "Waiting"], ["running", "Running"], ["done", "Done"], ["dead", "Failed"]];
 const WORDS = { dead: "failed", lost: "may have run" };
-const LIMIT = 30;
+export const SOURCES = { call: "submitted", event: "by an event", schedule: "by its schedule", callback: "a callback" };
+const LIMIT = 30, MOST = 1000;
+// A search keeps the store busy, so it waits for a pause in typing, and is repeated rarely.
+const TYPED_MS = 250, SEARCH_S = 20;
 
-export function JobsPage({ me }) {
-  const [state, setState] = useState("");
+export const hasFailed = ({ state }) => state === "dead" || state === "lost";
+export const stateOf = (job) => job.says || (WORDS[job.state] ?? job.state);
+
+export function JobsPage({ query, me }) {
+  const [state, search, name] = ["state", "search", "function"].map((each) => query.get(each) ?? "");
+  const limit = numberIn(query, "rows", LIMIT, MOST), typing = useRef();
+  const type = ({ target }) => {
+    clearTimeout(typing.current);
+    typing.current = setTimeout(() => target.isConnected && choose({ search: target.value, rows: 0 }), TYPED_MS);
+  };
   const { value: counts, error, reload: recount } = useAnswer("jobs", { do: "count" }, 2);
   const { value: failures, reload: regroup } = useAnswer("jobs", { do: "failures" }, 4);
-  const { value: schedules, reload: reschedule } = useAnswer("jobs", { do: "schedules" }, 10);
-  const { value: jobs, reload: relist } = useAnswer("jobs", { do: "ls", limit: LIMIT, ...(state && { state }) }, 2);
-  if (!counts || !failures || !schedules || !jobs) return html`<${NothingYet} title="Jobs" error=${error} />`;
+  const { value: schedules, reload: reschedule } = useAnswer("jobs", { do: "schedules" }, 4);
+  const wanted = { do: "ls", limit, search, function: name, ...(STATES.some(([each]) => each && each === state) && { state }) };
+  const { value: jobs, error: unlisted, reload: relist } = useAnswer("jobs", wanted, search ? SEARCH_S : 2);
+  if (!counts || !failures || !schedules || !jobs) return html`<${NothingYet} title="Jobs" error=${error ?? unlisted} />`;
   const reload = () => [recount, regroup, reschedule, relist].forEach((each) => each());
   const failed = counts.dead + counts.lost;
   const busy = [counts.waiting && `${counts.waiting.toLocaleString()} waiting`, counts.running && `${counts.running.toLocaleString()} running`].filter(Boolean);
@@ -32,11 +46,14 @@ export function JobsPage({ me }) {
     </section>
     <section>
       <div class="head">
-        <h2>Latest jobs</h2>
-        <${Choice} label="Which jobs" choices=${STATES} value=${state} choose=${setState} />
+        <h2>Latest jobs${name && html` of ${name} <button class="plain clear" aria-label="Jobs of all functions" onClick=${() => choose({ function: "", search: "" })}>×</button>`}</h2>
+        <input type="search" key=${name} placeholder="Order, address or error" aria-label="Search jobs" maxlength="500" defaultValue=${search} onInput=${type} />
+        <${Choice} label="Which jobs" choices=${STATES} value=${state} choose=${(state) => choose({ state, rows: 0 })} />
       </div>
       ${jobs.length ? html`<ul class="lines jobs">${jobs.map((job) => html`<${Job} key=${job.id} it=${job} reload=${reload} />`)}</ul>`
+        : search ? html`<p class="empty">None of the last 10,000 jobs in each state has “${search}”.</p>`
         : html`<p class="empty">There is none. <code>funker submit NAME</code> makes one.</p>`}
+      ${jobs.length >= limit && limit < MOST && html`<button class="plain link more" onClick=${() => choose({ rows: 2 * limit })}>Show more</button>`}
     </section>`;
 }
 
@@ -44,11 +61,12 @@ const retry = (ids, reload) => () => ask("jobs", { do: "retry", ids }).then(relo
 
 function Failure({ group, reload }) {
   const { ids, error } = group, number = ids.length;
+  const alike = new URLSearchParams({ function: group.function, search: error.replace(/\S*\d\S*/g, "").slice(0, 200) });
   return html`
     <li class="problem bad">
       <div>
         <p class="says">${group.function}: ${error || "no reason is known"}</p>
-        <p>${count(number, "job")}, the last ${ago(seconds(group.latest))}. Mend the function first, or the same happens again.</p>
+        <p><a href=${number > 1 ? `#/jobs?${alike}` : `#/job/${ids[0]}`}>${count(number, "job")}</a>, the last ${ago(seconds(group.latest))}</p>
       </div>
       <a class="button" href="#/function/${group.function}">Look at ${group.function}</a>
       <${Confirm} text=${number > 1 ? `Try all ${number} again` : "Try again"} yes="Try again"
@@ -57,29 +75,34 @@ function Failure({ group, reload }) {
 }
 
 function Schedule({ it, reload }) {
-  const isBad = it.last_state === "dead" || it.last_state === "lost";
-  const last = it.last_at ? `last run ${ago(seconds(it.last_at))}${isBad ? " failed" : ""}` : "hasn’t run yet";
+  const isBad = hasFailed({ state: it.last_state }), next = seconds(it.next_at), at = seconds(it.last_at);
+  const last = it.last_state === "waiting" || (it.says && it.last_state === "running") ? `a run waits since ${clock(at, { isBrief: true })}` : `last run ${ago(at)}${isBad ? " failed" : ""}`;
   return html`
     <li>
       <a href="#/function/${it.function}">${it.function}</a>
       <code>${it.schedule}</code>
-      <span>next ${until(seconds(it.next_at))}</span>
-      <span class=${isBad ? "bad" : "soft"}>${last}</span>
+      ${it.says ? html`<a class="slow" href="#/function/${it.function}">${it.says}</a>`
+        : html`<span>${!it.next_at ? "never again" : next < Date.now() / 1000 + 60 ? `runs ${until(next)}` : `next ${date(next)}`}</span>`}
+      <span class=${isBad ? "bad" : "soft"}>${it.last_id ? html`<a href="#/job/${it.last_id}">${last}</a>` : "hasn’t run yet"}</span>
       ${it.may_run && html`<${Confirm} text="Run now" sure="Run ${it.function} now?" done="Started" act=${() => ask("jobs", { do: "submit", function: it.function }).then(reload)} />`}
     </li>`;
 }
 
 function Job({ it, reload }) {
-  const isBad = it.state === "dead" || it.state === "lost";
-  const isOpen = it.state === "waiting" || it.state === "running";
-  const source = it.source.split(":")[0];
+  const at = seconds(it.ended_at ?? it.created_at), input = brief(it.brief) || SOURCES[it.source.split(":")[0]];
   return html`
     <li>
       <a href="#/function/${it.function}">${it.function}</a>
-      <span class=${isBad ? "bad" : "soft"}>${WORDS[it.state] ?? it.state}</span>
-      <span class="said">${it.error.replace(/^function_error: /, "") || html`<span class="soft">${{ call: "submitted", event: "by an event", schedule: "by its schedule", callback: "a callback" }[source]}</span>`}</span>
-      <time>${ago(seconds(it.ended_at ?? it.created_at))}</time>
-      ${isOpen ? html`<${Confirm} plain text="Cancel" yes="Cancel it" sure="Cancel this job?" done="Cancelled" act=${() => ask("jobs", { do: "cancel", id: it.id }).then(reload)} />`
-        : isBad ? html`<${Confirm} plain text="Try again" sure="Run it again?" done="Running again" act=${retry([it.id], reload)} />` : html`<span></span>`}
+      <span class="said ${hasFailed(it) ? "bad" : it.says.startsWith("can't") ? "slow" : "soft"}">${stateOf(it)}</span>
+      <span class="said"><a href="#/job/${it.id}">${input}<span class="soft">${it.error && ` · ${it.error.replace(/^function_error: /, "")}`}</span></a></span>
+      <time title=${clock(at)}>${ago(at)}</time>
+      ${it.awaits ? html`<a class="answer" href="#/job/${it.id}">Answer</a>` : html`<${Change} plain it=${it} reload=${reload} />`}
     </li>`;
+}
+
+// What one can do with a job.
+export function Change({ it, reload, plain }) {
+  if (hasFailed(it)) return html`<${Confirm} plain=${plain} text="Try again" sure="Run it again?" done="Running again" act=${retry([it.id], reload)} />`;
+  if (it.ended_at) return html`<span></span>`;
+  return html`<${Confirm} plain=${plain} text="Cancel" yes="Cancel it" sure="Cancel this job?" done="Cancelled" act=${() => ask("jobs", { do: "cancel", id: it.id }).then(reload)} />`;
 }

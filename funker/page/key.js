@@ -10,12 +10,14 @@ let heardAt = -Infinity;
 addEventListener("connected", () => (heardAt = performance.now()));
 tabs.addEventListener("message", ({ data }) => {
   if (data.signedOut && data.signedOut === key.get()) dispatchEvent(new CustomEvent("signed-out"));
+  if (data === "key!" && !key.get()) findKey().then((isIn) => isIn && dispatchEvent(new Event("key-found")));
   if (data === "key?" && key.get() && performance.now() < heardAt + HEARD_MS) tabs.postMessage({ token: key.get() });
 });
 
 export const key = {
   get: () => sessionStorage.getItem(NAME) ?? "",
   set: (token) => sessionStorage.setItem(NAME, token.trim()),
+  offer: () => tabs.postMessage("key!"), // to tabs that wait at the sign-in
   forget: () => {
     const token = key.get();
     sessionStorage.removeItem(NAME);

@@ -1,16 +1,21 @@
 // All that people without a key see.
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { html } from "./html.js";
 import { key } from "./key.js";
 
 export function SignIn({ meet, refused }) {
   const [error, setError] = useState(refused);
+  const tryKey = () => meet().catch((refused) => setError(refused.message));
   const enter = async (event) => {
     event.preventDefault();
     key.set(new FormData(event.target).get("token"));
     setError("");
-    await meet().catch((refused) => setError(refused.message));
+    await tryKey();
   };
+  useEffect(() => {
+    addEventListener("key-found", tryKey);
+    return () => removeEventListener("key-found", tryKey);
+  }, []);
   return html`
     <main class="sign-in">
       <h1>Funker</h1>

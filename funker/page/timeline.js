@@ -18,6 +18,9 @@ function tree(calls) {
   return walk("", 0);
 }
 
+// Whether the call has mostly waited for its sleeping function.
+const isCold = (call) => call.cold_ms > call.queue_ms / 2;
+
 export function Timeline({ calls, id }) {
   const rows = tree(calls);
   const from = Math.min(...rows.map((row) => row.began));
@@ -27,6 +30,7 @@ export function Timeline({ calls, id }) {
   const broken = rows.filter((row) => row.outcome !== "ok");
   const origin = broken.findLast((row) => !broken.some((each) => each.parent === row.id));
   const isBlamed = !origin && (worst.row.depth > 0 || worst.isWait) && worst.ms / whole >= MUCH;
+  const cold = rows.find(isCold);
   const ticks = scale(whole);
   const left = (ms) => `${(100 * ms) / whole}%`;
   const kind = (row) => {
@@ -47,7 +51,7 @@ export function Timeline({ calls, id }) {
                 <span class="name" style=${{ paddingLeft: `${row.depth * 16}px` }}>${row.function}</span>
                 <span class="lane" aria-hidden="true">
                   ${ticks.map((ms) => html`<i class="tick" style=${{ left: left(ms) }}></i>`)}
-                  ${row.queue_ms > 0 && html`<i class="wait ${isMuch ? "much" : ""}" title="Waited ${duration(row.queue_ms)} for a replica" style=${{ left: left(start), width: left(row.queue_ms) }}></i>`}
+                  ${row.queue_ms > 0 && html`<i class="wait ${isMuch ? "much" : ""}" title="${isCold(row) ? "Starting" : "Waited for a replica"} ${duration(row.queue_ms)}" style=${{ left: left(start), width: left(row.queue_ms) }}></i>`}
                   <i class="run ${kind(row)}" style=${{ left: left(start + row.queue_ms), width: left(row.took_ms - row.queue_ms) }}></i>
                 </span>
                 <span class="took">${duration(row.took_ms)}</span>
@@ -56,9 +60,10 @@ export function Timeline({ calls, id }) {
         })}
       </ol>
       <p class="legend soft">
-        ${rows.some((row) => row.queue_ms / whole > 0.01) && html`<span><i class="key queue"></i>waited for a replica</span>`}
+        ${cold && html`<span><i class="key queue"></i>Starting ${cold.function} took ${duration(cold.cold_ms)}. <code>--min 1</code> keeps one replica awake</span>`}
+        ${rows.some((row) => !isCold(row) && row.queue_ms / whole > 0.01) && html`<span><i class="key queue"></i>waited for a replica</span>`}
         ${origin && broken.length > 1 && html`<span><i class="key failed"></i>the error began in <a href="#/call/${origin.id}">${origin.function}</a></span>`}
-        ${isBlamed && html`<span><i class="key blamed"></i><a href="#/function/${worst.row.function}">${worst.row.function}</a> ${worst.isWait ? "had no free replica" : "itself worked"} for ${duration(worst.ms)} of ${duration(whole)}</span>`}
+        ${isBlamed && !(worst.isWait && isCold(worst.row)) && html`<span><i class="key blamed"></i><a href="#/function/${worst.row.function}">${worst.row.function}</a> ${worst.isWait ? "had no free replica" : "itself worked"} for ${duration(worst.ms)} of ${duration(whole)}</span>`}
       </p>
     </section>`;
 }

@@ -14,6 +14,8 @@ PLACES = 104
 MINUTE_S = 60
 #: Whole minutes that count as recent, beside the present one.
 RECENT_MIN = 5
+#: In `CallMinute.others`: the time in which a sleeping function started. No function has this name.
+START = "+start"
 
 
 class CallMinute(NamedTuple):
@@ -32,7 +34,7 @@ class CallMinute(NamedTuple):
     #: How many calls with an answer took how long, by place. Errors come fast, and would make the
     #: function look faster.
     took: Mapping[int, int]
-    #: Milliseconds in calls of other functions, by name.
+    #: Milliseconds in calls of other functions, by name, and the part of `queue_ms` for `START`.
     others: Mapping[str, int]
 
     @classmethod

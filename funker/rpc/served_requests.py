@@ -35,6 +35,8 @@ class Receipt(NamedTuple):
     #: Bytes of the body and of the answer.
     body_size: int = 0
     answer_size: int = 0
+    #: The part of `took_ms` until the request had a visit.
+    waited_ms: int = 0
 
 
 class ServedRequests:
@@ -72,7 +74,7 @@ class ServedRequests:
             for id, status, took_ms, code, message, *sizes in fields["receipts"]:
                 texts = (str(text)[:MESSAGE] for text in (id, code, message))
                 id, code, message = texts
-                figures = (_count(figure) for figure in sizes[:2])
+                figures = (_count(figure) for figure in sizes[:3])
                 made.receipts.append(
                     Receipt(id, _count(status), _count(took_ms), code, message, *figures)
                 )

@@ -298,6 +298,8 @@ class CallRecord(NamedTuple):
     exit: int | None = None
     #: The id of the call whose function made this call.
     parent: str | None = None
+    #: The part of `queue_ms` in which the function's first replica started.
+    cold_ms: int | None = None
 
     @property
     def took_ms(self) -> int:

@@ -80,6 +80,7 @@ def test_ordinary_noise_raises_no_alarm(store: Store, median_ms: float) -> None:
     for number, pace in enumerate(follow(store, traffic, START, MINUTES)):
         assert not pace.is_slower, f"in minute {number}"
         assert not pace.failing_since
+        assert not pace.mended_at
         traffic.version += number % 45 == 44  # a harmless deploy
 
 
@@ -97,7 +98,10 @@ def test_a_doubled_time_is_named_within_five_minutes(
     assert True in named[:5]
     assert sum(named) > 80, "half an hour later, being slow isn't usual"
     traffic.version, traffic.median_ms = 3, median_ms
-    assert not [*follow(store, traffic, START + 120 * MINUTE_S, 6)][-1].is_slower
+    first, *_, last = follow(store, traffic, START + 120 * MINUTE_S, 6)
+    assert (first.slow_version, first.mended_at) == (2, START + 120 * MINUTE_S)
+    assert not last.is_slower
+    assert not last.mended_at
 
 
 def test_a_function_gets_slower_without_a_deploy(store: Store) -> None:

@@ -167,6 +167,9 @@ def list_jobs(
             help="Show only jobs that are waiting, running, done, cancelled, dead or lost.",
         ),
     ] = None,
+    search: Annotated[
+        str, typer.Option(metavar="WORDS", help="Show only jobs with these in input or error.")
+    ] = "",
     limit: Annotated[
         int, typer.Option("-n", metavar="N", min=1, max=1000, help="Show the last N jobs.")
     ] = 100,
@@ -183,11 +186,14 @@ def list_jobs(
     """List the latest jobs."""
     form = options.chosen(format, json, default=Format.TABLE)
     fields = {"do": "schedules"} if schedules else {"do": "ls", "state": state, "limit": limit}
+    fields |= {"search": search} if search and not schedules else {}
     found = _of_function(
         ctx, way, name or "", lambda full: ask(ctx, way, {**fields, "function": full})
     )
     columns, key = (_SCHEDULES, "function") if schedules else (_COLUMNS, "id")
-    if form is Format.TABLE and not schedules:
+    if form is Format.TABLE and schedules:
+        found = [each | {"next_at": each.get("says") or each["next_at"]} for each in found]
+    elif form is Format.TABLE:
         found = [_row(job, now=time.time()) for job in found]
     output.data(render(found, form, columns=columns, key=key))
 
@@ -299,7 +305,8 @@ def _row(job: dict[str, Any], *, now: float) -> dict[str, Any]:
 
     due, created = (datetime.fromisoformat(job[at]).timestamp() for at in ("due_at", "created_at"))
     is_later = job["state"] == "waiting" and due > now
-    state = ": ".join(filter(None, (job["state"], job.get("says"))))
+    says = job.get("says", "")
+    state = says if says.startswith("can't") else ": ".join(filter(None, (job["state"], says)))
     times = {"due": f"in {age(due - now)}" if is_later else None, "age": age(now - created)}
     return {**job, **times, "state": state}
 

@@ -82,6 +82,7 @@ def record(
             process.get("memory"),
             process.get("exit"),
             call.message.parent,
+            replica and replica.pool.cold_ms(call.queued_at, sent),
         )
     )
 

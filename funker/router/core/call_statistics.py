@@ -10,7 +10,7 @@ from math import ceil
 
 from funker.router.core.demand import Histogram
 from funker.router.core.fast_codec import server_error
-from funker.rpc.call_minutes import MINUTE_S, RECENT_MIN, CallMinute, place_of, quantile_ms
+from funker.rpc.call_minutes import MINUTE_S, RECENT_MIN, START, CallMinute, place_of, quantile_ms
 from funker.rpc.errors import (
     BadRequest,
     Cancelled,
@@ -95,6 +95,8 @@ class Totals:
             minute.run_ms += run_ms * number
             took = minute.took if outcome == "ok" and error is None else minute.unanswered
             took[place_of(queue_ms + run_ms)] += number
+            if record.cold_ms:
+                minute.others[START] += record.cold_ms * number
             for name, ms in others.items():
                 minute.others[name] += ms
 

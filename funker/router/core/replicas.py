@@ -14,6 +14,7 @@ Only this module changes how many slots are free and how many calls run.
 
 from __future__ import annotations
 
+import math
 from collections import OrderedDict
 from collections.abc import Container, Iterator, Mapping
 from math import inf
@@ -143,6 +144,7 @@ class FunctionPool:
         #: Since when a function without replicas has been waking, and how long it took last time.
         self.woken_at: float | None = None
         self.start_s: float | None = None
+        self.awake_at = -math.inf
         self.load_failures = LoadFailures()
         #: Functions that wait for each other, if this function is among them.
         self.circle: Circle | None = None
@@ -150,6 +152,13 @@ class FunctionPool:
     @property
     def starting(self) -> int:
         return max(0, self.wanted - len(self.replicas) + self.leaving)
+
+    def cold_ms(self, since: float, until: float) -> int | None:
+        """Return how long a wait overlaps with the start of the first replica. None: not at all."""
+        if self.awake_at <= since or self.start_s is None:
+            return None
+        overlap_s = min(until, self.awake_at) - max(since, self.awake_at - self.start_s)
+        return round(overlap_s * 1000) if overlap_s > 0 else None
 
     def status(self, now: float) -> FunctionStatus:
         """Return everything but the reconciler's reports and the state of each replica."""
@@ -269,6 +278,7 @@ class Replicas:
         pool.replicas[peer] = replica
         pool.joined_at = now
         if pool.woken_at is not None:
+            pool.awake_at = now
             pool.start_s, pool.woken_at = now - pool.woken_at, None
         pool.slots, pool.visits = replica.slots, ready.visits
         if is_new and ready.once:

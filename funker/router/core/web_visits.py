@@ -6,6 +6,7 @@ are the function's load, and the gateway reports them afterwards.
 
 from __future__ import annotations
 
+import math
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
@@ -28,6 +29,8 @@ class _Visit(NamedTuple):
     replica: str
     image: str
     caller: str
+    #: How long the visit has waited for the function's start.
+    cold_ms: int
 
 
 class Visits:
@@ -71,9 +74,11 @@ class Visits:
         if replica is None:
             return None
         ready = replica.ready
+        cold_ms = replica.pool.cold_ms(call.queued_at, math.inf) or 0
         return _Visit(
-            call.caller.peer, call.function, ready.replica, ready.image, call.caller_name or ""
-        )
+            call.caller.peer, call.function, ready.replica, ready.image, call.caller_name or "",
+            cold_ms,
+        )  # fmt: skip
 
 
 def ask_back(replica: Replica) -> Iterator[Action]:
@@ -97,9 +102,9 @@ def _record(visit: _Visit, request: Receipt) -> CallRecord:
         visit.function,
         request.code or "ok",
         replica=visit.replica,
-        queue_ms=0,
+        queue_ms=request.waited_ms,
         start_ms=0,
-        run_ms=request.took_ms,
+        run_ms=max(request.took_ms - request.waited_ms, 0),
         attempt=1,
         message=request.message,
         output="",
@@ -108,6 +113,7 @@ def _record(visit: _Visit, request: Receipt) -> CallRecord:
         image=visit.image,
         body_size=request.body_size,
         answer_size=request.answer_size,
+        cold_ms=min(visit.cold_ms, request.waited_ms) or None,
     )
 
 

@@ -9,13 +9,14 @@ from pathlib import Path
 from playwright.sync_api import sync_playwright
 
 from tests.integration.local.conftest import MachineOfItsOwn
-from tests.integration.page.shop import Shop
+from tests.integration.page.shop import ORDER, Shop
 
 DOCS = Path(__file__).resolve().parents[3] / "docs"
 #: By the name of the picture: the route, what must be there, and the height in CSS pixels.
 PICTURES = {
     "page": ("", ".functions .row", 470),
     "page-function": ("function/price", ".graphs canvas", 720),
+    "page-job": ("job/order-17", ".steps li", 640),
 }
 WIDTH = 1100
 
@@ -23,10 +24,12 @@ WIDTH = 1100
 def main() -> None:
     with MachineOfItsOwn() as machine, sync_playwright() as playwright:
         # All that the shop does falls into a minute that the graphs don't show yet.
-        time.sleep(60 - time.time() % 60)
+        time.sleep(60 - second if (second := time.time() % 60) > 30 else 0)
         shop = Shop(machine)
         shop.open()
         shop.trade()
+        shop.deploy("order", ORDER)
+        machine.funker.ok("submit", "order", "order=17", "total=950", "--idempotency-key=order-17")
         token = shop.token("ann", "*", "funker.jobs", "funker.fleet")
         browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
         for scheme in ("light", "dark"):

@@ -52,6 +52,15 @@ def handle(order, email):
     """Send an invoice."""
     return {"sent": email, "by": %s}
 '''
+ORDER = '''
+import funker
+
+def handle(order, total):
+    """Charge a card, and wait for an approval."""
+    payment = funker.step("charge", "pay_{}".format, order)
+    funker.step("ask the boss", print, "please approve")
+    return [payment, funker.wait_for("approved", within="14d")]
+'''
 PRESENT_S = 24 * 60 * MINUTE_S
 #: Minutes ago: the deploys that broke something.
 BROKEN = 24

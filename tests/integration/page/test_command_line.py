@@ -12,7 +12,7 @@ def test_the_list_names_causes(shop: Shop) -> None:
     said = {line.split()[0]: re.split(r"\s{3,}", line)[-1] for line in listed.splitlines()[1:]}
     assert said["checkout"] == "Slow, because price is"
     assert said["price"] == "Slow since version 3"
-    assert said["report"] == "ok"
+    assert said["report"] == "Never called"
     known = {each["name"]: each["recent"] for each in shop.machine.funker.ok("ls", "--json").json}
     assert known["price"]["calls"] > 50, "most of them ended before this router began"
     assert 0.2 < known["price"]["median_s"] < 0.5

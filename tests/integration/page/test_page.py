@@ -163,7 +163,8 @@ def test_the_page_works_by_keyboard(shop: Shop, enter: Enter, token: str) -> Non
     page.keyboard.press("Enter")
     expect(page).to_have_title("price · Funker")
     page.go_back()
-    expect(page).to_have_title("Funker")
+    expect(page).to_have_title(re.compile(r"^\(\d\) Funker$"))
+    expect(page.get_by_label("Filter functions")).to_have_value("pric")
 
 
 @pytest.mark.parametrize(

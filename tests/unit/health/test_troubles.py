@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from funker.health.pace import Counts, Pace, is_failing, pace
-from funker.health.troubles import troubles
+from funker.health.troubles import about_quiet, troubles
 from funker.rpc.status import Fact, FunctionStatus
 
 ERROR = "ConnectionError: warehouse 'berlin' is closed"
@@ -186,3 +186,38 @@ def test_a_version_that_began_to_fail_is_named() -> None:
 )
 def test_a_few_errors_prove_nothing(errors: int, calls: int, *, is_bad: bool) -> None:
     assert is_failing(errors, calls) == is_bad
+
+
+def test_all_who_wait_for_a_mended_function_recover_with_it() -> None:
+    paces = {
+        "price": Pace(slow_version=3, mended_at=14 * 3600 + 240),
+        "checkout": Pace(True, spent={"price": 80}),
+        "shop": Pace(True, spent={"checkout": 80}),
+        "again": Pace(True, slower_since=4, slow_version=3, mended_at=60),
+        "circle": Pace(True, spent={"circle": 80}),
+    }
+    found = troubles(dict.fromkeys(paces, state()), paces)
+    assert [(each.level, each.says) for (each,) in found.values()] == [
+        ("note", "Was slow in version 3. Recovering since 14:04 UTC"),
+        ("note", "Was slow because of price. Recovering since 14:04 UTC"),
+        ("note", "Was slow because of checkout. Recovering since 14:04 UTC"),
+        ("slow", "Slow since version 4"),
+        ("slow", "Slow"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("age_h", "last_h", "heard_s", "words"),
+    [
+        (99, 10, None, ["No calls for 10 h"]),
+        (99, 72, None, ["No calls for 3 days"]),
+        (99, 10, 5, []),  # the router knows better
+        (99, None, None, ["Never called"]),
+        (999, None, None, ["No calls for a week or more"]),
+    ],
+)
+def test_a_function_that_nobody_calls(age_h, last_h, heard_s, words) -> None:
+    now = 1e9
+    status = state(created=now - 3600 * age_h, last_call_s=heard_s)
+    found = about_quiet(status, now - 3600 * last_h if last_h else 0, now)
+    assert [each.says for each in found] == words

@@ -270,6 +270,8 @@ def why_silent(port: int, addresses: Sequence[tuple[str, int]]) -> str:
     if addresses:
         found = (f"[{host}]:{at}" if ":" in host else f"{host}:{at}" for host, at in addresses)
         silent += f", but the server listens on {', '.join(found)}"
+    else:
+        return f"{silent} yet. A server that is still starting has to listen on PORT when it is up."
     if hosts:
         return f"{silent}. The server has to listen on the address {HOST} or 0.0.0.0."
     return f"{silent}. The server has to listen on the port that FUNKER_SERVER_PORT and PORT say."

@@ -1,0 +1,170 @@
+"""Somebody is on call, and follows each problem on the page until it is over."""
+
+from __future__ import annotations
+
+import re
+import sys
+import urllib.request
+from collections.abc import Callable
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from tests.integration.page.conftest import ALL, Visit
+from tests.integration.page.shop import INVOICE, ORDER, Shop
+from tests.integration.page.test_page import Enter, refused
+
+
+@pytest.fixture(scope="module")
+def token(shop: Shop) -> str:
+    return shop.token("ann", *ALL)
+
+
+def test_a_link_shows_a_colleague_the_same_graph_and_calls(
+    shop: Shop, enter: Enter, token: str, visit: Visit
+) -> None:
+    page = enter(shop, token, "function/checkout")
+    page.get_by_role("button", name="1 day").click()
+    page.get_by_role("button", name="Slowest").click()
+    graph = page.locator(".u-over").first
+    expect(page).to_have_url(re.compile(r"last=1d&calls=slowest$"))
+    graph.click(position={"x": 100, "y": 50})
+    marked = page.get_by_role("heading", name=re.compile(r"^Calls, .*\d\d:\d\d–\d\d:\d\d"))  # noqa: RUF001
+    expect(page.get_by_text("No calls in this time.", exact=True)).to_be_visible()
+
+    # The colleague has no key yet, and runs `funker open`, which opens another tab.
+    other = visit(page.url)
+    other.get_by_role("button", name="Sign in").wait_for()
+    other.context.new_page().goto(shop.machine.funker.ok("open").stdout.strip())
+    expect(other.get_by_role("button", name="1 day")).to_have_attribute("aria-pressed", "true")
+    expect(other.get_by_role("button", name="Slowest")).to_have_attribute("aria-pressed", "true")
+    expect(other.get_by_role("heading", name="Calls, ")).to_have_text(marked.inner_text())
+
+    page.get_by_role("button", name="Calls of any time").click()
+    page.set_viewport_size({"width": 1280, "height": 400})
+    call = page.get_by_role("link", name=re.compile("cart c1"))
+    call.scroll_into_view_if_needed()
+    top = page.evaluate("scrollY")
+    call.click()
+    page.locator(".timeline").wait_for()
+    page.go_back()
+    expect(page.get_by_role("button", name="1 day")).to_have_attribute("aria-pressed", "true")
+    assert top > 0
+    page.wait_for_function("top => scrollY === top", arg=top)
+
+
+def test_the_page_says_when_the_slow_checkout_is_over(shop: Shop, enter: Enter, token: str) -> None:
+    page = enter(shop, token, "function/checkout", timezone_id="Asia/Kolkata")
+    page.get_by_role("link", name="Look at price").click()
+    page.get_by_role("button", name="Go back to version 2").click()
+    page.keyboard.press("Escape")
+    expect(page.get_by_role("button", name="Go back to version 2")).to_be_focused()
+    page.keyboard.press("Enter")
+    page.get_by_role("button", name="Go back", exact=True).first.click()
+    expect(
+        page.get_by_text(re.compile(r"^Was slow in version 3. Recovering since"))
+    ).to_be_visible()
+    page.get_by_role("link", name="Functions").click()
+    says = r"Was slow because of price\. Recovering since \d\d:\d\d(?! UTC)"
+    expect(page.get_by_role("cell", name=re.compile(says))).to_be_visible()
+    assert page.locator(".row .name").first.inner_text() == "invoice"  # a real problem
+    expect(page).to_have_title(re.compile(r"^\(\d\) Funker$"))
+    assert re.search(says, shop.machine.funker.ok("ls").stdout)
+
+
+def test_a_schedule_says_that_its_function_is_stopped(shop: Shop, enter: Enter, token: str) -> None:
+    shop.deploy("nightly", "def handle(): pass", "--schedule", "@every 2s")
+    shop.machine.funker.ok("scale", "nightly=0")
+    page, says = enter(shop, token, "jobs"), "can't run: nightly is stopped"
+    expect(page.get_by_text("a run waits since")).to_be_visible()
+    for words in (["--schedules"], ["nightly"]):
+        assert says in shop.machine.funker.ok("jobs", "ls", *words).stdout
+    page.get_by_role("link", name=says).click()
+    page.get_by_role("button", name="Start it").click()
+    page.keyboard.press("Enter")
+    expect(page.get_by_text("stopped")).to_have_count(0)
+    page.go_back()
+    expect(page.locator(".schedules li", has_text="nightly")).to_contain_text("last run")
+    shop.machine.funker.ok("rm", "-y", "nightly")
+
+
+def test_a_customers_job_is_found_by_its_order_and_tried_again(
+    shop: Shop, enter: Enter, token: str, axe: Callable[[Page], list[str]]
+) -> None:
+    for number in range(40):  # more than a page of later jobs
+        job = {"function": "stock", "value": {"cart": f"c{number}"}}
+        shop.machine.call("funker.jobs", do="submit", **job)
+    page = enter(shop, token, "jobs", bypass_csp=True)
+    expect(page.locator(".jobs li")).to_have_count(30)
+    page.get_by_label("Search jobs").fill("O-2 ada@shop")
+    expect(page.locator(".jobs li")).to_have_count(1)
+    assert len(shop.machine.funker.ok("jobs", "ls", "--search", "o-2", "--json").json) == 1
+    page.get_by_role("link", name=re.compile("order o-2")).click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("A job of invoice: failed")
+    expect(page.get_by_text(re.compile("Traceback.*KeyError: 'SENDER'", re.DOTALL))).to_be_visible()
+    assert axe(page) == []
+    page.get_by_role("link", name="Attempt 1").click()
+    page.get_by_role("link", name="its job").click()
+    shop.deploy("invoice", INVOICE % "'me'")
+    page.get_by_role("button", name="Try again").click()
+    page.keyboard.press("Enter")
+    expect(page.get_by_text('"by": "me"')).to_be_visible()
+    expect(page.get_by_role("link", name="Attempt 2")).to_be_visible()
+
+
+def test_a_job_that_waits_gets_its_answer(
+    shop: Shop, enter: Enter, token: str, axe: Callable[[Page], list[str]]
+) -> None:
+    shop.deploy("order", ORDER)
+    job = shop.machine.funker.ok("submit", "order", "order=17", "total=950").stdout.strip()
+    page = enter(shop, token, viewport={"width": 390, "height": 800}, bypass_csp=True)
+    page.get_by_role("table").wait_for()
+    page.keyboard.press("Control+k")
+    page.get_by_label("Go to a function").fill(job[:8])
+    assert axe(page) == []
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("heading", level=1)).to_have_text("A job of order: waits for approved")
+    expect(page.locator(".steps li").first).to_contain_text("pay_17")
+    assert (axe(page), page.evaluate("document.documentElement.scrollWidth")) == ([], 390)
+    page.get_by_label("Answer to approved").fill("12345678901234567890")
+    page.get_by_role("button", name="Answer").click()
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("heading", level=1)).to_have_text("A job of order: done")
+    expect(page.locator(".halves")).to_contain_text("12345678901234567890")
+
+
+def test_a_slow_start_is_not_the_apps_own_work(shop: Shop, enter: Enter, token: str) -> None:
+    server = f"sh -c 'sleep 1.5; exec {sys.executable} -m http.server $PORT'"
+    options = ("--port", "3000", "--public", "--command", server, "--min", "0", "--idle", "1s")
+    shop.machine.funker.ok("deploy", shop.machine.write("", "till"), *options)
+    shop.machine.until(lambda: not shop.machine.replicas("till"), "the app sleeps")
+    urllib.request.urlopen(f"{shop.url}/function/till/").close()
+    page = enter(shop, token, "function/till")
+    page.locator(".calls a").first.click()
+    expect(page.get_by_text(re.compile(r"Starting till took \d+(\.\d)? s"))).to_be_visible()
+    (call,) = shop.machine.funker.ok("calls", "till", "--json").json
+    assert call["run_ms"] < 1500 <= call["cold_ms"] <= call["queue_ms"]
+
+
+def test_functions_that_nobody_calls_are_found(shop: Shop, enter: Enter, token: str) -> None:
+    page = enter(shop, token, "?show=quiet")
+    expect(page.get_by_role("row").filter(has_text="thumbnail")).to_contain_text("Never called")
+    expect(page.get_by_role("link", name="checkout")).to_have_count(0)
+    assert "Never called" in shop.machine.funker.ok("ls").stdout
+
+
+@pytest.mark.parametrize(
+    ("route", "says"),
+    [
+        ("call/0123abcd", "isn't on record"),
+        ("call/012x", "the id of a call"),
+        ("job/0123", "there is no job"),
+        ("function/%E0%A4%A", "there is no function"),
+    ],
+)
+def test_a_broken_link_says_so(
+    shop: Shop, enter: Enter, token: str, console: list[str], route: str, says: str
+) -> None:
+    page = enter(shop, token, route)
+    expect(page.get_by_role("alert")).to_contain_text(says)  # and no alert about the connection
+    refused(console, 404, 500)
