@@ -16,8 +16,14 @@ import time
 import traceback
 from pathlib import Path
 
-import matplotlib.pyplot as plt  # imported once, for all calls
 import restrictions
+
+try:
+    import matplotlib.pyplot as plt  # imported once, for all calls
+
+    plt.switch_backend("agg")
+except ModuleNotFoundError:  # a sandbox without plots needs no packages
+    plt = None
 
 MIB = 1 << 20
 #: Limits of a run.
@@ -36,7 +42,6 @@ HINTS = {
     **dict.fromkeys((errno.EPERM, errno.ENOSYS), "No other process can start, not even pip."),
 }
 
-plt.switch_backend("agg")
 mimetypes.init()
 
 
@@ -112,7 +117,7 @@ def run(code: str) -> dict[str, str]:
         value = last and eval(compile(ast.Expression(last.value), "code.py", "eval"), names)
         if value is not None:
             said["value"] = brief(repr(value))
-        for number in plt.get_fignums():
+        for number in plt.get_fignums() if plt else ():
             plt.figure(number).savefig(f"plot{number}.png", dpi=80)
     except BaseException as error:  # noqa: BLE001 - the code may raise anything
         if not (isinstance(error, SystemExit) and not error.code):

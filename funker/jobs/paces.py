@@ -103,12 +103,19 @@ class Paces:
             earlier = past.earlier
             if earlier.calls < FEWEST:  # the version was new when its past was read
                 earlier = Counts.of(each for each in recent if each.at < since)
+            of_all = [each for each in own if each.at >= since]
+            mended = self._mended(name, present, of_all, last_paces.get(name, UNKNOWN))
             self.paces[name] = pace(
                 counts, past.before, earlier, version=past.since, last=said or UNKNOWN
-            )._replace(**self._mended(name, present, [each for each in own if each.at >= since]))
+            )._replace(**mended)
 
-    def _mended(self, name: str, present: Present, recent: list[CallMinute]) -> dict[str, Any]:
-        """Return the fields of a `Pace` if the present version has replaced a slow one."""
+    def _mended(
+        self, name: str, present: Present, recent: list[CallMinute], last: Pace
+    ) -> dict[str, Any]:
+        """Return the fields of a `Pace` if the present version has replaced a slow one.
+
+        `last` is the result of the last comparison, whatever the version.
+        """
         old = [each for each in recent if each.version != present.version]
         counts = Counts.of(each for each in old if each.version == old[-1].version)
         if counts.calls < FEWEST:
@@ -116,7 +123,8 @@ class Paces:
         version, new = old[-1].version, (each for each in recent if each.version == present.version)
         at = next((each.at for each in new), old[-1].at + MINUTE_S)
         past = self._past(name, present._replace(version=version), at)
-        was = pace(counts, past.before, past.earlier, version=past.since)
+        last = Pace(last.is_slower or last.slow_version == version)
+        was = pace(counts, past.before, past.earlier, version=past.since, last=last)
         return {"slow_version": version, "mended_at": at} if was.is_slower else {}
 
     def last_calls(self, now: float, functions: Mapping[str, Present]) -> dict[str, float]:

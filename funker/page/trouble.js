@@ -29,7 +29,7 @@ export function Trouble({ it, trouble, isFirst, me, reload }) {
 // A function without a range of replicas can only be scaled by those who may deploy.
 function Start({ it, me, reload }) {
   if (!it.settings?.pinned && !me.may.deploy) return html`<${Copy} text="funker scale ${it.name}=1" />`;
-  const act = () => ask("fleet", { do: "scale", name: it.name, replicas: "auto" }).then(reload);
+  const act = () => ask("fleet", { do: "scale", name: it.name, replicas: 1, auto: true }).then(reload);
   return html`<${Confirm} main text="Start it" sure="Start ${it.name}? What waits will run." done="Starting" act=${act} />`;
 }
 

@@ -28,7 +28,7 @@ from collections.abc import Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar
 
 from pydantic import AwareDatetime, BeforeValidator, Field
 
@@ -363,21 +363,21 @@ class Nodes(FleetRequest):
 class Scale(_OfOne):
     """Change the number of replicas, within the function's policy.
 
-    With `auto`, the policy decides again; a function without one gets a replica.
+    With `auto`, the policy decides again from then on.
     """
 
     do = "scale"
-    replicas: Annotated[int, Field(ge=0, le=10_000)] | Literal["auto"]
+    replicas: int = Field(ge=0, le=10_000)
+    auto: bool = False
 
     def answer(self, fleet: FleetFunction) -> object:
-        function = fleet.find(self.name)
-        replicas = max(function.wanted, 1) if self.replicas == "auto" else self.replicas
+        function, replicas = fleet.find(self.name), self.replicas
         if function.spec.scale is not None:
             replicas = function.spec.scale.clamp(replicas)
         elif not fleet.remote_deploy:
             raise NoPolicy(function.name, stack=function.stack)
         fleet.backend.scale(function.name, replicas, wait=False)
-        if function.spec.scale is not None and (not replicas or self.replicas == "auto"):
+        if function.spec.scale is not None and (not replicas or self.auto):
             # A function pinned to zero would answer no calls. Without the pin, the next call starts
             # a replica.
             fleet.backend.unpin(function.name)

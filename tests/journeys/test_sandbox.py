@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Callable
 
 import pytest
 
+from tests.effort import IS_RELEASE
 from tests.journeys.conftest import Home
 
 pytestmark = pytest.mark.mostly_shared
@@ -66,7 +68,9 @@ export const handle = () => new Promise((tell) => {
 
 @pytest.fixture(scope="module")
 def run(home: Home, examples) -> Callable[..., dict]:
-    source = examples / "sandbox"
+    source = shutil.copytree(examples / "sandbox", home.sources / "sandbox")
+    if not IS_RELEASE:  # beside all other tests, installing matplotlib takes over 5 minutes
+        (source / "requirements.txt").unlink()
     home.funker.ok("deploy", source, "--no-internet", "--public", "-e", "SECONDS_OF_A_RUN=4")
 
     def call(code: str, **files: str) -> dict:
@@ -78,17 +82,22 @@ def run(home: Home, examples) -> Callable[..., dict]:
     return call
 
 
-def test_code_gets_files_and_gives_output_a_value_files_and_plots(run):
+def test_code_gets_files_and_gives_output_a_value_and_files(run):
     code = (
-        "import asyncio, matplotlib.pyplot as plt, os\nprint(open('given').read())\n"
+        "import asyncio, os\nprint(open('given').read())\n"
         "asyncio.run(asyncio.sleep(0)); os.symlink('/etc/passwd', 'link')\n"
-        "open('made.txt', 'w').write('b'); plt.plot([1, 2]); plt.title('a')\n6 * 7"
+        "open('made.txt', 'w').write('b')\n6 * 7"
     )
     told = run(code, given="a")
     assert (told["output"], told.get("value"), told.get("error")) == ("a\n", "42", None)
-    assert told["files"].pop("plot1.png").startswith("data:image/png;base64,iVBOR")
     assert told["files"] == {"made.txt": "b"}
     assert run("import os; os.listdir()")["value"] == "[]"
+
+
+@pytest.mark.release
+def test_plots_come_back_as_pictures(run):
+    told = run("import matplotlib.pyplot as plt\nplt.plot([1, 2]); plt.title('a')")
+    assert told["files"]["plot1.png"].startswith("data:image/png;base64,iVBOR")
 
 
 @pytest.mark.parametrize("code", ATTEMPTS, ids=lambda code: code.splitlines()[-1][:40])

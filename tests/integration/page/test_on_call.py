@@ -69,7 +69,7 @@ def test_the_page_says_when_the_slow_checkout_is_over(shop: Shop, enter: Enter, 
     expect(page.get_by_role("cell", name=re.compile(says))).to_be_visible()
     assert page.locator(".row .name").first.inner_text() == "invoice"  # a real problem
     expect(page).to_have_title(re.compile(r"^\(\d\) Funker$"))
-    assert re.search(says, shop.machine.funker.ok("ls").stdout)
+    assert re.search(says, shop.machine.funker.ok("ls", "-o", "wide").stdout)
 
 
 def test_a_schedule_says_that_its_function_is_stopped(shop: Shop, enter: Enter, token: str) -> None:
