@@ -5,12 +5,20 @@ const NAME = "funker-key";
 // Milliseconds for another tab to answer, and since the last answer of Funker.
 const ASKED_MS = 150, HEARD_MS = 10_000;
 const tabs = new BroadcastChannel("funker");
-let heardAt = -Infinity;
+let heardAt = -Infinity, isAsking = false;
 
 addEventListener("connected", () => (heardAt = performance.now()));
 tabs.addEventListener("message", ({ data }) => {
   if (data.signedOut && data.signedOut === key.get()) dispatchEvent(new CustomEvent("signed-out"));
-  if (data === "key!" && !key.get()) findKey().then((isIn) => isIn && dispatchEvent(new Event("key-found")));
+  if (data === "key!" && !key.get()) {
+    isAsking = true; // without a time limit: the other tab is busy with its first picture
+    tabs.postMessage("key?");
+  }
+  if (data.token && isAsking) {
+    isAsking = false;
+    if (!key.get()) key.set(data.token);
+    dispatchEvent(new Event("key-found"));
+  }
   if (data === "key?" && key.get() && performance.now() < heardAt + HEARD_MS) tabs.postMessage({ token: key.get() });
 });
 

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.command_line import COMMAND_TIMEOUT
 from tests.effort import in_release
 from tests.journeys.conftest import LocalHome
 from tests.journeys.hosting import until_status
@@ -74,7 +75,7 @@ def answer(connection: http.client.HTTPConnection) -> tuple[int, str]:
 @pytest.mark.parametrize("way", ["http", "stdio"])
 def test_the_official_client_lists_and_calls_tools(local_home, told, client, way):
     command = [sys.executable, "-P", CLIENT, way, json.dumps(told)]
-    seen = json.loads(subprocess.check_output(command, env=client, timeout=120))
+    seen = json.loads(subprocess.check_output(command, env=client, timeout=COMMAND_TIMEOUT))
     tools = {each["name"]: each for each in seen["list"]["tools"]}
     assert {*tools} == {"weather", "mirror", "count", "slow"}
     assert tools["weather"]["description"] == "Tell the temperature."
