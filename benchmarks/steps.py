@@ -5,14 +5,17 @@ The time is that of all processes of a controller on this machine, with `isolati
 
 from __future__ import annotations
 
+import contextlib
 import os
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 from benchmarks.report import Report, at_most, main, percentile
 from benchmarks.rig.local import LocalRig
+from benchmarks.streams import tree
 
 HANDLER = """
 import funker
@@ -35,12 +38,13 @@ def measure(report: Report, *, sleepers: int) -> None:
 
         def submit(jobs: int, **value: Any) -> float:
             """Return the milliseconds of processor time for a job, until it ends or sleeps."""
-            before = _busy_ms()
-            for _ in range(jobs):
-                rig.ask_jobs(do="submit", function="order", value=value)
+            before = _busy_ms(rig)
+            job = {"do": "submit", "function": "order", "value": value}
+            with ThreadPoolExecutor(8) as threads:
+                list(threads.map(lambda _: rig.ask_jobs(**job), range(jobs)))
             while rig.ask_jobs(do="ls", state="running", limit=1) or _is_due(rig):
                 time.sleep(0.05)
-            return (_busy_ms() - before) / jobs
+            return (_busy_ms(rig) - before) / jobs
 
         turns = [(submit(JOBS), submit(JOBS, steps=STEPS)) for _ in range(TURNS)]
         plain, with_steps = (percentile(each, 50) for each in zip(*turns, strict=True))
@@ -53,11 +57,11 @@ def measure(report: Report, *, sleepers: int) -> None:
             floor_is="a job without steps",
             target=at_most(0.6 * plain, "0.6 of a job"),
         )
-        floor = _idle_ms()
+        floor = _idle_ms(rig)
         submit(sleepers, sleep="1d")
         report.add(
             f"processor time in a second, while {sleepers} jobs sleep",
-            _idle_ms(),
+            _idle_ms(rig),
             "ms",
             floor=floor,
             floor_is="none sleeps",
@@ -69,17 +73,22 @@ def _is_due(rig: LocalRig) -> bool:
     return any(not job["says"] for job in rig.ask_jobs(do="ls", state="waiting", limit=1))
 
 
-def _idle_ms() -> float:
+def _idle_ms(rig: LocalRig) -> float:
     time.sleep(IDLE_S)  # the history of the calls is still being written
-    before = _busy_ms()
+    before = _busy_ms(rig)
     time.sleep(IDLE_S)
-    return (_busy_ms() - before) / IDLE_S
+    return (_busy_ms(rig) - before) / IDLE_S
 
 
-def _busy_ms() -> float:
-    """Return the processor time of the whole machine, without that of this process."""
-    user, nice, system = map(int, Path("/proc/stat").read_text(encoding="ascii").split()[1:4])
-    return 1000 * ((user + nice + system) / os.sysconf("SC_CLK_TCK") - time.process_time())
+def _busy_ms(rig: LocalRig) -> float:
+    """Return the processor time of the controller and the replicas, with their ended children."""
+    ticks = 0
+    for pid in tree(rig.agent_pid):
+        with contextlib.suppress(OSError):  # the process has just ended
+            ticks += sum(
+                map(int, Path(f"/proc/{pid}/stat").read_bytes().split(b")")[-1].split()[11:15])
+            )
+    return 1000 * ticks / os.sysconf("SC_CLK_TCK")
 
 
 if __name__ == "__main__":

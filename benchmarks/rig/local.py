@@ -134,6 +134,10 @@ class LocalRig:
         raise AssertionError
 
     @property
+    def agent_pid(self) -> int:
+        return int(agent_api.ask(self._state, "status")["pid"])
+
+    @property
     def router_pid(self) -> int:
         return int(agent_api.ask(self._state, "status")["children"]["router"])
 
