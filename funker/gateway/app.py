@@ -174,6 +174,9 @@ class App:
                     call, span = self._tracer.begin(call, request)
                 call = call.replace(stream=WINDOW)
                 outcome = await self._outcome(call, rest)
+                if known.status.http is None and _is_redirect(outcome):  # perhaps of a new app
+                    await self._functions.read_again()
+                    request.known = self._directory.known(target)
                 if isinstance(outcome, LoopAnswerReader):
                     http = outcome.head.http or {"status": 200}
                     outcome = await streamed_answers.send_stream(outcome, request, conversation)
@@ -279,6 +282,13 @@ async def _remaining_body(
     while has_more:
         data, has_more = await conversation.read()
         yield data
+
+
+def _is_redirect(outcome: Result | Error | LoopAnswerReader) -> bool:
+    if isinstance(outcome, Error):
+        return False
+    http = outcome.http if isinstance(outcome, Result) else outcome.head.http
+    return http is not None and http["status"] in (301, 302, 303, 307, 308)
 
 
 def _async_target(path: str) -> Target:

@@ -102,6 +102,12 @@ def test_links_redirects_and_downloads_work_below_function(local_home, deploy, p
     expect(page).to_have_title("docs")
 
 
+def test_a_program_is_redirected_below_function_right_after_the_deploy(local_home, deploy):
+    deploy("fresh")
+    with urllib.request.urlopen(f"{local_home.url}/function/fresh/docs") as answer:
+        assert answer.url == f"{local_home.url}/function/fresh/docs/"
+
+
 def test_a_page_of_an_allowed_site_calls_a_function_with_a_token(local_home, deploy, page: Page):
     site = deploy("site")
     source = local_home.write("def handle(x): return 2 * x", "double")
