@@ -105,16 +105,19 @@ class Jobs:
         ]
         job = job._replace(function=function, callback=callback)
 
-        def add(store: Store) -> str:
+        def add(store: Store) -> tuple[str, list[str]]:
+            replaced = store.replaced_by(job)
             (id,) = store.add([job], time.time())
             if id != job.id and (known := store.get(id)) and known.body != job.body:
                 raise KeyReused(
                     f"the idempotency key {job.idempotency_key!r} was used for another input",
                     hint="Use a new key for a new input.",
                 )
-            return id
+            return id, replaced if id == job.id else []
 
-        id = await self.store_thread.run(add)
+        id, replaced = await self.store_thread.run(add)
+        for each in replaced:
+            self.runner.notify_ended(each)
         self.runner.wake()
         return id
 

@@ -485,6 +485,16 @@ class Store(Database):
             sa.select(*_of_job).where(HAS_KEY, _c.idempotency_key == key).limit(100)
         )
 
+    def replaced_by(self, job: NewJob) -> list[str]:
+        """Return the ids of the jobs that adding a job with `debounce` cancels."""
+        if not job.debounce:
+            return []
+        same = (_c.debounce == job.debounce, *_of(job.function, job.caller), _c.id != job.id)
+        with self.transaction() as connection:
+            self.lock()  # or two jobs at the same moment wouldn't see each other
+            query = sa.select(_c.id).where(IS_DEBOUNCED, *same, _c.started_at.is_(None))
+            return [*connection.scalars(query.with_for_update())]
+
     def awaiting(self) -> dict[str, int]:
         """Return how many jobs of each function wait for somebody's answer."""
         query = sa.select(_c.function, sa.func.count()).where(AWAITS).group_by(_c.function)
@@ -560,17 +570,10 @@ class Store(Database):
             while id is None:  # the existing job may have been removed just now
                 id = connection.execute(self._insert, values).scalar()
                 if id and job.debounce:
-                    self._cancel_replaced(job, id, now)
+                    for replaced in self.replaced_by(job._replace(id=id)):
+                        self.cancel(replaced, now)
                 id = id or connection.execute(_same(job)).scalar()
             return id
-
-    def _cancel_replaced(self, job: NewJob, id: str, now: float) -> None:
-        same = (_c.debounce == job.debounce, *_of(job.function, job.caller), _c.id != id)
-        with self.transaction() as connection:
-            self.lock()  # or two jobs at the same moment wouldn't see each other
-            query = sa.select(_c.id).where(IS_DEBOUNCED, *same, _c.started_at.is_(None))
-            for replaced in connection.scalars(query.with_for_update()).all():
-                self.cancel(replaced, now)
 
 
 def _of_jobs(*which: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -241,6 +242,15 @@ def test_a_job_knows_the_call_that_has_submitted_it(shop: LocalHome) -> None:
     store = Store(str(next(shop.root.rglob("jobs.db"))))
     assert store.get(latest).parent
     store.close()
+
+
+def test_whoever_waits_for_a_replaced_job_hears_of_it(shop: LocalHome) -> None:
+    first = submit(shop, "shop", "order", debounce="page", delay="1h")
+    with ThreadPoolExecutor() as threads:
+        told = threads.submit(ask, shop, do="result", id=first, wait=60)
+        shop.funker.ok("submit", "shop", "do=order", "--debounce", "other", "--delay", "1h")
+        submit(shop, "shop", "order", debounce="page", delay="1h")
+        assert told.result(30)["state"] == "cancelled"
 
 
 def test_shares_take_turns_and_progress_shows(shop: LocalHome) -> None:
