@@ -52,8 +52,10 @@ class Trouble(NamedTuple):
     @property
     def says_here(self) -> str:
         """`says` in this machine's time zone."""
+        if not self.at:
+            return self.says
         here = f"{datetime.fromtimestamp(self.at, UTC).astimezone():%H:%M}"
-        return re.sub(r"\d\d:\d\d UTC$", here, self.says) if self.at else self.says
+        return re.sub(r"\d\d:\d\d UTC$", here, self.says)
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 from itertools import islice
 
 from funker.jobs.store import Job, State, Store
@@ -23,6 +24,9 @@ def find(
         for each in text.split()
         if (word := each.strip(".,:;\"'"))
     ]
+    latest = partial(store.ls, function=function, caller=caller, beginning=BEGINNING)
+    if not words:
+        return latest(state=state, limit=limit)
 
     def fits(job: Job) -> bool:
         parts = (job.body.decode(errors="replace"), job.error, job.idempotency_key or "", job.id)
@@ -31,12 +35,5 @@ def find(
 
     found: list[Job] = []
     for each in [state] if state else State:
-        latest = store.ls(
-            function=function,
-            state=each,
-            caller=caller,
-            limit=SEARCHED if words else limit,
-            beginning=BEGINNING,
-        )
-        found += islice(filter(fits, latest), limit)
+        found += islice(filter(fits, latest(state=each, limit=SEARCHED)), limit)
     return sorted(found, key=lambda job: -job.created_at)[:limit]

@@ -12,8 +12,8 @@ import { useWindow } from "./window.js";
 
 // Causes before what they cause. The functions come in the order of their names, which holds them still.
 const isTroubled = ({ level }) => level === "bad" || level === "slow";
-const hasFailed = ({ troubles }) => troubles.some((each) => each.kind === "errors");
 const has = (it, kind) => it.troubles.some((each) => each.kind === kind);
+const hasFailed = (it) => has(it, "errors");
 const urgency = (it) => (!isTroubled(it) ? (hasFailed(it) || has(it, "recovering") ? 2 : it.show ? 4 : 3) : it.troubles.every((each) => each.cause) ? 1 : 0);
 const share = (it) => (it.calls ? it.errors / it.calls : -1);
 const byName = (a, b) => (a.name < b.name ? -1 : 1);
@@ -82,8 +82,7 @@ export function FunctionsPage({ query, me }) {
 
 // Ten previews mustn't hide production. Each is one line at the end, which opens to show its functions.
 function withPreviewsAsOne(all, setFilter) {
-  const groups = new Map();
-  for (const it of all) if (it.preview) groups.set(it.preview, [...(groups.get(it.preview) ?? []), it]);
+  const groups = Map.groupBy(all.filter((it) => it.preview), (it) => it.preview);
   const lines = [...groups].map(([name, functions]) => {
     const sum = (figure) => functions.reduce((total, it) => total + it[figure], 0);
     const troubled = functions.filter(isTroubled), { expires } = functions[0];
@@ -131,7 +130,7 @@ function Table({ found, order, setOrder }) {
 }
 
 function Row({ it, place }) {
-  const isSlow = it.troubles.some((each) => each.kind === "slow");
+  const isSlow = has(it, "slow");
   return html`
     <div role="row" aria-rowindex=${place} class="row is-${it.level}">
       <span role="cell" class="name">${it.show

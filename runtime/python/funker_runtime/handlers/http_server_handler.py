@@ -267,11 +267,10 @@ def why_silent(port: int, addresses: Sequence[tuple[str, int]]) -> str:
     if hosts & {HOST, "0.0.0.0", "::"}:  # noqa: S104
         return f"the server listens on port {port}, but {HEALTH} has no status below 500 yet."
     silent = f"nothing answers on {HOST}:{port}"
-    if addresses:
-        found = (f"[{host}]:{at}" if ":" in host else f"{host}:{at}" for host, at in addresses)
-        silent += f", but the server listens on {', '.join(found)}"
-    else:
+    if not addresses:
         return f"{silent} yet. A server that is still starting has to listen on PORT when it is up."
+    found = (f"[{host}]:{at}" if ":" in host else f"{host}:{at}" for host, at in addresses)
+    silent += f", but the server listens on {', '.join(found)}"
     if hosts:
         return f"{silent}. The server has to listen on the address {HOST} or 0.0.0.0."
     return f"{silent}. The server has to listen on the port that FUNKER_SERVER_PORT and PORT say."

@@ -17,7 +17,6 @@ OUTPUT_S = 0.2
 #: faults and sockets takes about twice as long as the next.
 WARM_ROUNDS = 3
 
-#: The error codes of a worker.
 #: What a worker may say instead of `function_error`.
 OTHER_CODES = ("payload_too_large", "bad_request")
 #: Above every plausible number of microseconds and bytes: ten years, a petabyte.

@@ -90,11 +90,14 @@ def install() -> int:
     number, flags = ctypes.c_long(_SECCOMP[machine]), _NEW_LISTENER | _RECENT
     if (listener := libc.syscall(number, _SET_MODE_FILTER, flags, asking)) >= 0:
         return int(listener)
-    code = program(machine, asks=False)
+    _set_filter(libc, program(machine, asks=False))
+    return -1
+
+
+def _set_filter(libc: ctypes.CDLL, code: bytes) -> None:
     plain = ctypes.byref(_Program(len(code) // 8, code))
     if libc.prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, plain, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "can't filter system calls")
-    return -1
 
 
 def program(machine: str, *, asks: bool) -> bytes:
@@ -134,11 +137,9 @@ def forbid_sockets() -> None:
         code += _when(number, [unreachable])
     types = [step for kind in _UNCONNECTED for step in _when(kind, [unreachable])]
     code += _when(pair, [_load(_ARGUMENTS + 8), _step(_AND, 0xF), *types])
-    text = b"".join([*code, _step(_RET, _ALLOW)])
-    libc, filter = ctypes.CDLL(None, use_errno=True), _Program(len(text) // 8, text)
+    libc = ctypes.CDLL(None, use_errno=True)
     libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-    if libc.prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, ctypes.byref(filter), 0, 0) != 0:
-        raise OSError(ctypes.get_errno(), "can't filter system calls")
+    _set_filter(libc, b"".join([*code, _step(_RET, _ALLOW)]))
 
 
 def _beginning(machine: str) -> list[bytes]:
