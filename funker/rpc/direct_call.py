@@ -205,6 +205,8 @@ class DirectCall:
         self._lookup_interval = LOOKUP_S
         self._peers: dict[str, _Peer] = {}
         self._avoid: dict[str, float] = {}
+        #: Addresses that didn't answer in time. Their replicas may only be slow.
+        self._silent: set[str] = set()
         self._probes = 0
         # The replica with the call: its address, its session, and the time of its last message.
         self._address = ""
@@ -250,6 +252,7 @@ class DirectCall:
 
     def _on_resolved(self, addresses: tuple[str, ...], now: float) -> None:
         self._known = self._known or bool(addresses)
+        self._silent.intersection_update(addresses)
         self._lookup_at = now + self._lookup_interval * (0.75 + 0.5 * self._jitter())
         self._lookup_interval = min(self._lookup_interval * 1.5, LOOKUP_MAX_S)
         if self.state is not DirectCallState.SEEKING:
@@ -278,6 +281,7 @@ class DirectCall:
         peer = self._peers.get(address)
         if peer is None or address == self._address:
             return  # the replica with the call only says that it still runs
+        self._silent.discard(address)
         if self._call.function not in pong.names and self._fixed:
             message = f"{address} is a replica of {pong.function!r}, not of {self._call.function!r}"
             self._fail("function_not_found", message, safe=True)
@@ -327,7 +331,7 @@ class DirectCall:
                 self._send_call(now, resend=False)
                 return
         failed = [pong for a, pong in pongs.items() if self._peers[a].state == "failed"]
-        if failed and not unheard and len(failed) == len(pongs):
+        if failed and not (unheard or self._silent) and len(failed) == len(pongs):
             self._finish(
                 Error(
                     id=self._call.id,
@@ -398,6 +402,7 @@ class DirectCall:
             self._reconnect_at = now + RETRY_S
         elif self._peers.pop(address, None) is not None:
             self._avoid[address] = now + RETRY_S
+            self._silent.discard(address)
             if self.state is DirectCallState.SEEKING:
                 self._choose(now)
 
@@ -492,6 +497,7 @@ class DirectCall:
             if now < peer.since + _PATIENCE[peer.state]:
                 continue
             if peer.state in ("connecting", "asked"):
+                self._silent.add(address)
                 self._drop(address, now + RETRY_S)
                 self._choose(now)
                 if self.state is not DirectCallState.SEEKING:

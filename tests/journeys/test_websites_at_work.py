@@ -114,6 +114,10 @@ def test_a_server_that_dies_loses_only_its_open_requests(host: Hosting, site: We
     assert outcomes == {name: "502" if name in lost else "200" for name in opened}
     received = site.orders()
     assert {order: at for order, at in received.items() if len(at) > 1} == {}
-    # Some orders were on their way to the server, which may not have read them.
-    assert {*customers.failed().values()} <= {"502"}
+    # Some orders were on their way to the server, which may not have read them. If the server died
+    # between an answer's head and its body, the gateway can only cut the answer off.
+    assert {how.partition("(")[0] for how in customers.failed().values()} <= {
+        "502",
+        "IncompleteRead",
+    }
     assert {at for name in customers.failed() for at in received.get(name, [])} <= {victim}

@@ -58,8 +58,8 @@ services:
       update_config:
         order: start-first
         failure_action: rollback
-        monitor: 30s
-        delay: 10s
+        monitor: 2m
+        delay: 2m  # longer than the new replica takes to start and fail, also on a busy machine
   front:
     image: ${FRONT_IMAGE}
     entrypoint: [sleep, infinity]

@@ -19,7 +19,7 @@ from funker.rpc.messages import Pong
 
 #: Lines of the replicas' output in the error of a failed deploy.
 OUTPUT_TAIL = 20
-#: Seconds of loading after which the progress shows the replica's last output.
+#: Seconds after which loading counts as slow. The progress then shows the replica's last output.
 _SLOW_S = 10.0
 #: Seconds for a running replica to answer its first ping.
 _FIRST_PONG_S = 15.0
@@ -85,10 +85,17 @@ def wait_for_version(
 
 
 def has_loaded(engine: Engine, service: Service) -> bool:
-    """Whether the function's replicas have loaded their handler, as far as they answer."""
+    """Whether the function's replicas have loaded their handler, as far as they answer.
+
+    Waits for a replica that is loading: with `isolation: container`, each call starts another.
+    """
+    name = str(service["Spec"]["Name"])
     try:
         with contextlib.closing(open_relay(engine, service)) as relay:
-            return relay.ping(str(service["Spec"]["Name"])).state not in ("boot", "failed")
+            give_up = time.monotonic() + _SLOW_S
+            while (state := relay.ping(name).state) == "boot" and time.monotonic() < give_up:
+                time.sleep(POLL)
+            return state not in ("boot", "failed")
     except (BackendError, CallError):  # the relay has failed, not the function
         return True
 

@@ -486,6 +486,23 @@ def test_a_call_fails_only_after_all_replicas_have_answered() -> None:
     assert failure(calling.sees(DisconnectedFrom(B))) == ("init_failed", True)
 
 
+@pytest.mark.parametrize("comes_back", [True, False])
+def test_a_slow_replica_counts_as_long_as_the_name_has_its_address(comes_back: bool) -> None:
+    calling = Calling()
+    calling.resolves(A, B)
+    calling.sees(ConnectedTo(A))
+    calling.hears(a_pong("failed"))
+    assert DisconnectFrom(B) in calling.waits(CONNECT_S + 0.1)
+    assert calling.hears(a_pong("failed")) == []
+    if comes_back:
+        assert calling.resolves(A, B) == [ConnectTo(B)]
+        calling.sees(ConnectedTo(B))
+        assert calls_in(calling.hears(a_pong(at=B), at=B)) == [B]
+    else:
+        calling.resolves(A)
+        assert failure(calling.hears(a_pong("failed"))) == ("init_failed", True)
+
+
 def test_a_replica_that_fails_just_before_the_call_is_skipped() -> None:
     calling = sent("idle")
     refused = Error(id=ID, code="init_failed", message="ImportError: no", retry_safe=True)
