@@ -87,7 +87,10 @@ class Visitor:
 def browser() -> Iterator[Browser]:
     with sync_playwright() as playwright:
         quiet = ["--disable-background-networking", "--disable-component-update"]
-        chromium = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=quiet)
+        # The whole Chromium builds a window for each profile, while the page loads. On two cores
+        # that adds 100 to 200 ms, which a person with an open browser doesn't wait for.
+        program = shutil.which("chromium-headless-shell") or shutil.which("chromium")
+        chromium = playwright.chromium.launch(executable_path=program, args=quiet)
         yield chromium
         chromium.close()
 

@@ -177,9 +177,10 @@ class Ground(ABC):
         return process
 
     def kill_module(self, module: str) -> Process:
-        return self.kill(
-            lambda: self._victim(lambda there: processes.running(there, module)[:1], 0.0)
-        )
+        return self.kill(lambda: self.process_of(module))
+
+    def process_of(self, module: str) -> Process:
+        return self._victim(lambda there: processes.running(there, module), 0.0)
 
     def kill_modules(self, *modules: str) -> None:
         """Kill all running processes of these modules."""

@@ -12,6 +12,7 @@ from funker.images import builder, runtime_renewal
 from funker.images.builder import build
 from funker.images.language_versions import DEFAULT_BASE
 from funker.images.runtime import current_version, runtime_files
+from funker.spec.version_history import DEPLOY_LABEL, NUMBER_LABEL
 
 pytestmark = [pytest.mark.swarm, pytest.mark.release, pytest.mark.usefixtures("control_plane")]
 
@@ -68,7 +69,8 @@ def test_rebuild_renews_the_runtime_and_changes_nothing_else(
 
 
 def _without_image(spec: dict[str, Any]) -> dict[str, Any]:
-    labels = {key: value for key, value in spec["Labels"].items() if key != "funker.image"}
+    of_the_version = ("funker.image", NUMBER_LABEL, DEPLOY_LABEL)
+    labels = {key: value for key, value in spec["Labels"].items() if key not in of_the_version}
     template = spec["TaskTemplate"]
     container = {key: value for key, value in template["ContainerSpec"].items() if key != "Image"}
     container["Env"] = sorted(one for one in container["Env"] if "FUNCTION_IMAGE" not in one)

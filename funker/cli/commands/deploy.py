@@ -128,7 +128,7 @@ def deploy(
     found = None if image else project_of(file, environment, words, settings)
     if found is None and (prune or environment):
         flag = "--prune" if prune else "--environment"
-        hint = "`funker init` writes one."
+        hint = "Run this in the project's directory, or add `--file`. `funker init` writes one."
         raise UsageError(f"{flag} needs a project, and there is no funker.yaml", hint=hint)
     if key:
         from funker.project.deploy_by_key import KeyDeployer

@@ -6,6 +6,7 @@ import re
 import sys
 import urllib.request
 from collections.abc import Callable
+from urllib.parse import parse_qsl
 
 import pytest
 from playwright.sync_api import Page, expect
@@ -51,6 +52,46 @@ def test_a_link_shows_a_colleague_the_same_graph_and_calls(
     expect(page.get_by_role("button", name="1 day")).to_have_attribute("aria-pressed", "true")
     assert top > 0
     page.wait_for_function("top => scrollY === top", arg=top)
+
+
+def test_dragging_over_a_graph_shows_the_calls_of_that_time(
+    shop: Shop, enter: Enter, token: str
+) -> None:
+    page = enter(shop, token, "function/price")
+    graph = page.locator(".u-over").first
+    half = graph.evaluate("(graph) => graph.clientWidth") // 2
+    graph.hover(position={"x": half + 10, "y": 50})
+    page.mouse.down()
+    graph.hover(position={"x": 10, "y": 50})
+    page.mouse.up()
+    expect(page.get_by_role("button", name="Calls of any time")).to_be_visible()
+    marked = dict(parse_qsl(page.url.partition("?")[2]))
+    assert 29 <= (int(marked["to"]) - int(marked["from"])) / 60 <= 32  # half of the hour
+
+
+#: Draws times of an hour, with two deploys a minute apart, and returns the words in the graph.
+DRAWN = """async (values) => {
+  const [{ Chart }, { h, render }] = await Promise.all([import("/page/chart.js"), import("preact")]);
+  const box = document.body.appendChild(document.createElement("div")), words = new Set();
+  const at = values.map((_, n) => 60 * n), marks = [{ at: 1800, text: "v3" }, { at: 1740, text: "v2" }];
+  await new Promise((done) => {
+    CanvasRenderingContext2D.prototype.fillText = (text) => { words.add(text); setTimeout(done); };
+    const series = [{ values, color: "ink", kind: "line" }];
+    render(h(Chart, { at, marks, series, format: String, onPlace() {} }), box);
+  });
+  return [...words];
+}"""  # noqa: E501
+
+
+def test_a_graph_shows_a_short_incident_and_cuts_off_a_lone_point(
+    shop: Shop, enter: Enter, token: str
+) -> None:
+    page = enter(shop, token)
+    page.get_by_role("table").wait_for()
+    for slow_minutes, least, most in ((2, 500, 1100), (1, 50, 200)):
+        words = page.evaluate(DRAWN, [50] * 30 + [1000] * slow_minutes + [50] * 28)
+        assert least <= max(int(word) for word in words if word.isdecimal()) <= most
+        assert {"v2", "v3"} <= {*words}
 
 
 def test_the_page_says_when_the_slow_checkout_is_over(shop: Shop, enter: Enter, token: str) -> None:
@@ -133,17 +174,55 @@ def test_a_job_that_waits_gets_its_answer(
     expect(page.locator(".halves")).to_contain_text("12345678901234567890")
 
 
-def test_a_slow_start_is_not_the_apps_own_work(shop: Shop, enter: Enter, token: str) -> None:
+@pytest.fixture(scope="module")
+def till(shop: Shop) -> str:
+    """The route of an app whose only request had to wait for a slow start."""
     server = f"sh -c 'sleep 1.5; exec {sys.executable} -m http.server $PORT'"
     options = ("--port", "3000", "--public", "--command", server, "--min", "0", "--idle", "1s")
     shop.machine.funker.ok("deploy", shop.machine.write("", "till"), *options)
     shop.machine.until(lambda: not shop.machine.replicas("till"), "the app sleeps")
     urllib.request.urlopen(f"{shop.url}/function/till/").close()
-    page = enter(shop, token, "function/till")
+    return "function/till"
+
+
+def test_a_slow_start_is_not_the_apps_own_work(
+    shop: Shop, enter: Enter, token: str, till: str
+) -> None:
+    page = enter(shop, token, till)
     page.locator(".calls a").first.click()
     expect(page.get_by_text(re.compile(r"Starting till took \d+(\.\d)? s"))).to_be_visible()
     (call,) = shop.machine.funker.ok("calls", "till", "--json").json
     assert call["run_ms"] < 1500 <= call["cold_ms"] <= call["queue_ms"]
+
+
+@pytest.mark.release  # waits for the end of the minute
+def test_the_time_of_an_app_goes_into_its_start(
+    shop: Shop, enter: Enter, token: str, till: str
+) -> None:
+    page = enter(shop, token, till)
+    expect(page.locator(".spent li").first).to_contain_text("Starting", timeout=120_000)
+    expect(page.locator(".spent")).to_contain_text("--min 1 keeps one replica awake")
+
+
+def test_a_preview_is_one_line_that_opens(shop: Shop, enter: Enter, token: str) -> None:
+    optional = ", ".join(f"{letter}=0" for letter in "abcde")
+    source = shop.machine.write(f"def handle(cart, {optional}): return cart * e", "branch")
+    (source / "funker.yaml").write_text(
+        "name: stall\nfunctions: {pay: {source: .}, ship: {source: .}}"
+    )
+    shop.machine.funker.ok("deploy", "-f", source / "funker.yaml", "--environment", "preview/42")
+    page = enter(shop, token)
+    expect(page.get_by_role("row").filter(has_text="stall")).to_contain_text("Goes in 14 days")
+    page.get_by_role("button", name="stall/preview/42").click()
+    expect(page.locator(".row .name")).to_have_count(2)
+    page.get_by_role("link", name="pay").click()
+    # Many optional fields are folded away.
+    page.get_by_label("cart").fill("ab")
+    expect(page.locator("[name=e]")).to_be_hidden()
+    page.get_by_text("5 optional").click()
+    page.locator("[name=e]").fill("2")
+    page.get_by_role("button", name="Call", exact=True).click()
+    expect(page.get_by_text("abab")).to_be_visible()
 
 
 def test_functions_that_nobody_calls_are_found(shop: Shop, enter: Enter, token: str) -> None:

@@ -170,10 +170,15 @@ class Guest:
 
     def gets_no_call(self, milliseconds):
         """Whether no call comes for so long. On a busy machine, signs of life may come first."""
+        return not any(isinstance(message, Call) for message in self._heard(milliseconds))
+
+    def gets_nothing(self, milliseconds=0):
+        """Whether only signs of life come for so long."""
+        return all(isinstance(message, Pong) for message in self._heard(milliseconds))
+
+    def _heard(self, milliseconds):
         while self.socket.poll(milliseconds):
-            if isinstance(decode(self.socket.recv_multipart()), Call):
-                return False
-        return True
+            yield decode(self.socket.recv_multipart())
 
     def ask(self, what, **fields):
         """Ask until there is an answer. A dying router loses questions."""

@@ -91,7 +91,7 @@ def test_a_forged_ready_gets_no_call(hub, people):
     caller.send(call())
     honest.serves(b"honest")
     assert caller.receive(Result).body == b"honest"
-    assert not thief.socket.poll(100)
+    assert thief.gets_nothing(100)
     assert refused(hub) == 1
 
 
@@ -145,7 +145,7 @@ def test_a_call_belongs_to_its_callers_key(hub, people):
         eve.send(said)
     assert [eve.receive(Error).code for _ in range(2)] == ["unauthorized"] * 2
     eve.attach()
-    assert not replica.socket.poll(100)  # neither a question nor a CANCEL, nor an ACK
+    assert replica.gets_nothing(100)  # neither a question nor a CANCEL, nor an ACK
     assert refused(hub) == 3
     # The owner may use another connection as well.
     again = people.again("ann")
@@ -309,7 +309,7 @@ def test_calls_of_a_key_that_a_starting_router_hasnt_heard_of_wait_for_its_word(
     worker.ready("add")
     gateway.attach()
     gateway.send(call(credential="0f" * 32))
-    assert not gateway.socket.poll(500), "nothing is decided yet"
+    assert gateway.gets_nothing(500), "nothing is decided yet"
     people("shop", call=["add"], token="0f" * 32)
     assert worker.serves().caller == "shop"
     assert gateway.receive(Result).body == b"1"

@@ -363,7 +363,7 @@ def test_a_repeated_ready_is_the_same_replica(hub, threads):
     calls = [threads.submit(funker.function("work", deadline=20), n=n) for n in (1, 2)]
     call = guest.receive(Call)
     hub.until("work", queued=1, free=0)
-    assert not guest.socket.poll(0)
+    assert guest.gets_nothing()
     guest.send(Accept(id=call.id))
     guest.send(Result(id=call.id, body=call.body))
     call = guest.receive(Call)
@@ -420,7 +420,7 @@ def test_a_call_that_is_sent_again_and_again_runs_once(hub):
     assert replica.receive(Ack).id == id
     caller.calls("work", id=id)
     caller.ask("status")
-    assert not replica.socket.poll(0)
+    assert replica.gets_nothing()
 
 
 def test_an_unacknowledged_answer_is_acknowledged_at_the_deadline(hub):
@@ -647,7 +647,7 @@ def test_the_reconciler_hears_at_once_of_calls_without_replicas(hub):
     assert len(told) <= 3, "one for the first, and one for those that came within 100 ms of it"
     assert (told[0]["starting"], told[0]["free"]) == (0, 0)
     assert told[-1]["arrivals_fast"] > 0
-    assert not earlier.socket.poll(0), "who has spoken last is told"
+    assert earlier.gets_nothing(), "who has spoken last is told"
 
 
 def test_a_reconciler_that_is_gone_is_no_trouble(hub):
@@ -777,7 +777,7 @@ def test_an_error_is_never_answered_with_an_error(hub):
     guest = hub.guest()
     guest.socket.send_multipart([b"ERROR", b"{"])
     guest.ask("status")
-    assert not guest.socket.poll(0)
+    assert guest.gets_nothing()
 
 
 @pytest.mark.parametrize("field", ["function", "traceparent"])

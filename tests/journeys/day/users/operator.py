@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 
+from tests.faults import processes
 from tests.faults.ground import AGENT, GATEWAY, JOBS, RECONCILER, ROUTER
 from tests.faults.swarm_ground import SwarmGround
 from tests.journeys.day.user import User
@@ -33,8 +34,10 @@ class Killer(User):
         self.pause(25)
         module = (ROUTER, JOBS, RECONCILER, GATEWAY, AGENT)[self._turns % 5]
         self._turns += 1
+        # On a busy machine, the search takes longer than the trouble may cost.
+        victim = self.day.place.ground.process_of(module)
         with self.trouble(module.rpartition(".")[2]):
-            self.day.place.ground.kill_module(module)
+            assert processes.kill(victim), f"{module} has ended by itself"
         if module == AGENT:
             with self.promise(runs=None):
                 self.run("up")
