@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import socket
 import struct
+import time
 from collections.abc import Iterator, Sequence
 
 #: The address of Docker's DNS server in each container on a user-defined network.
@@ -17,6 +18,9 @@ SERVER = "127.0.0.11"
 PATIENCE_S = 1.0
 #: Seconds for names that may be unknown. Each call of such a name waits this long.
 KNOWN_S = 0.1
+#: Seconds for which a new task asks for its name, and between two questions. The engine names a
+#: task only after its container has started and is healthy.
+NAMED_S, AGAIN_S = 10.0, 0.02
 
 _A, _PTR, _IN = 1, 12, 1
 #: The exceptions of parsing an incomplete answer.
@@ -33,6 +37,14 @@ def own_name() -> str:
         return name_of(socket.gethostbyname(socket.gethostname())) if _is_in_use() else ""
     except (OSError, UnicodeError):  # UnicodeError: the host name is invalid in DNS
         return ""
+
+
+def await_own_name() -> str:
+    """Return `own_name` in a container that has just started."""
+    give_up = time.monotonic() + NAMED_S
+    while not (name := own_name()) and _is_in_use() and time.monotonic() < give_up:
+        time.sleep(AGAIN_S)
+    return name
 
 
 def own_service() -> str:
@@ -66,8 +78,11 @@ def look_up(name: str, *, server: str = SERVER, port: int = 53) -> list[str] | N
 
 
 def _is_in_use() -> bool:
-    with open("/etc/resolv.conf", encoding="utf-8") as file:
-        return SERVER in file.read()
+    try:
+        with open("/etc/resolv.conf", encoding="utf-8") as file:
+            return SERVER in file.read()
+    except (OSError, UnicodeError):
+        return False
 
 
 def name_of(address: str, *, server: str = SERVER, port: int = 53) -> str:

@@ -16,7 +16,7 @@ import docker.errors
 import pytest
 from docker import DockerClient
 from docker.models.containers import Container
-from docker.types import EndpointSpec, RestartPolicy
+from docker.types import EndpointSpec, Healthcheck, RestartPolicy
 
 from funker.announcements import shown_by
 from funker.backends.errors import (
@@ -383,9 +383,10 @@ def test_a_function_on_another_network_can_be_called(
     network = names("own")
     engine.networks.create(network, driver="overlay", attachable=True)
     name = names("f")
-    _foreign(
-        engine, name, image.id, labels={"funker.function": "true"}, command=None, networks=[network]
-    )
+    # The replica has to ask for its name, which the network knows only after the first check.
+    late = Healthcheck(test="true", interval=10**9)
+    labels = {"funker.function": "true"}
+    _foreign(engine, name, image.id, labels=labels, networks=[network], healthcheck=late)
     assert _call(swarm, name, '{"value": 7}') == b"7"
 
 
@@ -550,6 +551,7 @@ def _foreign(
     labels: dict[str, str],
     command: list[str] | None = None,
     networks: list[str] | None = None,
+    healthcheck: Healthcheck | None = None,
 ) -> None:
     """Create a service without `deploy`."""
     engine.services.create(
@@ -558,6 +560,7 @@ def _foreign(
         name=name,
         labels=labels,
         networks=networks or [],
+        healthcheck=healthcheck,
         endpoint_spec=EndpointSpec(mode="dnsrr"),
         restart_policy=RestartPolicy(condition="any", delay=0),
     )

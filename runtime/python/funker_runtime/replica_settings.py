@@ -238,7 +238,7 @@ def identity(environ: Mapping[str, str], default: str, token: str = "") -> Ident
     if not function:
         from funker.rpc import dns  # most replicas know their name
 
-        known = dns.own_name()
+        known = dns.await_own_name()
         function, _, rest = known.partition(".")
         # In a swarm an address is named service.slot.task.network, elsewhere container.network.
         replica = replica or (".".join(known.split(".")[:3]) if rest.count(".") > 1 else "")

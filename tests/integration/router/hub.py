@@ -174,7 +174,7 @@ class Guest:
 
     def gets_nothing(self, milliseconds=0):
         """Whether only signs of life come for so long."""
-        return all(isinstance(message, Pong) for message in self._heard(milliseconds))
+        return all(isinstance(message, Ping) for message in self._heard(milliseconds))
 
     def _heard(self, milliseconds):
         while self.socket.poll(milliseconds):
