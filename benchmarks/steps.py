@@ -27,7 +27,7 @@ def handle(steps=0, sleep=0):
         funker.sleep(sleep)
 """
 TURNS, JOBS, STEPS = 5, 100, 10
-#: Seconds for which sleeping jobs are watched.
+#: Seconds for which sleeping jobs are watched in a turn.
 IDLE_S = 10
 
 
@@ -74,10 +74,13 @@ def _is_due(rig: LocalRig) -> bool:
 
 
 def _idle_ms(rig: LocalRig) -> float:
-    time.sleep(IDLE_S)  # the history of the calls is still being written
-    before = _busy_ms(rig)
-    time.sleep(IDLE_S)
-    return (_busy_ms(rig) - before) / IDLE_S
+    """Return the median turn: at first, the history of the calls is still being written."""
+    turns = []
+    for _ in range(TURNS):
+        before = _busy_ms(rig)
+        time.sleep(IDLE_S)
+        turns.append((_busy_ms(rig) - before) / IDLE_S)
+    return percentile(turns, 50)
 
 
 def _busy_ms(rig: LocalRig) -> float:
