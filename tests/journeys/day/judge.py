@@ -16,7 +16,7 @@ COSTS = {"gateway": 5.0, "agent": 15.0, "drain": 45.0, "gateways": 45.0, "node":
 #: Seconds until `funker ls` has to say that calls fail, and that they don't fail any more.
 SAID_S = 60.0
 #: `funker ls` shows the calls of so many seconds. A new router hears of earlier ones a bit later.
-RECENT_S, FORGETS = 390.0, ("router", "agent", "node")
+RECENT_S, FORGETS = 390.0, ("router", "agent", "node", "gateways")
 
 
 def judge(
