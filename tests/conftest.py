@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import gc
 import os
+import signal
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -16,6 +17,7 @@ from tests import warm_python
 from tests.command_line import Funker
 from tests.effort import IS_RELEASE
 from tests.postgres import Postgres, programs, server
+from tests.swarm import kept_controller
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome
@@ -26,6 +28,8 @@ WriteFunction = Callable[..., Path]
 
 # Objects between two searches for garbage. With the default, searching takes a sixth of the time.
 gc.set_threshold(50_000)
+# A shell's background jobs ignore Ctrl-C. The programs that tests interrupt would inherit that.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_configure() -> None:
@@ -44,6 +48,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         for_release = [item for item in items if _is_for_release(item)]
         config.hook.pytest_deselected(items=for_release)
         items[:] = [item for item in items if item not in for_release]
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_teardown(nextitem: pytest.Item | None) -> None:
+    kept_controller.before_teardown(nextitem)
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:

@@ -59,6 +59,19 @@ class Postgres:
         self._run("createdb", "-h", str(self._directory), "-U", "funker", name)
         return f"postgresql://funker@/{name}?host={self._directory}"
 
+    def schema(self) -> str:
+        """Create an empty schema, and return the URL. This is ten times as fast as `database`.
+
+        All schemas share the locks and messages of one database.
+        """
+        import psycopg  # few tests need it
+
+        name = f"test{next(self._numbers)}"
+        url = f"postgresql://funker@/postgres?host={self._directory}"
+        with psycopg.connect(url, autocommit=True) as connection:
+            connection.execute(f"CREATE SCHEMA {name}")
+        return f"{url}&options=-csearch_path%3D{name}"
+
     def _run(self, program: str, *arguments: str) -> None:
         subprocess.run(
             [self._programs / program, *arguments],

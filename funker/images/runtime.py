@@ -28,11 +28,16 @@ def runtime_files() -> Mapping[str, bytes]:
 
     Cached: all functions of one deploy get the same files.
     """
+    return {name: path.read_bytes() for name, path in runtime_paths().items()}
+
+
+def runtime_paths() -> dict[str, Path]:
+    """Return where this installation has each of the runtime's files."""
     package, replica = Path(funker.__file__).parent, directory()
     paths = {"funker/__init__.py": package / "__init__.py"}
     for root, prefix in ((package / "rpc", "funker/rpc"), (replica, "funker_runtime")):
         paths |= code(root, prefix)
-    return {name: path.read_bytes() for name, path in paths.items()}
+    return paths
 
 
 def directory() -> Path:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import socket
 import ssl
 from collections import Counter
@@ -34,11 +35,15 @@ class CallbackSender:
 
     def __init__(self, hosts: AllowedHosts) -> None:
         self._hosts = hosts
-        self._tls = ssl.create_default_context()
         # The system's resolver blocks, perhaps for long after the request has timed out.
         self._resolvers = ThreadPoolExecutor(SLOTS, thread_name_prefix="funker-jobs-resolver")
         self._slots: dict[str, asyncio.Semaphore] = {}
         self._users: Counter[str] = Counter()
+
+    @functools.cached_property
+    def _tls(self) -> ssl.SSLContext:
+        """Made for the first callback over HTTPS: reading the authorities takes 25 ms."""
+        return ssl.create_default_context()
 
     async def __call__(self, call: Call) -> None:
         assert call.http is not None

@@ -31,6 +31,7 @@ from funker.rpc.call_encoding import decode_value, encode_value, invoke
 from funker.rpc.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionSpec
 from tests.effort import in_release
+from tests.swarm import kept_controller
 
 ACTS = Path(__file__).parent / "acts"
 #: Seconds until a test gives up waiting. Replacing a lone replica takes about 1 s.
@@ -39,7 +40,7 @@ PATIENCE = 60.0
 RUN = secrets.token_hex(3)
 
 #: The swarm comes last, so that a missing engine is reported after all other tests.
-BACKENDS = ["local", pytest.param("swarm", marks=pytest.mark.swarm)]
+BACKENDS = ["local", pytest.param("swarm", marks=[pytest.mark.swarm, pytest.mark.controller])]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -195,8 +196,8 @@ def _swarm() -> Iterator[Backend]:
             pytest.skip(f"no engine to test on: {reason}")
         was_up = not backend.up({"FUNKER_BASE": os.environ.get("FUNKER_BASE", "")})
         yield backend
-        if not was_up:
-            backend.down()
+        if kept_controller.is_kept or not was_up:
+            kept_controller.leave()
 
 
 @pytest.fixture(scope="package", params=["container", in_release("process"), in_release("none")])

@@ -53,7 +53,7 @@ def test_a_new_version_gets_its_share_and_then_all_calls_or_none(
     stop = threading.Event()
 
     def call() -> None:
-        while not stop.is_set():
+        while not stop.wait(0.02):
             try:
                 answer = function(act="read", variable="FILE", path="")
             except FunctionError:

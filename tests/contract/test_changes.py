@@ -26,7 +26,7 @@ def load(function: Any, background: Background, callers: int = 3) -> Iterator[li
     stop = threading.Event()
 
     def call() -> None:
-        while not stop.is_set():
+        while not stop.wait(0.05):
             answers.append(function(act="variables", names=["VERSION"])["VERSION"])
 
     calling = [background(call) for _ in range(callers)]
@@ -179,6 +179,7 @@ def test_a_deploy_under_load_loses_no_call_and_none_gets_the_old_version_afterwa
     assert function(act="variables", names=["VERSION"]) == {"VERSION": "2"}
 
 
+@pytest.mark.mostly_shared
 def test_a_broken_deploy_under_load_loses_no_call_and_the_old_version_still_serves(
     platform: Any, background: Background
 ) -> None:
@@ -256,6 +257,7 @@ def test_a_function_calls_another(platform: Any, function: Any, isolation: str) 
     assert caller(act="call", name=function.name, arguments=arguments) == 7
 
 
+@pytest.mark.mostly_shared
 def test_an_import_error_is_told_to_callers_until_a_deploy_mends_it(platform: Any) -> None:
     name = platform.name()
     function = platform.function(name)

@@ -18,6 +18,7 @@ from tests.command_line import Funker
 from tests.docs.pages import PAGES, Section, Step, Type, Write, sections
 from tests.docs.reader import Reader, ports
 from tests.ports import free_port
+from tests.swarm import kept_controller
 from tests.swarm.conftest import _an_engine_with_a_swarm, engine  # noqa: F401
 
 pytestmark = pytest.mark.swarm
@@ -43,8 +44,7 @@ def funker(engine: docker.DockerClient) -> Iterator[Funker]:  # noqa: F811
     funker = Funker({**os.environ, "FUNKER_BACKEND": "swarm"})
     funker.ok("up", "--reset")
     yield funker
-    # Other tests call functions directly, which functions with a key refuse.
-    funker.ok("down", "-y")
+    kept_controller.leave()
 
 
 @pytest.fixture

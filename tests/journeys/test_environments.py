@@ -126,6 +126,7 @@ def test_a_name_means_the_environment_s_own_function_however_it_is_said(home: Ho
         assert {way: call(home, name, way) for way in WAYS} == dict.fromkeys(WAYS, where)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("home", ["local"], indirect=True)
 def test_so_it_is_with_every_isolation_and_language(home: Home, shop: Path) -> None:
     callers = ("basket", "till", "page", "script")

@@ -24,6 +24,7 @@ from funker.rpc.errors import FunkerError
 from funker.rpc.key_permissions import PREVIEW
 from funker.spec import FunctionConfig
 from funker.spec.own_names import OwnNames
+from tests.effort import in_release
 from tests.journeys.conftest import Home
 from tests.journeys.website import until
 from tests.ports import free_port
@@ -262,7 +263,7 @@ def test_the_key_can_do_nothing_else(shop: Shop):
     assert shop.names() == before
 
 
-@pytest.mark.parametrize("forge", ["github", "forgejo", "gitlab"])
+@pytest.mark.parametrize("forge", ["github", in_release("forgejo"), in_release("gitlab")])
 def test_the_jobs_of_a_forge_deploy_and_remove_a_preview(shop: Shop, forge, tmp_path):
     """Runs the lines that need no forge."""
     jobs = YAML(typ="safe", pure=True).load(CI / f"{forge}-previews.yml")

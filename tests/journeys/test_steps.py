@@ -13,6 +13,7 @@ import pytest
 from funker.jobs.store import Store
 from funker.rpc.call_encoding import answer, encode_value, invoke
 from funker.rpc.jobs import answered
+from tests.effort import in_release
 from tests.integration.local.conftest import PATIENCE
 from tests.journeys.conftest import Home, LocalHome
 
@@ -131,6 +132,7 @@ def effects(home: Home, job: str) -> Counter[str]:
     return Counter(key.partition(":")[2] for key in keys if key.startswith(job))
 
 
+@pytest.mark.mostly_shared
 def test_an_order_waits_for_a_person_and_goes_on_in_the_next_version(home: Home) -> None:
     deploy(home, "order")
     job = submit(home, "order", "order", idempotency_key="order-17")
@@ -192,7 +194,7 @@ def test_a_step_runs_again_only_with_retries_or_if_it_is_idempotent(shop: LocalH
     assert effects(shop, declined) == {"charge": 2, "undo": 1}
 
 
-@pytest.mark.parametrize("isolation", ["process", "none"])
+@pytest.mark.parametrize("isolation", ["process", in_release("none")])
 def test_branches_go_on_while_one_sleeps(shop: LocalHome, isolation: str) -> None:
     name = f"gathered-{isolation}"
     deploy(shop, name, "--handler", "handler:gathered", isolation=isolation)

@@ -16,9 +16,13 @@ from typing import IO, Any
 
 from websockets.sync.client import ClientConnection, connect
 
+from tests.effort import IS_RELEASE
+
 #: Seconds until a test fails. Nothing here takes nearly as long.
 PATIENCE = 60.0
 CUSTOMERS = 8
+#: Between two orders of a customer. Without a pause, the customers take both cores.
+PAUSE_S = 0.0 if IS_RELEASE else 0.02
 
 
 @dataclass(frozen=True)
@@ -140,7 +144,7 @@ class Customers:
 
     def go_shopping(self) -> None:
         with contextlib.closing(self._site.connection()) as connection:
-            while not self.closing.is_set():
+            while not self.closing.wait(PAUSE_S):
                 order, outcome = self._site.order(connection)
                 self.outcomes[order] = outcome
                 if outcome != "200":

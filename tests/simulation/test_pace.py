@@ -85,7 +85,7 @@ def test_ordinary_noise_raises_no_alarm(store: Store, median_ms: float) -> None:
 
 
 @pytest.mark.parametrize("median_ms", [20, 300])
-@pytest.mark.parametrize("seed", range(10 if IS_RELEASE else 4))
+@pytest.mark.parametrize("seed", range(10 if IS_RELEASE else 2))
 def test_a_doubled_time_is_named_within_five_minutes(
     store: Store, median_ms: float, seed: int
 ) -> None:

@@ -6,6 +6,7 @@ here is skipped with the reason, or fails with CI=true.
 
 from __future__ import annotations
 
+import functools
 import gc
 import itertools
 import json
@@ -17,6 +18,7 @@ import threading
 import time
 import warnings
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,7 +28,11 @@ import docker.errors
 import pytest
 from docker.models.containers import Container
 
+from funker.backends.swarm.backend import Swarm
+from funker.backends.swarm.engine import connect
 from tests.cluster import Cluster, another_lab
+from tests.ports import free_port
+from tests.swarm import kept_controller
 
 if TYPE_CHECKING:
     from tests.command_line import Funker
@@ -36,14 +42,25 @@ ROOT = Path(__file__).resolve().parents[2]
 RUN = secrets.token_hex(3)
 #: Seconds to wait for an engine. A removal may take as long as a container's grace period.
 API_TIMEOUT = 120
+#: The host name of the page, with `control_plane`.
+PAGE_HOST = "funker.example.com"
 
 Names = Callable[..., str]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    for item in items:
-        if item.path.is_relative_to(Path(__file__).parent):
-            item.add_marker(pytest.mark.swarm)
+    """Mark the tests, and begin with the files that share a controller."""
+    places = [
+        at for at, item in enumerate(items) if item.path.is_relative_to(Path(__file__).parent)
+    ]
+    ours = [items[at] for at in places]
+    for item in ours:
+        item.add_marker(pytest.mark.swarm)
+        if "control_plane" in getattr(item, "fixturenames", ()):
+            item.add_marker(pytest.mark.controller)
+    first = {item.path for item in ours if item.get_closest_marker("controller")}
+    for at, item in zip(places, sorted(ours, key=lambda item: item.path not in first), strict=True):
+        items[at] = item
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -212,18 +229,21 @@ def docker_command() -> Callable[..., None]:
 
 
 @pytest.fixture(scope="module")
-def control_plane(engine: docker.DockerClient, funker: Funker) -> Iterator[None]:
-    """Run the controller during the tests of this module.
+def control_plane(engine: docker.DockerClient, funker: Funker) -> Iterator[str]:
+    """Run the controller during the tests of this module, and yield the URL of its gateway.
 
     Functions deployed meanwhile have its key, and their calls go through the router. So a module
     with this fixture can't test direct calls.
     """
-    funker.ok("up", "--reset")
-    yield
-    down = funker.ok("down", "-y")
-    assert "the keys stay" not in f"{down}", "later functions would take no direct calls"
+    funker.ok("up", "--reset", "--http", str(_gateway_port()), "--page-host", PAGE_HOST)
+    with closing(connect()) as connection:
+        address = Swarm(connection).gateway()
+    yield f"http://{address}"
+    kept_controller.leave()
 
 
+#: The same port for all modules, because another port would restart the gateway.
+_gateway_port = functools.cache(free_port)
 #: Names have leading zeros, because the engine's name filters match prefixes.
 _numbers = itertools.count(1)
 

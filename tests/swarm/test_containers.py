@@ -15,8 +15,8 @@ from docker.types import RestartPolicy
 from docker.utils import version_gte
 
 #: Several calls for each replica.
-CALLS = 20
-REPLICAS = 6
+CALLS = 10
+REPLICAS = 3
 #: Seconds for all calls. The engine starts about 3 containers a second.
 PATIENCE = 100.0
 

@@ -91,7 +91,10 @@ class Function:
         raise TimeoutError(f"nobody runs {mark}")
 
 
-@pytest.fixture(scope="module", params=[in_release("direct"), "routed"])
+@pytest.fixture(
+    scope="module",
+    params=[in_release("direct"), pytest.param("routed", marks=pytest.mark.controller)],
+)
 def function(
     request: pytest.FixtureRequest, funker: Any, engine: DockerClient, module_names: Names
 ) -> Iterator[Function]:

@@ -160,6 +160,7 @@ def _of(name: str, functions: list[dict[str, Any]]) -> dict[str, Any]:
     return next((function for function in functions if function["name"] == name), {})
 
 
+@pytest.mark.release
 def test_jobs_of_ci_deploy_a_project_by_a_key_that_may_do_nothing_else(
     ask: Callable[..., Any],
     funker: Funker,

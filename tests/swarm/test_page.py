@@ -13,10 +13,9 @@ from typing import Any, NamedTuple
 import pytest
 
 from tests.command_line import Funker
-from tests.ports import free_port
-from tests.swarm.conftest import Names
+from tests.swarm.conftest import PAGE_HOST, Names
 
-PAGE_HOST, SHOP_HOST = "funker.example.com", "shop.example.com"
+SHOP_HOST = "shop.example.com"
 #: Longer than a minute: the figures of a minute come after its end.
 PATIENCE = 100.0
 
@@ -91,11 +90,8 @@ class Shop(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def gateway(funker: Funker) -> Iterator[Gateway]:
-    port = str(free_port())
-    told = funker.ok("up", "--reset", "--http", port, "--page-host", PAGE_HOST).stdout
-    yield Gateway(told.split()[-1].removesuffix("/function/NAME"))
-    assert "the keys stay" not in funker.ok("down", "-y").stdout, "later functions would need them"
+def gateway(control_plane: str) -> Gateway:
+    return Gateway(control_plane)
 
 
 @pytest.fixture(scope="module")

@@ -255,6 +255,7 @@ def test_a_published_port_answers_callers_with_the_key(
     assert "ROUTER_ADDRESS" not in funker.ok("keys", "shared").stdout
 
 
+@pytest.mark.release
 def test_functions_have_urls_on_the_chosen_port_until_it_changes(
     engine: Engine, funker: Funker, base: str
 ) -> None:

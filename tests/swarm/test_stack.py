@@ -319,6 +319,7 @@ def test_the_swarm_takes_a_broken_version_back_before_any_call(
     while service.attrs.get("UpdateStatus", {}).get("State") != "rollback_completed":
         assert front.run(CALL, "price", {}) == RIVAL_PRICE
         assert time.monotonic() < give_up, service.attrs["UpdateStatus"]
+        time.sleep(1)  # each call costs a container
         service.reload()
     assert service.attrs["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] == rival_image
     docker_command("stack", "rm", name)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import urllib.request
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,13 +15,14 @@ from docker import DockerClient
 from funker.images import builder, server_image
 from funker.images.language_versions import DEFAULT_BASE
 from tests.effort import in_release
-from tests.ports import free_port
 from tests.swarm.conftest import Names
 
 if TYPE_CHECKING:
     from tests.command_line import Funker
 
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
+#: Between two requests during a deploy. Without a pause, they would take a whole core.
+PAUSE_S = 0.05
 
 #: An image with a single static program: no shell, no libraries, no /etc/passwd and no /tmp.
 BUSYBOX = f"""\
@@ -75,11 +76,8 @@ ThreadingHTTPServer(("", int(os.environ["PORT"])), Handler).serve_forever()
 
 
 @pytest.fixture(scope="module")
-def url(funker: Funker) -> Iterator[str]:
-    """Run the controller, and yield the address of its gateway."""
-    told = funker.ok("up", "--reset", "--http", str(free_port())).stdout.splitlines()[-1]
-    yield told.removeprefix("functions have URLs: ").removesuffix("/function/NAME")
-    funker.ok("down", "-y")
+def url(control_plane: str) -> str:
+    return control_plane
 
 
 @pytest.fixture(scope="module")
@@ -153,7 +151,7 @@ def test_the_old_version_serves_until_a_slow_server_is_ready(
     page, seen = f"{url}/function/{name}/", list[str]()
     with ThreadPoolExecutor() as threads:
         update = threads.submit(funker.ok, *deploy, "-e", "VERSION=2", "-e", "START_S=10")
-        while not update.done():
+        while not wait([update], PAUSE_S).done:
             seen.append(get(page))
         update.result()
     assert seen[0] == "1"

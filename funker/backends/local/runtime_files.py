@@ -15,14 +15,14 @@ import sys
 import tempfile
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from importlib.util import cache_from_source
 from pathlib import Path
-from py_compile import PycInvalidationMode
 
 import zmq
 
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
-from funker.images.runtime import runtime_files, runtime_version
+from funker.images.runtime import runtime_files, runtime_paths, runtime_version
 
 #: The user's variables that replicas inherit. A container has its own.
 _KEPT = ("PATH", "LANG", "LC_ALL", "LC_CTYPE", "TZ")
@@ -50,14 +50,10 @@ def install(state: StateDirectory) -> Runtime:
     with state.errors():
         if not directory.exists():
             temporary = Path(tempfile.mkdtemp(prefix=".new-", dir=state.runtime))
-            for path, content in files.items():
-                target = temporary / path
-                target.parent.mkdir(parents=True, exist_ok=True)
-                target.write_bytes(content)
-            # Otherwise the first replicas would all compile the modules at once.
-            compileall.compile_dir(
-                temporary, quiet=2, invalidation_mode=PycInvalidationMode.UNCHECKED_HASH
-            )
+            for name, source in runtime_paths().items():
+                _copy_module(source, files[name], temporary / name)
+            # Otherwise the first replicas would all compile the remaining modules at once.
+            compileall.compile_dir(temporary, quiet=2)
             for link in _zmq():
                 (temporary / link.name).symlink_to(link)
             temporary.replace(directory)
@@ -65,6 +61,20 @@ def install(state: StateDirectory) -> Runtime:
             if other != directory:
                 remove_tree(other)
     return Runtime(version, directory)
+
+
+def _copy_module(source: Path, content: bytes, target: Path) -> None:
+    """Write a file of the runtime, with the installation's compiled file if there is one.
+
+    Compiling all modules would add 0.2 s to each `funker run`.
+    """
+    target.parent.mkdir(parents=True, exist_ok=True)
+    target.write_bytes(content)
+    # A compiled file is valid for a source of one size and age.
+    os.utime(target, ns=(source.stat().st_mtime_ns,) * 2)
+    with contextlib.suppress(OSError):
+        (target.parent / "__pycache__").mkdir(exist_ok=True)
+        shutil.copyfile(cache_from_source(str(source)), cache_from_source(str(target)))
 
 
 def environment(runtime: Runtime, interpreter: str, environ: Mapping[str, str]) -> dict[str, str]:

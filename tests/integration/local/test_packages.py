@@ -223,7 +223,7 @@ WORKSPACE = {
             {},
             marks=pytest.mark.release,
         ),
-        ({}, "workspace:*", {"pnpm-workspace.yaml": "packages:\n  - packages/*\n"}),
+        in_release({}, "workspace:*", {"pnpm-workspace.yaml": "packages:\n  - packages/*\n"}),
     ],
     ids=["npm", "yarn", "yarn-berry", "pnpm"],
 )

@@ -24,7 +24,7 @@ def handle():
 
 
 class Callers:
-    """Threads that call `add` without a pause, until the block ends."""
+    """Threads that call `add` fifty times a second, until the block ends."""
 
     def __init__(self, machine: Any, threads: int) -> None:
         self._machine = machine
@@ -34,7 +34,7 @@ class Callers:
         self.longest_s = 0.0
 
     def _call(self) -> None:
-        while not self._ended.is_set():
+        while not self._ended.wait(0.02):
             started = time.monotonic()
             self.answers.append(self._machine.call())
             self.longest_s = max(self.longest_s, time.monotonic() - started)

@@ -57,6 +57,7 @@ def told() -> Iterator[Told]:
         yield Told(machine, port, made["token"])
 
 
+@pytest.mark.release
 def test_a_full_disk_is_told_of(told: Told) -> None:
     machine = told.machine
     machine.deploy(ADD, isolation="process")

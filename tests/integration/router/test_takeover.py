@@ -122,7 +122,7 @@ def busy_cores() -> Iterator[None]:
             hog.wait()
 
 
-@pytest.mark.parametrize("seconds", [5, in_release(300)])
+@pytest.mark.parametrize("seconds", [2, in_release(300)])
 def test_no_standby_takes_over_while_all_cores_are_busy(routers: Routers, seconds: int) -> None:
     first = routers.start(2)
     assert first.says(SERVES)

@@ -15,7 +15,7 @@ def place(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     """A value of FUNKER_STORE."""
     if request.param == "sqlite":
         return str(tmp_path / "jobs.db")
-    url: str = request.getfixturevalue("postgres").database()
+    url: str = request.getfixturevalue("postgres").schema()
     return url
 
 
