@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import io
 import os
 import select
-from pathlib import Path
 
 #: The environment variable that marks a test's processes and their descendants.
 TOKEN = "FUNKER_TEST_TOKEN"
@@ -27,13 +27,19 @@ def is_gone(pid: int, within: float = PATIENCE) -> bool:
 
 def bearers(token: str) -> list[int]:
     """Return the processes with this token in their environment."""
-    found = []
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdecimal():
-            try:
-                environ = (entry / "environ").read_bytes()
-            except OSError:  # the process has just ended, or belongs to another user
-                continue
-            if f"{TOKEN}={token}".encode() in environ.split(b"\0"):
-                found.append(int(entry.name))
-    return found
+    return processes_with(f"{TOKEN}={token}\0".encode())
+
+
+def processes_with(needle: bytes) -> list[int]:
+    """Return all other running processes with this text in their environment."""
+    # Most tests end with this search. `pathlib` would take three times as long.
+    others = {int(name) for name in os.listdir("/proc") if name.isdecimal()} - {os.getpid()}  # noqa: PTH208
+    return [pid for pid in sorted(others) if needle in _environ(pid)]
+
+
+def _environ(pid: int) -> bytes:
+    try:
+        with io.FileIO(f"/proc/{pid}/environ") as file:
+            return file.readall()
+    except OSError:  # the process has ended, or belongs to another user
+        return b""

@@ -87,6 +87,7 @@ def test_a_new_version_gets_its_share_and_then_all_calls_or_none(
         assert function(act="variables", names=["FILE"]) == {"FILE": "/proc/version"}
 
 
+@pytest.mark.mostly_shared
 def test_a_version_that_is_tried_doesnt_take_the_place_of_a_removed_function(platform: Any) -> None:
     name, backend = platform.name(), platform.backend
     platform.deploy(name, isolation="process")

@@ -171,7 +171,7 @@ def test_a_deploy_under_load_loses_no_call_and_none_gets_the_old_version_afterwa
     platform: Any, background: Background
 ) -> None:
     function = platform.deployed(replicas=2, env={"VERSION": "1"})
-    with load(function, background) as answers:
+    with load(function, background, callers=2) as answers:
         until_more(answers, 2)
         platform.deploy(function.name, replicas=2, env={"VERSION": "2"})
         until_more(answers, 4)

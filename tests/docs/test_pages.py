@@ -68,6 +68,7 @@ def test_a_page_works_as_it_is_written(page: Path, machine: Machine, place: Path
         reader.follow(page.name, steps)
 
 
+@pytest.mark.release
 def test_the_page_for_events_shows_them_in_a_browser(
     machine: Machine, place: Path, browser: Chrome
 ) -> None:

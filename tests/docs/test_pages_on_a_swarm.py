@@ -41,10 +41,8 @@ def funker(engine: docker.DockerClient) -> Iterator[Funker]:  # noqa: F811
     """A controller for all sections, on an engine where the manual's names are free."""
     if "FUNKER_LAB_DIR" not in os.environ:
         pytest.skip("functions have the names that people give them, which others here may have")
-    funker = Funker({**os.environ, "FUNKER_BACKEND": "swarm"})
-    funker.ok("up", "--reset")
-    yield funker
-    kept_controller.leave()
+    with kept_controller.running():
+        yield Funker({**os.environ, "FUNKER_BACKEND": "swarm"})
 
 
 @pytest.fixture

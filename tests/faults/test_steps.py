@@ -18,7 +18,7 @@ from tests.faults.ground import JOBS, PATIENCE, PROGRAM, ROUTER, Ground
 from tests.faults.test_jobs import jobs_of, place  # noqa: F401 - a fixture
 
 STEPS = 8
-NUMBER, KILLS = (200, 60) if IS_RELEASE else (40, 8)
+NUMBER, KILLS = (200, 60) if IS_RELEASE else (24, 8)
 HANDLER = f"""
 import time
 import funker

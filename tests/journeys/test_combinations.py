@@ -155,8 +155,8 @@ NUMBERS = iter(range(10**9))
 WAYS = (by_python, by_command, by_http, by_job, by_event)
 
 
-#: What every test run tries: all ways with the first function, and all functions in one way.
-ALWAYS = {(ROWS[0], way) for way in WAYS} | {*zip(ROWS, WAYS * 2, strict=False)}
+#: What every test run tries: all ways with one function, and all functions in one way.
+ALWAYS = {("python-process", way) for way in WAYS} | {*zip(ROWS, WAYS * 2, strict=False)}
 
 
 @pytest.mark.parametrize(

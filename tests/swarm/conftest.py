@@ -6,7 +6,6 @@ here is skipped with the reason, or fails with CI=true.
 
 from __future__ import annotations
 
-import functools
 import gc
 import itertools
 import json
@@ -31,7 +30,6 @@ from docker.models.containers import Container
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine import connect
 from tests.cluster import Cluster, another_lab
-from tests.ports import free_port
 from tests.swarm import kept_controller
 
 if TYPE_CHECKING:
@@ -42,8 +40,6 @@ ROOT = Path(__file__).resolve().parents[2]
 RUN = secrets.token_hex(3)
 #: Seconds to wait for an engine. A removal may take as long as a container's grace period.
 API_TIMEOUT = 120
-#: The host name of the page, with `control_plane`.
-PAGE_HOST = "funker.example.com"
 
 Names = Callable[..., str]
 
@@ -229,21 +225,16 @@ def docker_command() -> Callable[..., None]:
 
 
 @pytest.fixture(scope="module")
-def control_plane(engine: docker.DockerClient, funker: Funker) -> Iterator[str]:
+def control_plane(engine: docker.DockerClient) -> Iterator[str]:
     """Run the controller during the tests of this module, and yield the URL of its gateway.
 
     Functions deployed meanwhile have its key, and their calls go through the router. So a module
     with this fixture can't test direct calls.
     """
-    funker.ok("up", "--reset", "--http", str(_gateway_port()), "--page-host", PAGE_HOST)
-    with closing(connect()) as connection:
-        address = Swarm(connection).gateway()
-    yield f"http://{address}"
-    kept_controller.leave()
+    with kept_controller.running(), closing(connect()) as connection:
+        yield f"http://{Swarm(connection).gateway()}"
 
 
-#: The same port for all modules, because another port would restart the gateway.
-_gateway_port = functools.cache(free_port)
 #: Names have leading zeros, because the engine's name filters match prefixes.
 _numbers = itertools.count(1)
 

@@ -6,14 +6,22 @@ mark `controller`. All other tests begin without a controller.
 
 from __future__ import annotations
 
+import contextlib
+import functools
+import os
+from collections.abc import Iterator
+
 import pytest
 
 from tests.command_line import Funker
+from tests.ports import free_port
 
+#: The host name of the controller's page.
+PAGE_HOST = "funker.example.com"
+#: The same port for all tests, because another port would restart the gateway.
+_port = functools.cache(free_port)
 #: Whether the next test of this process has the mark.
 _is_wanted = False
-#: Whether the running controller is one that tests have left.
-is_kept = False
 
 
 def before_teardown(next_test: pytest.Item | None) -> None:
@@ -21,10 +29,12 @@ def before_teardown(next_test: pytest.Item | None) -> None:
     _is_wanted = bool(next_test and next_test.get_closest_marker("controller"))
 
 
-def leave() -> None:
-    """Remove the controller, unless the next test can use it."""
-    global is_kept
-    is_kept = _is_wanted
-    if not is_kept:
-        down = Funker().ok("--backend", "swarm", "down", "-y")
+@contextlib.contextmanager
+def running() -> Iterator[None]:
+    """Run the controller during the block, and afterwards if the next test can use it."""
+    funker = Funker({**os.environ, "FUNKER_BACKEND": "swarm"})
+    funker.ok("up", "--reset", "--http", str(_port()), "--page-host", PAGE_HOST)
+    yield
+    if not _is_wanted:
+        down = funker.ok("down", "-y")
         assert "the keys stay" not in f"{down}", "later functions would take no direct calls"

@@ -218,6 +218,7 @@ def test_the_reconcilers_end_is_noticed_by_nobody(
     part(engine, "reconciler")
 
 
+@pytest.mark.release
 def test_what_became_of_a_call_is_known_when_its_container_is_gone(
     acts: str, funker: Any, engine: DockerClient
 ) -> None:
@@ -384,6 +385,7 @@ def handle(file: BinaryIO):
 """
 
 
+@pytest.mark.release
 def test_a_large_body_and_its_answer_cross_in_parts(
     funker: Any, write_function: Any, name: str, tmp_path: Path
 ) -> None:

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).resolve().parents[2]
 #: Seconds until a test gives up waiting.
 PATIENCE = 60.0
+#: Seconds between two questions. Each starts a process, which slows the awaited deploy down.
+PAUSE_S = 1.5
 
 #: Calls `funker.fleet` from the reconciler's container, with the router's own key, which may call
 #: `funker.*`.
@@ -99,6 +101,7 @@ def test_a_deployer_needs_no_engine(
     give_up = time.monotonic() + PATIENCE
     while "deploy" in (function := _of(name, ask("ls"))).get("problem", "deploy"):
         assert time.monotonic() < give_up, function
+        time.sleep(PAUSE_S)
     assert (function["secrets"], function["limits"]["memory"]) == ([secret], 64 << 20)
     assert funker.ok("call", name, "x=1", "y=2").stdout == "3\n"
     assert ask("inspect", name=name)["config"]["settings"]["timeout"] == 60
@@ -130,6 +133,7 @@ def test_an_image_made_for_openfaas_is_deployed_by_a_call(
     while problem := ask("inspect", name=name)["problem"]:
         assert "under way" in problem
         assert time.monotonic() < give_up
+        time.sleep(PAUSE_S)
     assert funker.ok("call", name, "--data", "Ada").stdout.strip() == "Hello, Ada!"
     assert ask("inspect", name=name)["image"] == image
 
@@ -152,6 +156,7 @@ def test_a_secret_is_changed_while_a_function_holds_it(
     while (answer := funker.ok("call", name, "-o", "json").json) != "new":
         assert answer == "old"
         assert time.monotonic() < give_up
+        time.sleep(PAUSE_S)
     assert [each for each in ask("secrets") if each == secret] == [secret]
     assert ask("inspect", name=name)["secrets"] == [secret]
 

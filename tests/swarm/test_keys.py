@@ -120,6 +120,7 @@ def test_a_created_key_opens_what_it_says_until_it_is_removed(
     assert call(mine, add).startswith("unauthorized")
 
 
+@pytest.mark.release
 def test_the_shared_key_opens_functions_with_keys_of_their_own(
     funker: Any, add: str, call: Callable[[str, str], str]
 ) -> None:

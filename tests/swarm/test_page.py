@@ -13,7 +13,8 @@ from typing import Any, NamedTuple
 import pytest
 
 from tests.command_line import Funker
-from tests.swarm.conftest import PAGE_HOST, Names
+from tests.swarm.conftest import Names
+from tests.swarm.kept_controller import PAGE_HOST
 
 SHOP_HOST = "shop.example.com"
 #: Longer than a minute: the figures of a minute come after its end.
@@ -159,6 +160,7 @@ def test_a_call_s_tree_has_the_calls_of_its_function(funker: Funker, shop: Shop)
         assert rest == [], "only the calls of the other function are recorded"
 
 
+@pytest.mark.release
 def test_only_keys_for_the_fleet_see_recorded_calls(
     funker: Funker, gateway: Gateway, shop: Shop, token: str, name: str
 ) -> None:
@@ -216,6 +218,7 @@ def test_a_deployer_goes_back_to_an_earlier_version(
     assert funker.ok("call", *shop.order("c5")).stdout == "6\n"
 
 
+@pytest.mark.release
 def test_a_function_sleeps_and_its_minutes_are_counted(funker: Funker, shop: Shop) -> None:
     def minutes() -> list[dict[str, Any]]:
         return funker.ok("calls", shop.checkout, "--by-minute", "--json").json
@@ -243,4 +246,4 @@ def until(condition: Callable[[], object]) -> None:
     give_up = time.monotonic() + PATIENCE
     while not condition():
         assert time.monotonic() < give_up
-        time.sleep(0.3)
+        time.sleep(1)

@@ -145,11 +145,14 @@ def test_comments_keep_a_quiet_event_stream_open(
     query = f"kind={kind}&until={go}"
     connection.request("GET", f"/function/parts?{query}", headers={"Accept": "text/event-stream"})
     response = connection.getresponse()
+    # On a busy machine, comments may come before and after any part.
+    while b"part 0" not in response.readline():
+        pass
     while response.readline() != b":\n":
         pass
     assert response.readline() == b":\n"
     go.touch()
-    assert response.read().lstrip(b":\n") == last
+    assert response.read().replace(b":\n", b"") == last
     connection.close()
 
 

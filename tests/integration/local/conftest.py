@@ -29,6 +29,7 @@ from funker.rpc.call_encoding import decode_value, encode_value, invoke
 from funker.rpc.errors import CallError
 from funker.spec import FunctionSpec
 from tests.command_line import FUNKER, Finished, Funker
+from tests.processes import processes_with
 
 #: Seconds until a test fails. Nothing here takes nearly as long.
 PATIENCE = 90.0
@@ -255,22 +256,6 @@ class Command:
                 kill(pid)
         for process in self._started:
             process.wait()
-
-
-def processes_with(needle: bytes) -> list[int]:
-    """Return all other processes with this text in their environment."""
-    found = []
-    for entry in Path("/proc").iterdir():
-        if not entry.name.isdecimal() or int(entry.name) == os.getpid():
-            continue
-        try:
-            environ = (entry / "environ").read_bytes()
-            state = (entry / "stat").read_text().rpartition(")")[2].split()[0]
-        except OSError:  # the process has just ended
-            continue
-        if needle in environ and state != "Z":
-            found.append(int(entry.name))
-    return found
 
 
 def kill(pid: int) -> None:

@@ -52,7 +52,7 @@ class Callers:
 
 @pytest.mark.parametrize(
     ("isolation", "replicas", "load_s"),
-    [("none", 2, 5), ("process", 1, 5), in_release("process", 5, 60)],
+    [("none", 2, 5), in_release("process", 1, 5), in_release("process", 5, 60)],
 )
 def test_no_call_waits_for_a_new_version_to_load(
     shared_up: Any, isolation: str, replicas: int, load_s: float

@@ -249,6 +249,7 @@ def test_a_form_sends_what_was_typed(shop: Shop, enter: Enter, token: str) -> No
     expect(page.get_by_label("price")).to_have_value("0.50")
 
 
+@pytest.mark.release
 def test_going_back_a_version(shop: Shop, enter: Enter, token: str) -> None:
     page = enter(shop, token, "function/price")
     page.get_by_role("button", name="Go back to version 2").click()

@@ -1,0 +1,33 @@
+"""Builds the images of controller and runtime on the first engine, and copies them to the others.
+
+Arguments: the engines' addresses. A copy takes a seventh of the time of a build.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+from docker import DockerClient
+
+from funker.images import builder, controller_image
+from funker.images.source import read_source
+
+ADD = Path(__file__).resolve().parents[2] / "examples" / "add"
+
+
+def main(first: DockerClient, *others: DockerClient) -> None:
+    base = os.environ["FUNKER_BASE"]
+    add = builder.planned(read_source(ADD), docker=first, base=base)
+    builder.build_planned(add, docker=first)
+    # The base, too: its ID is part of the others' names, and differs from engine to engine.
+    names = [base, add.runtime.tag, controller_image.build(docker=first, base=base).tag]
+    saved = first.api.get(f"{first.api.base_url}/images/get", params={"names": names})
+    saved.raise_for_status()
+    for other in others:
+        other.images.load(saved.content)
+
+
+if __name__ == "__main__":
+    main(*(DockerClient(address, timeout=300) for address in sys.argv[1:]))
