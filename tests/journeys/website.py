@@ -22,7 +22,7 @@ from tests.effort import IS_RELEASE
 PATIENCE = 60.0
 CUSTOMERS = 8
 #: Between two orders of a customer. Without a pause, the customers take both cores.
-PAUSE_S = 0.0 if IS_RELEASE else 0.02
+PAUSE_S = 0.0 if IS_RELEASE else 0.05
 
 
 @dataclass(frozen=True)
@@ -160,7 +160,8 @@ class Customers:
 
 
 def until(condition: Callable[[], object], what: str) -> None:
-    give_up = time.monotonic() + PATIENCE
+    give_up, pause_s = time.monotonic() + PATIENCE, 0.01
     while not condition():
         assert time.monotonic() < give_up, f"never came: {what}"
-        time.sleep(0.01)
+        time.sleep(pause_s)
+        pause_s = min(1.2 * pause_s, 0.5)  # conditions that take long are often commands
