@@ -15,9 +15,9 @@ FUNKER_OWN_NAMES    a suffix, and names that mean functions with this suffix: `-
 
 from __future__ import annotations
 
-import functools
 import math
 import os
+import time
 from collections.abc import Mapping
 
 from funker.rpc.errors import FunkerError
@@ -64,11 +64,28 @@ def own_name(name: str, environ: Mapping[str, str] = os.environ) -> str:
     return name + suffix if name in names.split() else name
 
 
-@functools.cache  # constant, but each call asks
-def _known_service() -> str:
-    from funker.rpc import dns  # most callers have a variable, or run in no container
+class _KnownService:
+    """Asks Docker's DNS for the service of this container, more and more rarely until it is known.
 
-    return dns.own_service()
+    The engine names only healthy tasks, so a program's first call may be too early.
+    """
+
+    def __init__(self) -> None:
+        self._name = ""
+        self._ask_at = 0.0
+        self._pause_s = 0.05
+
+    def __call__(self) -> str:
+        if not self._name and time.monotonic() >= self._ask_at:
+            from funker.rpc import dns  # most callers have a variable
+
+            self._name = dns.own_service() or self._name  # another thread may have asked later
+            self._ask_at = time.monotonic() + self._pause_s
+            self._pause_s *= 2
+        return self._name
+
+
+_known_service = _KnownService()
 
 
 def _address(text: str, where: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -103,11 +104,27 @@ def test_a_caller_s_service_comes_from_a_variable_or_is_looked_up_once(
         return "shop_front.1.kx3v9.shop_default"
 
     monkeypatch.setattr(dns, "own_name", own_name)
-    caller_settings._known_service.cache_clear()
+    monkeypatch.setattr(caller_settings, "_known_service", caller_settings._KnownService())
     told = {"FUNKER_SERVICE": "shop_web", "FUNKER_FUNCTION": "shop_add"}
     assert own_service(told) == "shop_web"
     assert own_service({"FUNKER_FUNCTION": "shop_add"}) == "shop_add"
     assert not asked
     assert [own_service({}) for _ in range(3)] == ["shop_front"] * 3
     assert len(asked) == 1
-    caller_settings._known_service.cache_clear()
+
+
+def test_a_caller_that_has_no_name_yet_asks_again_but_not_for_each_call(monkeypatch):
+    asked = []
+
+    def named_after_ten_seconds():
+        asked.append(now)
+        return "shop_front" if now >= 10 else ""
+
+    monkeypatch.setattr(caller_settings, "_known_service", caller_settings._KnownService())
+    monkeypatch.setattr(dns, "own_service", named_after_ten_seconds)
+    monkeypatch.setattr(caller_settings, "time", SimpleNamespace(monotonic=lambda: now))
+    for tick in range(2000):
+        now = tick / 100
+        service = own_service({})
+    assert service == "shop_front"
+    assert len(asked) < 12
