@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import io
+import os
+import signal
+import socket
+import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any
 
@@ -13,6 +18,8 @@ import funker
 from funker.rpc.messages import BYTES, JSON, TEXT
 from funker_runtime.handlers import handler as handlers
 from funker_runtime.handlers.answer_encoding import TooLarge
+from funker_runtime.handlers.streamed_answer import deliver
+from funker_runtime.isolation.concurrent_calls import Stopped
 
 
 def whole(function: Callable[..., Any], limit: int = 1000) -> tuple[dict[str, Any], bytes]:
@@ -117,3 +124,31 @@ def test_an_exception_is_the_call_s() -> None:
 
     with pytest.raises(LookupError, match="no more"):
         whole(fails)
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # a stop only drops the stream's socket
+def test_the_stop_after_a_caller_has_left_doesnt_interrupt_the_generator_s_cleanup():
+    """The front closes the stream, and its stop takes another way, which may be slower."""
+    cleaned_up = []
+
+    def parts():
+        try:
+            yield b"first"
+            os.close(socket.recv_fds(front, 1000, 1)[1][0])
+            signal.setitimer(signal.ITIMER_REAL, 0.02)
+            yield b"second"
+        finally:
+            time.sleep(0.1)
+            cleaned_up.append(True)
+
+    def stop(*_):
+        raise Stopped
+
+    front, worker = socket.socketpair()
+    before = signal.signal(signal.SIGALRM, stop)
+    try:
+        with front, worker, contextlib.suppress(Stopped, BrokenPipeError):
+            deliver(parts(), {}, {"stream": True, "outlet": (worker, 0, 100)})
+    finally:
+        signal.signal(signal.SIGALRM, before)
+    assert cleaned_up
