@@ -77,6 +77,7 @@ def memory(report: Report, rig: Rig) -> None:
     (replica,) = rig.containers(FUNCTION)
     output: Any = replica.exec_run(["sh", "-c", _SIZES]).output
     sizes = output.decode()
+    assert "Pss:" in sizes, f"found no process of the replica: {sizes}"
     pss = sum(int(size) for size in re.findall(r"^Pss: +(\d+) kB", sizes, re.MULTILINE)) / 1024
     rss = sum(int(size) for size in re.findall(r"^Rss: +(\d+) kB", sizes, re.MULTILINE)) / 1024
     report.add(
@@ -85,10 +86,10 @@ def memory(report: Report, rig: Rig) -> None:
     report.add("idle replica, RSS of front and worker (shared pages twice)", rss, "MB")
 
 
-#: Leaves out the shell itself, whose command line doesn't begin with python3.
+#: Leaves out the shell itself, whose command line doesn't begin with a path.
 _SIZES = """
 for process in /proc/[0-9]*; do
-    case $(tr '\\0' ' ' < $process/cmdline) in python3*) cat $process/smaps_rollup ;; esac
+    case $(tr '\\0' ' ' < $process/cmdline) in /*/python3*) cat $process/smaps_rollup ;; esac
 done
 """
 
