@@ -60,7 +60,7 @@ class Postgres:
         return f"postgresql://funker@/{name}?host={self._directory}"
 
     def schema(self) -> str:
-        """Create an empty schema, and return the URL. This is ten times as fast as `database`.
+        """Create an empty schema, and return the URL. This is quicker than `database`.
 
         All schemas share the locks and messages of one database.
         """

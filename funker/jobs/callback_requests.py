@@ -42,7 +42,7 @@ class CallbackSender:
 
     @functools.cached_property
     def _tls(self) -> ssl.SSLContext:
-        """Made for the first callback over HTTPS: reading the authorities takes 25 ms."""
+        """Made for the first callback over HTTPS: reading the authorities delays a start."""
         return ssl.create_default_context()
 
     async def __call__(self, call: Call) -> None:

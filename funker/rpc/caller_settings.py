@@ -73,15 +73,17 @@ class _KnownService:
     def __init__(self) -> None:
         self._name = ""
         self._ask_at = 0.0
-        self._pause_s = 0.05
+        self._first_at: float | None = None
 
     def __call__(self) -> str:
         if not self._name and time.monotonic() >= self._ask_at:
             from funker.rpc import dns  # most callers have a variable
 
             self._name = dns.own_service() or self._name  # another thread may have asked later
-            self._ask_at = time.monotonic() + self._pause_s
-            self._pause_s *= 2
+            now = time.monotonic()
+            if self._first_at is None:
+                self._first_at = now
+            self._ask_at = now + max(now - self._first_at, dns.AGAIN_S)
         return self._name
 
 

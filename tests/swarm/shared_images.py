@@ -1,6 +1,6 @@
 """Builds the images of controller and runtime on the first engine, and copies them to the others.
 
-Arguments: the engines' addresses. A copy takes a seventh of the time of a build.
+Arguments: the engines' addresses.
 """
 
 from __future__ import annotations

@@ -66,7 +66,7 @@ def install(state: StateDirectory) -> Runtime:
 def _copy_module(source: Path, content: bytes, target: Path) -> None:
     """Write a file of the runtime, with the installation's compiled file if there is one.
 
-    Compiling all modules would add 0.2 s to each `funker run`.
+    Compiling all modules would delay each `funker run`.
     """
     target.parent.mkdir(parents=True, exist_ok=True)
     target.write_bytes(content)

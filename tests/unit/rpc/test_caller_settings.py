@@ -123,8 +123,8 @@ def test_a_caller_that_has_no_name_yet_asks_again_but_not_for_each_call(monkeypa
     monkeypatch.setattr(caller_settings, "_known_service", caller_settings._KnownService())
     monkeypatch.setattr(dns, "own_service", named_after_ten_seconds)
     monkeypatch.setattr(caller_settings, "time", SimpleNamespace(monotonic=lambda: now))
-    for tick in range(2000):
+    for tick in range(2100):
         now = tick / 100
         service = own_service({})
     assert service == "shop_front"
-    assert len(asked) < 12
+    assert len(asked) < 15
