@@ -49,12 +49,13 @@ class Told(NamedTuple):
 def web() -> Iterator[tuple[str, queue.Queue[Told]]]:
     """A server for callbacks, which answers the first with an error: the URL and the requests."""
     told: queue.Queue[Told] = queue.Queue()
+    statuses = iter([503])
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = self.rfile.read(int(self.headers["Content-Length"]))
             told.put(Told(self.path, self.headers, body))
-            self.send_response(503 if told.qsize() == 1 else 204)
+            self.send_response(next(statuses, 204))
             self.end_headers()
 
         def log_message(self, *_: object) -> None:

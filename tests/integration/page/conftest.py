@@ -47,17 +47,25 @@ def chromium() -> Iterator[Browser]:
 Visit = Callable[..., Page]
 
 
+class Console(list[str]):
+    """What the browser says in its console."""
+
+    #: Statuses that the test expects. A page asks again and again, also after the test's last line.
+    refused: tuple[int, ...] = ()
+
+
 @pytest.fixture
-def console() -> Iterator[list[str]]:
-    """What the browser says in its console, which must be empty in the end."""
-    said: list[str] = []
+def console() -> Iterator[Console]:
+    """The console, which must have only expected lines in the end."""
+    said = Console()
     yield said
-    # Chromium repeats this whenever another test's engine adds a network to the machine.
-    assert [line for line in said if "ERR_NETWORK_CHANGED" not in line] == []
+    # Chromium repeats the first whenever another test's engine adds a network to the machine.
+    expected = ["ERR_NETWORK_CHANGED", *(f"with a status of {each}" for each in said.refused)]
+    assert [line for line in said if not any(text in line for text in expected)] == []
 
 
 @pytest.fixture
-def visit(chromium: Browser, console: list[str]) -> Iterator[Visit]:
+def visit(chromium: Browser, console: Console) -> Iterator[Visit]:
     """Opens an address in a new profile."""
     contexts = []
 

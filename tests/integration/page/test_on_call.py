@@ -11,9 +11,9 @@ from urllib.parse import parse_qsl
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.integration.page.conftest import ALL, Visit
+from tests.integration.page.conftest import ALL, Console, Visit
 from tests.integration.page.shop import INVOICE, ORDER, Shop
-from tests.integration.page.test_page import Enter, refused
+from tests.integration.page.test_page import Enter
 
 
 @pytest.fixture(scope="module")
@@ -291,8 +291,8 @@ def test_functions_that_nobody_calls_are_found(shop: Shop, enter: Enter, token: 
     ],
 )
 def test_a_broken_link_says_so(
-    shop: Shop, enter: Enter, token: str, console: list[str], route: str, says: str
+    shop: Shop, enter: Enter, token: str, console: Console, route: str, says: str
 ) -> None:
     page = enter(shop, token, route)
     expect(page.get_by_role("alert")).to_contain_text(says)  # and no alert about the connection
-    refused(console, 404, 500)
+    console.refused = (404, 500)

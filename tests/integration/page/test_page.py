@@ -10,7 +10,7 @@ from playwright.sync_api import Page, expect
 
 from tests.effort import in_release
 from tests.integration.jobs.test_store_faults import full_disk
-from tests.integration.page.conftest import ALL, Visit
+from tests.integration.page.conftest import ALL, Console, Visit
 from tests.integration.page.shop import INVOICE, Shop
 
 Enter = Callable[..., Page]
@@ -19,13 +19,6 @@ Enter = Callable[..., Page]
 @pytest.fixture(scope="module")
 def token(shop: Shop) -> str:
     return shop.token("ann", *ALL)
-
-
-def refused(console: list[str], *statuses: int) -> None:
-    """Take the browser's own words about refused requests out of the console."""
-    numbers = "|".join(map(str, statuses))
-    is_expected = re.compile(f"Failed to load resource: .* status of ({numbers})").match
-    console[:] = [line for line in console if not is_expected(line)]
 
 
 def row(page: Page, name: str) -> str:
@@ -100,7 +93,7 @@ def test_a_failed_job_is_tried_again(shop: Shop, enter: Enter, token: str) -> No
 
 
 def test_a_key_with_few_rights_sees_little_and_is_offered_no_more(
-    shop: Shop, enter: Enter, console: list[str]
+    shop: Shop, enter: Enter, console: Console
 ) -> None:
     page = enter(shop, shop.token("joe", "checkout"))
     expect(page.get_by_role("link", name="checkout")).to_be_visible()
@@ -125,7 +118,7 @@ def test_a_key_with_few_rights_sees_little_and_is_offered_no_more(
         )
         assert status == 403, function
     expect(page.get_by_role("alert")).to_be_visible()
-    refused(console, 404, 403)
+    console.refused = (404, 403)
 
 
 def test_a_key_runs_only_schedules_of_its_functions(shop: Shop, enter: Enter) -> None:
@@ -194,7 +187,7 @@ def test_axe_finds_nothing(
 
 
 def test_a_code_signs_in_once(
-    shop: Shop, visit: Visit, axe: Callable[[Page], list[str]], console: list[str]
+    shop: Shop, visit: Visit, axe: Callable[[Page], list[str]], console: Console
 ) -> None:
     address = shop.machine.funker.ok("open").stdout.strip()
     page = visit(address)
@@ -212,19 +205,19 @@ def test_a_code_signs_in_once(
     again = visit(address, bypass_csp=True)
     expect(again.get_by_role("alert")).to_contain_text("this address has been used")
     assert axe(again) == []
-    refused(console, 403)
+    console.refused = (403,)
 
 
 @pytest.mark.parametrize("route", ["", in_release("jobs"), in_release("nodes")])
 def test_a_removed_key_ends_the_session(
-    shop: Shop, enter: Enter, console: list[str], route: str
+    shop: Shop, enter: Enter, console: Console, route: str
 ) -> None:
     page = enter(shop, shop.token("zoe", *ALL), route)
     page.get_by_role("heading", level=1).wait_for()
     shop.machine.funker.ok("keys", "rm", "zoe")
     expect(page.get_by_role("alert")).to_contain_text("no longer valid")
     expect(page.get_by_role("button", name="Sign in")).to_be_visible()
-    refused(console, 403)
+    console.refused = (403,)
 
 
 def test_a_form_sends_what_was_typed(shop: Shop, enter: Enter, token: str) -> None:
