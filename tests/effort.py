@@ -19,6 +19,11 @@ def tries(number: int) -> int:
     return number if IS_RELEASE else max(1, number // 10)
 
 
+def pause(seconds: float) -> float:
+    """Return the seconds between two calls of a load. For a release, loads don't pause."""
+    return 0.0 if IS_RELEASE else seconds
+
+
 def in_release(*values: object) -> object:
     """Return a test's parameter for releases only."""
     return pytest.param(*values, marks=pytest.mark.release)

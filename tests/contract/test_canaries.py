@@ -19,7 +19,7 @@ from funker.reconciler.commands import ReleaseCanary
 from funker.rpc.errors import FunctionError
 from funker.spec.canary import as_canary
 from funker.spec.version_history import About
-from tests.effort import in_release
+from tests.effort import in_release, pause
 
 PATIENCE = 90.0
 
@@ -53,7 +53,7 @@ def test_a_new_version_gets_its_share_and_then_all_calls_or_none(
     stop = threading.Event()
 
     def call() -> None:
-        while not stop.wait(0.02):
+        while not stop.wait(pause(0.02)):
             try:
                 answer = function(act="read", variable="FILE", path="")
             except FunctionError:

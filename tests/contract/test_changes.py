@@ -15,6 +15,7 @@ from funker.backends.errors import DeployFailed, NoPolicy
 from funker.rpc import errors
 from funker.rpc.status import CallRecord
 from funker.spec import CallPolicy, ScalePolicy
+from tests.effort import pause
 
 Background = Callable[..., Future[Any]]
 
@@ -26,7 +27,7 @@ def load(function: Any, background: Background, callers: int = 3) -> Iterator[li
     stop = threading.Event()
 
     def call() -> None:
-        while not stop.wait(0.05):
+        while not stop.wait(pause(0.05)):
             answers.append(function(act="variables", names=["VERSION"])["VERSION"])
 
     calling = [background(call) for _ in range(callers)]

@@ -16,13 +16,13 @@ from typing import IO, Any
 
 from websockets.sync.client import ClientConnection, connect
 
-from tests.effort import IS_RELEASE
+from tests.effort import pause
 
 #: Seconds until a test fails. Nothing here takes nearly as long.
 PATIENCE = 60.0
 CUSTOMERS = 8
 #: Between two orders of a customer. Without a pause, the customers take both cores.
-PAUSE_S = 0.0 if IS_RELEASE else 0.05
+PAUSE_S = pause(0.05)
 
 
 @dataclass(frozen=True)

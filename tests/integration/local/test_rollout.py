@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from funker.spec.scale_policy import STARTS_PER_CORE
-from tests.effort import in_release
+from tests.effort import in_release, pause
 
 LOADS = """
 import time
@@ -24,7 +24,7 @@ def handle():
 
 
 class Callers:
-    """Threads that call `add` fifty times a second, until the block ends."""
+    """Threads that call `add` again and again, until the block ends."""
 
     def __init__(self, machine: Any, threads: int) -> None:
         self._machine = machine
@@ -34,7 +34,7 @@ class Callers:
         self.longest_s = 0.0
 
     def _call(self) -> None:
-        while not self._ended.wait(0.02):
+        while not self._ended.wait(pause(0.02)):
             started = time.monotonic()
             self.answers.append(self._machine.call())
             self.longest_s = max(self.longest_s, time.monotonic() - started)

@@ -59,9 +59,10 @@ def console() -> Iterator[Console]:
     """The console, which must have only expected lines in the end."""
     said = Console()
     yield said
-    # Chromium repeats the first whenever another test's engine adds a network to the machine.
-    expected = ["ERR_NETWORK_CHANGED", *(f"with a status of {each}" for each in said.refused)]
-    assert [line for line in said if not any(text in line for text in expected)] == []
+    expected = [f"Failed to load resource: .* status of {each}" for each in said.refused]
+    others = [line for line in said if not any(re.match(each, line) for each in expected)]
+    # Chromium repeats this whenever another test's engine adds a network to the machine.
+    assert [line for line in others if "ERR_NETWORK_CHANGED" not in line] == []
 
 
 @pytest.fixture
