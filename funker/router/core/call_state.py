@@ -225,7 +225,13 @@ class CallStates:
 
     def on_cancel(self, peer: bytes, id: str, now: float) -> None:
         call = self._open.get(id)
-        if call is None or call.cancelled:
+        if call is None:
+            # The caller has cancelled the call during a change of routers, and sends it no more.
+            holder = self._replicas.orphan_holder(id)
+            if holder is not None and self._access.may_see(peer, "", holder.function):
+                self.actions.append(Send(holder.peer, Cancel(id=id)))
+            return
+        if call.cancelled:
             return
         if not self._access.is_same_owner(peer, call.caller.peer):
             self._access.refused += 1

@@ -21,6 +21,8 @@ Invariants:
 - SIGTERM never interrupts a call: the replica is LEAVING only after all running calls and held
   outcomes. Without a router at that moment, the replica waits for the next router for a while, and
   reports its calls: all others from the last router never arrived, and haven't run.
+- A visit has no time limit, and its end may get lost. So the replica keeps reminding router and
+  gateway of each visit. After SIGTERM, the replica ends its visits itself if no router can.
 """
 
 from __future__ import annotations
@@ -68,6 +70,7 @@ from funker_runtime.replica_events import (
     Received,
     Reconnect,
     RouterConnected,
+    RouterRefused,
     Send,
     Terminate,
     Tick,
@@ -201,6 +204,8 @@ class Replica:
                 self._router.connected(now)
                 self._announce(now)
                 self._send(ROUTER, self._router.ping(now))
+            case RouterRefused():
+                self._router.refused()
             case PeerDisconnected(peer):
                 self._on_gone(peer, now)
             case LoadFailed() if self._stage is State.BOOT:
@@ -275,6 +280,8 @@ class Replica:
             case Pong() if peer == ROUTER:
                 if self._router.note_pong(message, now):
                     self._announce(now)
+            case Error(code="unauthorized", id=None) if peer == ROUTER:  # the answer to a READY
+                self._router.refused()
             case Ping(number=number):
                 if self.state is State.IDLE:
                     self._peers.note(peer, now)
@@ -650,7 +657,8 @@ class Replica:
     def _on_time_of(self, run: Run, now: float) -> None:
         if now < run.due():
             return
-        gone = now >= run.give_up_at()
+        is_stranded = run.call.visit and self._closed and self._router.is_gone(now)
+        gone = is_stranded or now >= run.give_up_at()
         if run.is_undecided and now >= run.overdue_at:
             self._stop_call(run, run.overdue(), now)
         if run.is_undecided and gone:
@@ -661,6 +669,9 @@ class Replica:
         if now >= run.accept_at:
             run.accept_at = NEVER
             self._send(ROUTER, self._identity.accept(run.call.id))
+        if run.is_undecided and now >= run.remind_at:
+            run.remind_at = now + HOLD_S
+            self._ask_for_body(run, again=True)
         if run.verdict is not None and run.outcome is None and now >= run.verdict_by:
             self._finish(run, run.verdict, now)
         if run.outcome is not None and (gone or now >= run.hold_until):

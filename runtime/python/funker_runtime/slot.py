@@ -54,8 +54,8 @@ class Run:
 
     __slots__ = (
         "accept_at", "body", "call", "caller", "caller_gone_at", "deadline_at", "give_back_at",
-        "hold_until", "is_streamed", "next_beat", "outcome", "overdue_at", "room", "silence",
-        "slot", "started_at", "stream", "timeout", "verdict", "verdict_by",
+        "hold_until", "is_streamed", "next_beat", "outcome", "overdue_at", "remind_at", "room",
+        "silence", "slot", "started_at", "stream", "timeout", "verdict", "verdict_by",
     )  # fmt: skip
 
     def __init__(
@@ -91,6 +91,8 @@ class Run:
         #: The streamed body, and how far the replica has asked for it.
         self.body: Inflow | None = None
         self.room = 0
+        #: When to ask again for the end of a visit's body. The next beat is soon enough.
+        self.remind_at = NEVER
 
     @property
     def is_undecided(self) -> bool:
@@ -109,6 +111,8 @@ class Run:
         self.accept_at, self.is_streamed = NEVER, True
         if self.call.visit:  # the gateway limits each request instead
             self.overdue_at = NEVER
+            if self.body is not None:
+                self.remind_at = now + HOLD_S
             return
         self.silence = max(self.timeout, HOLD_S) if self._awaits_caller else self.timeout
         self.overdue_at = now + self.silence

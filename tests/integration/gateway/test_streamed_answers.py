@@ -239,26 +239,28 @@ def test_a_handler_can_stream_a_body_of_any_size(
         assert (refused.status, refused.json()["error"]) == (413, "payload_too_large")
 
 
-def test_a_disconnect_during_an_upload_cancels_the_call(
-    gateway: Gateway, function: Callable[..., Served], news: News
+@pytest.mark.parametrize("slots", ["1", "4"])
+def test_a_disconnect_during_an_upload_cancels_the_call_and_lets_it_clean_up(
+    gateway: Gateway, function: Callable[..., Served], news: News, slots: str
 ) -> None:
     code = """
+        import time
         from typing import BinaryIO
         from news import tell
 
         def handle(file: BinaryIO):
-            tell("began")
             try:
+                tell("began")
                 tell(f"read {len(file.read())}")
-            except Exception as error:
-                tell(type(error).__name__)
+            finally:
+                time.sleep(0.02)
+                tell("cleaned up")
     """
-    function(code, name="read", FUNKER_ISOLATION="none")
+    function(code, name="read", FUNKER_ISOLATION="none", FUNKER_SLOTS=slots)
     with socket.create_connection(("127.0.0.1", gateway.port)) as client:
         head = b"POST /function/read HTTP/1.1\r\nhost: x\r\ncontent-length: 30000000\r\n\r\n"
         client.sendall(head + b"x" * 1_000_000)
         assert news.wait() == "began"
+    assert news.wait() == "cleaned up"
     assert gateway("/function/read", b"four").status == 200
-    told = [news.wait(), news.wait()]
-    assert "read 1000000" not in told
-    assert told[-1] == "read 4"
+    assert [news.wait(), news.wait()] == ["began", "read 4"]

@@ -17,12 +17,14 @@ from funker.rpc.messages import (
     Error,
     Failed,
     Message,
+    More,
     Output,
     Ping,
     Pong,
     Ready,
     Result,
 )
+from funker.rpc.part_flow import WINDOW
 from funker.rpc.router_presence import ACCEPT_S, ASKED_S, BYE_S, HOLD_S, SILENCE_S
 from funker_runtime.replica import FAILED_S, ROUTER_S, Replica, State
 from funker_runtime.replica_events import (
@@ -40,6 +42,7 @@ from funker_runtime.replica_events import (
     Reconnect,
     Release,
     RouterConnected,
+    RouterRefused,
     Send,
     Start,
     Terminate,
@@ -536,3 +539,49 @@ def test_an_idle_worker_that_dies_takes_the_readiness_back_first() -> None:
     actions = Life().sees(Died("exited with status 3", "bye"))
     assert [type(a.message) for a in actions if isinstance(a, Send)] == [Bye, Failed]
     assert actions[0] == bye()
+
+
+def visited() -> Life:
+    life = Life()
+    life.hears(a_call(visit=True, upload=True, stream=WINDOW))
+    return life
+
+
+def test_a_visit_keeps_asking_for_its_end() -> None:
+    again = Send(ROUTER, More(id=ID, seen=0, room=WINDOW, again=True))
+    assert visited().lives(2 * HOLD_S + 3 * BEAT_S) == [again, again]
+
+
+@pytest.mark.parametrize(
+    ("news", "seconds"),
+    [
+        (PeerDisconnected(ROUTER), HOLD_S),
+        (RouterRefused(), BEAT_S),
+        (Received(ROUTER, Error(code="unauthorized", message="may not serve add")), BEAT_S),
+    ],
+)
+def test_a_dismissed_replica_ends_a_visit_that_no_router_can_end(news, seconds) -> None:
+    life = visited()
+    life.sees(Terminate())
+    life.sees(news)
+    assert Kill() not in life.waits(seconds - JUST)
+    assert Kill() in life.waits(BEAT_S)
+    life.sees(Died("was killed", ""))
+    assert Exit(0) in life.waits(2 * BEAT_S + BYE_S)
+
+
+def test_a_visit_outlasts_any_outage_of_the_router_and_a_sigterm_with_a_router() -> None:
+    life = visited()
+    life.sees(PeerDisconnected(ROUTER))
+    life.sees(RouterRefused())
+    assert Kill() not in life.waits(3 * HOLD_S)
+    life.sees(RouterConnected())
+    life.sees(Terminate())
+    assert Kill() not in life.lives(3 * HOLD_S)
+
+
+def test_a_refusal_interrupts_no_ordinary_call() -> None:
+    life = Life(State.RUNNING)
+    life.sees(Terminate())
+    life.sees(RouterRefused())
+    assert Kill() not in life.waits(30)

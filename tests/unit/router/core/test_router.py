@@ -811,6 +811,12 @@ def test_an_unclaimed_orphan_is_stopped_and_acknowledged() -> None:
     assert errors(desk.called(resend=True)) == [(ANN, "replica_lost", False)]
 
 
+def test_a_call_that_was_cancelled_during_a_change_of_routers_is_stopped() -> None:
+    desk = Desk(old=False)
+    desk.joins(free=0, held=(ID,))
+    assert desk.hears(ANN, Cancel(id=ID)) == [(ONE, Cancel(id=ID))]
+
+
 def test_a_one_shot_replica_is_soon_released_from_a_delivered_answer() -> None:
     """The caller acknowledged the answer to the dead router, and has exited."""
     desk = Desk(old=False)
