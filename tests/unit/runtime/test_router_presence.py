@@ -60,10 +60,10 @@ JUST = 1e-6
 class Life:
     """A replica connected to its router, and its clock."""
 
-    def __init__(self, state: State = State.IDLE) -> None:
+    def __init__(self, state: State = State.IDLE, **settings: Any) -> None:
         self.now = 1000.0
         identity = Identity("add", ("add",), "add.1", SESSION, "n1", "v1")
-        self.replica = Replica(identity, Settings(max_body=100), now=self.now)
+        self.replica = Replica(identity, Settings(max_body=100, **settings), now=self.now)
         self.sees(RouterConnected())
         if state is State.FAILED:
             self.sees(LoadFailed("ImportError: no numpy", "Traceback"))
@@ -542,7 +542,7 @@ def test_an_idle_worker_that_dies_takes_the_readiness_back_first() -> None:
 
 
 def visited() -> Life:
-    life = Life()
+    life = Life(isolation="none")
     life.hears(a_call(visit=True, upload=True, stream=WINDOW))
     return life
 

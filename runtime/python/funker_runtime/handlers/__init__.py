@@ -9,6 +9,7 @@ streamed_body           reads a body while the caller still sends it
 http                    `Request`, `Response`, and handlers with a `request`
 answer_encoding         content type and bytes of an answer
 streamed_answer         sends an answer while the handler makes it
+broken_streams          lets a handler clean up when its call is stopped
 error_report            message and traceback of an exception, for the caller
 hooks                   `funker.after_fork`
 subscribers             `funker.subscriber`

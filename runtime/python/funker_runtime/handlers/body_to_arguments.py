@@ -183,7 +183,7 @@ def _as_file(call: Mapping[str, Any], body: bytes, kind: str, takes: Parameters)
         with contextlib.suppress(ValueError):  # a file with a wrong content type is still a file
             named = from_json(body)
     if not isinstance(named, dict) or (takes.file not in named and kind != MULTIPART):
-        file = streamed_body.opened(call, body)
+        file = streamed_body.opened(call, body, for_handler=True)
         return file if takes.file == takes.first else {takes.file: file}
     for name in takes.files:
         if name in named:

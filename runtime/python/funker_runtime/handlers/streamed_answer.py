@@ -13,7 +13,6 @@ import io
 import os
 import socket
 import stat
-import time
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any
 
@@ -29,13 +28,12 @@ from funker_runtime.handlers.answer_encoding import (
     text_type,
 )
 from funker_runtime.handlers.body_to_arguments import is_json
+from funker_runtime.handlers.broken_streams import await_stop
 
 #: Content types with one JSON value in each line.
 LINES = ("application/x-ndjson", "application/jsonl", "application/jsonlines")
 #: Bytes to read at once.
 CHUNK = 64 * 1024
-#: Seconds at most from a broken stream to the stop of its call.
-AWAIT_STOP_S = 1.0
 _NO_LIMIT = float("inf")
 
 
@@ -231,23 +229,13 @@ def deliver(parts: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any])
                 if not delivery.write(values.encoded(part)):
                     break
             except ConnectionError:
-                _await_stop()
+                await_stop()
                 raise
     except Exception:
         delivery.end()  # the caller gets the parts so far
         raise
     values.end_empty()
     return delivery.end()
-
-
-def _await_stop() -> None:
-    """Wait for the exception that stops a call whose caller has left.
-
-    Without the wait, the exception could come later, and interrupt the generator's `finally`.
-    """
-    until = time.monotonic() + AWAIT_STOP_S
-    while time.monotonic() < until:
-        time.sleep(0.005)  # another thread's exception doesn't end a sleep
 
 
 async def deliver_async(

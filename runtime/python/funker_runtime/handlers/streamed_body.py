@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Any, BinaryIO
 
 from funker_runtime.handlers.answer_encoding import TooLarge
+from funker_runtime.handlers.broken_streams import await_stop
 
 #: Bytes to read at once.
 CHUNK = 64 * 1024
@@ -21,8 +22,9 @@ class BrokenOff(Exception):
 
 
 class _Source(io.RawIOBase):
-    def __init__(self, fd: int) -> None:
+    def __init__(self, fd: int, *, for_handler: bool) -> None:
         self._socket = socket.socket(fileno=fd)
+        self._for_handler = for_handler
 
     def readable(self) -> bool:
         return True
@@ -31,6 +33,8 @@ class _Source(io.RawIOBase):
         try:
             return self._socket.recv_into(buffer)
         except ConnectionResetError:
+            if self._for_handler:
+                await_stop()
             raise BrokenOff("the body broke off") from None
 
     def close(self) -> None:
@@ -38,11 +42,14 @@ class _Source(io.RawIOBase):
         super().close()
 
 
-def opened(call: Mapping[str, Any], body: bytes) -> BinaryIO:
-    """Return the body of a call as a file, complete or not."""
+def opened(call: Mapping[str, Any], body: bytes, *, for_handler: bool = False) -> BinaryIO:
+    """Return the body of a call as a file, complete or not.
+
+    `for_handler`: the user's code reads the file.
+    """
     if "source" not in call:
         return io.BytesIO(body)
-    return io.BufferedReader(_Source(call["source"]), CHUNK)
+    return io.BufferedReader(_Source(call["source"], for_handler=for_handler), CHUNK)
 
 
 def read_whole(call: Mapping[str, Any]) -> tuple[dict[str, Any], bytes]:
