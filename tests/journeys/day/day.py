@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import re
 import threading
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 
 from tests.journeys import hosting
 from tests.journeys.day.judge import judge, judge_said
@@ -64,6 +66,7 @@ class Day:
         give_up = time.monotonic() + PATIENCE * (not self.interrupted.is_set())
         while any(f.kind == "lost" for f in self._judge()) and time.monotonic() < give_up:
             time.sleep(2)  # nothing tells when the last job has run
+        self._ask_about_lost_jobs()
         self.faults += self._judge()
         self.faults += judge_said(self.said, self.troubles, self.faults[:], self.owners)
         return sorted(self.faults)
@@ -85,6 +88,17 @@ class Day:
 
     def _judge(self) -> list[Fault]:
         return [*judge(self.promises, self.place.ground.ledger().started, self.troubles)]
+
+    def _ask_about_lost_jobs(self) -> None:
+        """Count a job that the product calls `lost` as an error, which a trouble may excuse."""
+        missing = {fault.at for fault in self._judge() if fault.kind == "lost"}
+        for promise in [each for each in self.promises if each.at in missing][:WITH_LOG]:
+            words = ("--state", "lost", "--search", promise.key, "--json")
+            for job in json.loads(self.place.funker("jobs", "ls", *words).stdout or "[]"):
+                if not re.search(rf"{promise.key}\b", json.dumps(job)):
+                    continue  # a longer key
+                promise.error = f"the job of {job['function']} is lost: {job['error']}"
+                promise.ended = datetime.fromisoformat(job["ended_at"]).timestamp()
 
     def _say(self, when: str) -> None:
         # Not what may still come, and nothing that a user is just about to expect.
