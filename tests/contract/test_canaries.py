@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -20,15 +19,9 @@ from funker.rpc.errors import FunctionError
 from funker.spec.canary import as_canary
 from funker.spec.version_history import About
 from tests.effort import in_release, pause
+from tests.waiting import until
 
 PATIENCE = 90.0
-
-
-def until(condition: Callable[[], bool], what: str) -> None:
-    give_up = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < give_up, f"there was never {what}"
-        time.sleep(0.2)
 
 
 @pytest.mark.parametrize(

@@ -14,6 +14,7 @@ import pytest
 from tests.docs.pages import ROOT, Write, sections
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.ports import free_port
+from tests.waiting import until
 
 HTTPS = ROOT / "docs" / "guides" / "https.md"
 SHOP = """
@@ -92,7 +93,7 @@ def test_a_proxy_passes_all_functions_below_a_domain_on(
     environ = {**os.environ, "XDG_DATA_HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path)}
     proxy = subprocess.Popen(program(settings, port, tmp_path), cwd=tmp_path, env=environ)
     try:
-        machine.until(answer, "an answer through the proxy")
+        until(answer, "an answer through the proxy")
         forged = ("-H", "X-Forwarded-Prefix: /evil", "-H", "X-Forwarded-Host: evil.example")
         (tmp_path / "photo").write_bytes(bytes(3 * 2**20))
         got = json.loads(answer(*forged, "--data-binary", f"@{tmp_path}/photo"))

@@ -18,8 +18,9 @@ from funker.backends.local.backend import Local
 from funker.images.language_versions import DEFAULT_BASE
 from funker.rpc.status import FunctionStatus, RouterStatus
 from tests.journeys.conftest import Home, LocalHome
-from tests.journeys.website import Website, until
+from tests.journeys.website import Website
 from tests.ports import free_port
+from tests.waiting import until
 
 APPS = Path(__file__).parent / "websites"
 #: The port in each app's Dockerfile or settings.

@@ -6,14 +6,13 @@ Functions answer with the name of their environment.
 from __future__ import annotations
 
 import json
-import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.integration.local.conftest import PATIENCE
 from tests.journeys.conftest import Home
+from tests.waiting import until
 
 pytestmark = pytest.mark.mostly_shared
 
@@ -163,10 +162,8 @@ def test_what_an_environment_lacks_is_an_error_there_unless_it_is_shared(
     assert call(home, "cart", "call") == "production"
     shop.write_text(PROJECT + "    shared: [price]\n")
     home.funker.ok("deploy", "-f", shop, "--environment", "staging", "cart")
-    give_up = time.monotonic() + PATIENCE
     # The deploy replaces no replicas. The router hears of the change a moment later.
-    while call(home, "cart-staging", "call") != "production":
-        assert time.monotonic() < give_up
+    until(lambda: call(home, "cart-staging", "call") == "production")
     assert {way: call(home, "cart-staging", way) for way in WAYS} == dict.fromkeys(
         WAYS, "production"
     )

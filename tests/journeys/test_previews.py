@@ -26,8 +26,8 @@ from funker.spec import FunctionConfig
 from funker.spec.own_names import OwnNames
 from tests.effort import in_release
 from tests.journeys.conftest import Home
-from tests.journeys.website import until
 from tests.ports import free_port
+from tests.waiting import until
 
 pytestmark = pytest.mark.mostly_shared
 

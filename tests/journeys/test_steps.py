@@ -16,6 +16,7 @@ from funker.rpc.jobs import answered
 from tests.effort import in_release
 from tests.integration.local.conftest import PATIENCE
 from tests.journeys.conftest import Home, LocalHome
+from tests.waiting import until
 
 #: Each run of a step's function submits a job, which outlives any replica on any backend.
 HANDLERS = """
@@ -111,7 +112,7 @@ def submit(home: Home, function: str, do: str = "", **options: Any) -> str:
     return ask(home, do="submit", function=function, value=value, **options)["id"]
 
 
-def until(home: Home, job: str, **expected: Any) -> dict[str, Any]:
+def until_job(home: Home, job: str, **expected: Any) -> dict[str, Any]:
     give_up = time.monotonic() + PATIENCE
     while not expected.items() <= (status := ask(home, do="status", id=job)).items():
         assert time.monotonic() < give_up, status
@@ -136,7 +137,7 @@ def effects(home: Home, job: str) -> Counter[str]:
 def test_an_order_waits_for_a_person_and_goes_on_in_the_next_version(home: Home) -> None:
     deploy(home, "order")
     job = submit(home, "order", "order", idempotency_key="order-17")
-    until(home, job, awaits="approved")
+    until_job(home, job, awaits="approved")
     assert "waiting: waits for approved" in home.funker.ok("jobs", "ls").stdout
     assert "in 13d" in home.funker.ok("jobs", "steps", "order-17").stdout
     deploy(home, "order", "-e", "VERSION=2")
@@ -146,7 +147,7 @@ def test_an_order_waits_for_a_person_and_goes_on_in_the_next_version(home: Home)
     assert "waits for nothing" in home.funker("jobs", "answer", job, "approved", "false").stderr
 
     lost, goes_on = submit(home, "order", "within"), submit(home, "order", "between")
-    assert "the step 'charge' may have run" in until(home, lost, state="lost")["error"]
+    assert "the step 'charge' may have run" in until_job(home, lost, state="lost")["error"]
     home.funker.ok("jobs", "answer", lost, "charge", "found in the bank")
     home.funker.ok("jobs", "retry", lost)
     assert (result(home, lost), effects(home, lost)) == ("found in the bank", {"charge": 1})
@@ -165,7 +166,7 @@ def test_each_isolation_has_steps(shop: LocalHome, isolation: str) -> None:
     deploy(shop, isolation, isolation=isolation)
     jobs = [submit(shop, isolation, "order") for _ in range(2)]
     for job, approved in zip(jobs, (True, False), strict=True):
-        until(shop, job, awaits="approved")
+        until_job(shop, job, awaits="approved")
         ask(shop, do="answer", id=job, name="approved", value=approved)
     assert [result(shop, job) for job in jobs] == [["paid", "thanks"], "refunded"]
     assert effects(shop, jobs[1]) == {"charge": 1, "refund": 1}
@@ -174,11 +175,11 @@ def test_each_isolation_has_steps(shop: LocalHome, isolation: str) -> None:
 def test_a_renamed_step_stops_the_job_until_the_name_is_back(shop: LocalHome) -> None:
     deploy(shop, "renamed")
     job = submit(shop, "renamed", "order")
-    until(shop, job, awaits="approved")
-    shop.until(lambda: "1 job waits for an answer" in shop.funker.ok("ls").stdout, "the note")
+    until_job(shop, job, awaits="approved")
+    until(lambda: "1 job waits for an answer" in shop.funker.ok("ls").stdout, "the note")
     deploy(shop, "renamed", "-e", "CHARGE=charge card")
     ask(shop, do="answer", id=job, name="approved", value=True)
-    error = until(shop, job, state="dead")["error"]
+    error = until_job(shop, job, state="dead")["error"]
     assert "'charge card' is new, but the job has already done 'charge'" in error
     shop.funker.ok("rollback", "renamed")
     shop.funker.ok("jobs", "retry", job)
@@ -213,7 +214,7 @@ def test_javascript_has_steps(shop: LocalHome) -> None:
     (source / "handler.mjs").write_text(JAVASCRIPT)
     shop.funker.ok("deploy", source, "--isolation", "process")
     job = submit(shop, "script")
-    until(shop, job, awaits="approved")
+    until_job(shop, job, awaits="approved")
     first = ask(shop, do="steps", id=job)[0]["value"]
     ask(shop, do="answer", id=job, name="approved", value=1)
     expected = {"first": first, "parts": [0, 1], "approved": 1, "late": "TimeoutError"}
@@ -227,7 +228,7 @@ def test_a_call_cannot_wait(shop: LocalHome) -> None:
 
 def test_only_the_present_call_begins_a_step_and_strangers_do_not_answer(shop: LocalHome) -> None:
     job = submit(shop, "shop", "order")
-    until(shop, job, awaits="approved")
+    until_job(shop, job, awaits="approved")
     token = shop.funker.ok("keys", "create", "ann", "--call", "funker.jobs", "--json").json["token"]
     for fields, text in (
         ({"do": "begin", "run": "1"}, "present call"),
@@ -259,11 +260,11 @@ def test_shares_take_turns_and_progress_shows(shop: LocalHome) -> None:
     deploy(shop, "reports", "--slots", "4")
     many = [submit(shop, "reports", "report", share="big") for _ in range(20)]
     assert result(shop, submit(shop, "reports", "declined", share="small")) == "ZeroDivisionError"
-    until(shop, many[0], says="40 % page 12")
+    until_job(shop, many[0], says="40 % page 12")
     assert "running: 40 % page 12" in shop.funker.ok("jobs", "ls", "reports").stdout
-    until(shop, many[2], says="waits for its turn in big")
+    until_job(shop, many[2], says="waits for its turn in big")
     ask(shop, do="cancel", id=many[0])
-    until(shop, many[2], state="running")
+    until_job(shop, many[2], state="running")
     ask(shop, do="cancel_waiting", functions=["reports"])
     for job in many[1:3]:
         ask(shop, do="cancel", id=job)

@@ -10,7 +10,8 @@ import pytest
 from tests.effort import in_release
 from tests.journeys.conftest import Home, LocalHome
 from tests.journeys.hosting import CATALOGUE, Hosting, deploy, hosting, until_status
-from tests.journeys.website import PATIENCE, Customers, Website, until
+from tests.journeys.website import PATIENCE, Customers, Website
+from tests.waiting import until
 
 pytestmark = pytest.mark.mostly_shared
 

@@ -7,8 +7,7 @@ import http.client
 import itertools
 import socket
 import threading
-import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,6 +16,7 @@ from typing import IO, Any
 from websockets.sync.client import ClientConnection, connect
 
 from tests.effort import pause
+from tests.waiting import until
 
 #: Seconds until a test fails. Nothing here takes nearly as long.
 PATIENCE = 60.0
@@ -157,11 +157,3 @@ class Customers:
 
     def failed(self) -> Mapping[str, str]:
         return {order: outcome for order, outcome in self.outcomes.items() if outcome != "200"}
-
-
-def until(condition: Callable[[], object], what: str) -> None:
-    give_up, pause_s = time.monotonic() + PATIENCE, 0.01
-    while not condition():
-        assert time.monotonic() < give_up, f"never came: {what}"
-        time.sleep(pause_s)
-        pause_s = min(1.2 * pause_s, 0.5)  # conditions that take long are often commands

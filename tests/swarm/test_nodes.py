@@ -20,6 +20,7 @@ from funker.backends.swarm.engine import Engine
 from funker.images import builder, controller_image, registry
 from funker.rpc.call_encoding import invoke
 from funker.spec import FunctionSpec
+from tests.waiting import until
 
 pytestmark = pytest.mark.release
 
@@ -335,10 +336,7 @@ def _subnet(text: str) -> docker.types.IPAMConfig:
 
 
 def _remove_network(manager: docker.DockerClient) -> None:
-    give_up = time.monotonic() + 60
-    while manager.api.tasks():  # of removed services; the swarm has no events for tasks
-        assert time.monotonic() < give_up
-        time.sleep(0.1)
+    until(lambda: not manager.api.tasks())  # of removed services; the swarm has no events for tasks
     for network in manager.networks.list(names=["funker"]):
         network.remove()
 

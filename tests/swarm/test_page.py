@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -15,6 +14,7 @@ import pytest
 from tests.command_line import Funker
 from tests.swarm.conftest import Names
 from tests.swarm.kept_controller import PAGE_HOST
+from tests.waiting import until
 
 SHOP_HOST = "shop.example.com"
 #: Longer than a minute: the figures of a minute come after its end.
@@ -239,11 +239,3 @@ def status(funker: Funker, function: str) -> str:
     """Return the column STATUS of `funker ls`."""
     listed = {each["name"]: each for each in funker.ok("ls", "--json").json}
     return "; ".join(each["says"] for each in listed[function]["troubles"])
-
-
-def until(condition: Callable[[], object]) -> None:
-    """Wait for something that the engine has no event for."""
-    give_up = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < give_up
-        time.sleep(1)

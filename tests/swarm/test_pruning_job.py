@@ -6,7 +6,6 @@ import hashlib
 import io
 import json
 import tarfile
-import time
 from collections.abc import Callable
 from contextlib import closing
 from typing import Any
@@ -17,6 +16,7 @@ import pytest
 from funker.backends.swarm import pruning_job
 from funker.backends.swarm.engine import connect
 from funker.images.image_plan import LABEL_BASE, TAG_DIGITS
+from tests.waiting import until
 
 #: Seconds for one job on each node.
 PATIENCE = 60
@@ -35,10 +35,7 @@ def test_nodes_lose_old_images_except_those_that_services_or_versions_use(
     with closing(connect()) as swarm:
         assert pruning_job.start(swarm)
         assert not pruning_job.start(swarm), "one at a time"
-        give_up = time.monotonic() + PATIENCE
-        while not pruning_job.clear(swarm):
-            assert time.monotonic() < give_up
-            time.sleep(0.1)  # the swarm has no events for tasks
+        until(lambda: pruning_job.clear(swarm))  # the swarm has no events for tasks
     engine.api.remove_config(version["ID"])
     left = {image.id for image in engine.images.list()}
     assert left & {forgotten, deployed, kept, recent} == {deployed, kept, recent}

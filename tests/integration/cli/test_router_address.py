@@ -6,7 +6,6 @@ import json
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
 import zmq
@@ -14,6 +13,7 @@ import zmq
 from funker.rpc.key_files import client_keys, secure
 from funker.rpc.messages import Query, decode, encode
 from tests.ports import free_port
+from tests.waiting import until
 from tests.warm_python import Popen
 
 ACTS = """
@@ -88,10 +88,7 @@ def known(router):
 @pytest.fixture
 def acts(serve, router, known):
     served = serve(ACTS, name="acts", **router)
-    give_up = time.monotonic() + 30
-    while not (known() or {}).get("free"):  # the router has no event for a free replica
-        assert time.monotonic() < give_up
-        time.sleep(0.02)
+    until(lambda: (known() or {}).get("free"))  # the router has no event for a free replica
     return served
 
 

@@ -230,13 +230,6 @@ def report(hub: Hub, keys: Sequence[Key] = (), **functions: Mapping[str, Any]) -
     asyncio.run(tell())
 
 
-def until(condition: Callable[[], object]) -> None:
-    give_up = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < give_up
-        time.sleep(0.02)
-
-
 @pytest.fixture
 def web(function: Callable[..., Served]) -> Callable[..., Served]:
     """Start a replica with a web server: web(**variables)."""

@@ -7,9 +7,10 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.integration.gateway.conftest import PATIENCE, Gateway, report, until
+from tests.integration.gateway.conftest import PATIENCE, Gateway, report
 from tests.integration.rpc.conftest import Hub
 from tests.ports import free_port
+from tests.waiting import until
 
 
 @pytest.fixture

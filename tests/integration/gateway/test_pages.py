@@ -10,8 +10,9 @@ import pytest
 
 from funker.rpc.key_permissions import Key
 from tests.integration.conftest import Served
-from tests.integration.gateway.conftest import Gateway, report, until
+from tests.integration.gateway.conftest import Gateway, report
 from tests.integration.rpc.conftest import Hub
+from tests.waiting import until
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome

@@ -16,8 +16,9 @@ import pytest
 
 from funker.rpc.key_permissions import Key
 from tests.integration.conftest import News, Served
-from tests.integration.gateway.conftest import PATIENCE, Answer, Gateway, report, until
+from tests.integration.gateway.conftest import PATIENCE, Answer, Gateway, report
 from tests.integration.rpc.conftest import Hub
+from tests.waiting import until
 
 ADD = "def handle(x=0, y=0): return x + y"
 #: A replica for eight concurrent calls.

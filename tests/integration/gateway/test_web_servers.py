@@ -16,8 +16,9 @@ from urllib.parse import quote
 import pytest
 
 from tests.integration.conftest import Served
-from tests.integration.gateway.conftest import PATIENCE, Gateway, await_visits, report, until
+from tests.integration.gateway.conftest import PATIENCE, Gateway, await_visits, report
 from tests.integration.rpc.conftest import Hub
+from tests.waiting import until
 
 
 @pytest.fixture

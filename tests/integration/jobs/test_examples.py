@@ -14,6 +14,7 @@ from funker.spec import CallPolicy, Triggers
 from tests.integration.conftest import ROOT
 from tests.integration.local.conftest import PATIENCE, Machine
 from tests.postgres import Postgres
+from tests.waiting import until
 
 
 def typed(machine: Machine, *words: str) -> str:
@@ -64,7 +65,7 @@ def test_three_functions_receive_an_upload(up: Machine) -> None:
         told = json.loads(typed(up, "publish", "uploads.sales", "-d", file, "--json"))
         return {each["function"]: each["id"] for each in told}
 
-    up.until(lambda: len(publish()) == 3, "all of them")
+    until(lambda: len(publish()) == 3, "all of them")
     answers = {name: funker.Job(id).result(PATIENCE) for name, id in publish().items()}
     assert answers["totals"] == {"tea": 5.0, "cake": 4.0}
     assert answers["preview"] == ["item,price", "tea,2.5", "cake,4"]

@@ -16,6 +16,7 @@ from funker.jobs.store import Store
 from funker.keys import create_key
 from funker.rpc.status import CallRecord
 from tests.integration.local.conftest import Machine, kill
+from tests.waiting import until
 
 HANDLER = """
 def handle(do=""):
@@ -49,7 +50,7 @@ def test_the_record_of_a_call_outlives_router_replica_and_function(up: Machine) 
     assert up.funker("call", "work").code == 0
     assert up.funker("call", "work", "do=raise").code == 1
     job = up.funker("submit", "work", "do=print").stdout.strip()
-    up.until(lambda: len(stored(up)) == 3, "the records")
+    until(lambda: len(stored(up)) == 3, "the records")
     kill(up.status()["children"]["router"])
     assert up.funker("rm", "work", "-y").code == 0
     long, failed, first = listed(up, "work")
@@ -78,14 +79,14 @@ def test_a_job_is_replayed_with_its_own_version_of_the_function(up: Machine) -> 
     version = "import os\ndef handle(x=0): print('once more'); return [{}, x, os.environ['COLOUR']]"
     up.deploy(version.format(1), "work", env={"COLOUR": "red"})
     job = up.funker("submit", "work", "x=7").stdout.strip()
-    up.until(lambda: len(stored(up)) == 1, "the record")
+    until(lambda: len(stored(up)) == 1, "the record")
     call = stored(up)[0]["id"]
     by_hand = up.funker("call", "work", "-v").stderr.split()[1]
     up.deploy(version.format(2), "work", env={"COLOUR": "blue"})
     done = up.funker("replay", call[:12])
     assert (done.code, done.stdout) == (0, '[1,7,"blue"]\n'), done.stderr
     assert "once more" in done.stderr
-    up.until(lambda: by_hand in {each["id"] for each in stored(up)}, "the record")
+    until(lambda: by_hand in {each["id"] for each in stored(up)}, "the record")
     refused = up.funker("replay", by_hand)
     assert "is not the call of a job" in refused.stderr
     assert "there is no job" in up.funker("replay", "abcdef").stderr
@@ -109,7 +110,7 @@ def test_callers_do_not_see_calls_of_functions_that_they_may_not_call(
     for name in ("work", "other"):
         up.deploy(HANDLER, name, isolation="process", slots=1)
         assert up.funker("call", name).code == 0
-    up.until(lambda: len(stored(up)) == 2, "the records")
+    until(lambda: len(stored(up)) == 2, "the records")
     key = tmp_path / "key"
     key.write_text(create_key(up.backend, "shop", call=["other", "funker.jobs"], serve=[]).file)
     environ = {"FUNKER_ROUTER": up.state.router_endpoint, "FUNKER_KEY_FILE": str(key)}
@@ -133,10 +134,10 @@ def test_without_the_jobs_process_the_router_s_history_remains(up: Machine) -> N
         assert "earlier calls are missing" in done.stderr
     finally:
         os.kill(jobs, signal.SIGCONT)
-    up.until(lambda: len(stored(up)) == 1, "the record")
+    until(lambda: len(stored(up)) == 1, "the record")
     # Only the jobs' process was killed, not the router, so nothing is missing.
     kill(jobs)
-    up.until(lambda: up.status()["children"].get("jobs") not in (None, jobs), "the next process")
+    until(lambda: up.status()["children"].get("jobs") not in (None, jobs), "the next process")
     assert len(stored(up)) == 1
     assert up.funker("calls").stderr == ""
     # A normal shutdown leaves no gap: the last records are fetched just before.

@@ -15,6 +15,7 @@ from funker.jobs.store import NewJob, Store
 from funker.rpc.errors import CallError
 from funker.spec import CallPolicy
 from tests.integration.local.conftest import PATIENCE, Machine, kill
+from tests.waiting import until
 
 #: Records each run in its own file before the replica may be lost.
 NOTE = """
@@ -139,8 +140,8 @@ def test_a_job_may_be_as_large_as_a_call(up: Machine, place: Path) -> None:
     whole = os.urandom(16 * 1024 * 1024)
     job = large.later(callback="told").submit(whole)
     assert job.result(PATIENCE) == whole
-    up.until(lambda: (place / "told").exists(), "the callback")
-    up.until(lambda: (place / "told").read_text() == f"{job.id} done {len(whole)}", "its words")
+    until(lambda: (place / "told").exists(), "the callback")
+    until(lambda: (place / "told").read_text() == f"{job.id} done {len(whole)}", "its words")
     with pytest.raises(funker.PayloadTooLarge, match="the limit is 16777216"):
         large.submit(whole + b"1")
     assert large.submit(b"1").result(PATIENCE) == b"1"
@@ -156,12 +157,12 @@ def test_commands_submit_list_cancel_and_retry_jobs(up: Machine, place: Path) ->
     assert typed(up, "jobs", "rm", later) == "0"
     assert typed(up, "jobs", "cancel", later[:12]) == "cancelled"
     running = typed(up, "submit", "note", to, "n=3", "sleep=60")
-    up.until(lambda: "3" in runs(place), "its run")
+    until(lambda: "3" in runs(place), "its run")
     assert typed(up, "jobs", "cancel", running) == "cancelled"
     dead = typed(up, "submit", "note", to, "n=4", "fail=true", "--retries", "1")
-    up.until(lambda: typed(up, "jobs", "ls", "--state", "dead", "-o", "name") == dead, "its end")
+    until(lambda: typed(up, "jobs", "ls", "--state", "dead", "-o", "name") == dead, "its end")
     assert typed(up, "jobs", "retry", "--function", "note") == "1"
-    up.until(lambda: runs(place)["4"] == 4, "two more tries")
+    until(lambda: runs(place)["4"] == 4, "two more tries")
     assert typed(up, "jobs", "rm", id[:12]) == "1"
     assert runs(place) == {"1": 1, "3": 1, "4": 4}
 
@@ -207,7 +208,7 @@ def test_invalid_commands_are_explained(up: Machine, place: Path) -> None:
 @pytest.mark.release
 def test_a_long_run_outlives_the_jobs_process(up: Machine, place: Path) -> None:
     job = funker.submit("note", place=str(place), n=1, sleep=12.0)
-    up.until(lambda: runs(place), "its run")
+    until(lambda: runs(place), "its run")
     kill_jobs(up)
     # Longer than callers may usually be silent.
     assert job.result(PATIENCE) == 1
@@ -243,7 +244,7 @@ def test_a_job_waits_until_the_router_knows_its_submitter(up: Machine, place: Pa
     try:
         (up.state.handouts / "catalogue").unlink()  # as after a power cut
         kill(children["router"])
-        up.until(lambda: job.status()["state"] == "running", "its call")
+        until(lambda: job.status()["state"] == "running", "its call")
         assert runs(place) == {}
     finally:
         os.kill(children["reconciler"], signal.SIGCONT)

@@ -19,6 +19,7 @@ from funker.jobs.store import LEASE_S, Store
 from tests.integration.jobs.test_jobs import kill_jobs, place, runs
 from tests.integration.local.conftest import PATIENCE, Machine, kill
 from tests.postgres import Postgres
+from tests.waiting import until
 from tests.warm_python import Popen
 
 __all__ = ["place"]
@@ -80,7 +81,7 @@ def test_a_database_that_is_away_for_longer_than_a_lease_costs_no_job_and_no_sec
 ) -> None:
     note = funker.function("note")
     jobs = [note.submit(place=str(place), n=n, sleep=LEASE_S + 4) for n in range(3)]
-    up.until(lambda: len(runs(place)) == 3, "their runs")
+    until(lambda: len(runs(place)) == 3, "their runs")
     jobs += [note.later(delay=1).submit(place=str(place), n=n) for n in range(3, 30)]
     postgres.stop("immediate")
     try:
@@ -101,9 +102,9 @@ def test_no_job_runs_twice_though_routers_change_while_the_database_is_away(
     note = funker.function("note")
     for n in range(4):  # one for each replica
         note.submit(place=str(place), n=n, sleep=6.0)
-    up.until(lambda: len(runs(place)) == 4, "their runs")
+    until(lambda: len(runs(place)) == 4, "their runs")
     job = note.submit(place=str(place), n=4)
-    up.until(lambda: job.status()["state"] == "running", "its call, which waits in the router")
+    until(lambda: job.status()["state"] == "running", "its call, which waits in the router")
     postgres.stop("immediate")
     try:
         kill(up.status()["children"]["router"])

@@ -20,6 +20,7 @@ from funker.jobs.store import NewJob, Store
 from funker.rpc.jobs import ask_jobs
 from tests.integration.jobs.test_jobs import PATIENCE, kill_jobs, place, runs
 from tests.integration.local.conftest import Machine
+from tests.waiting import until
 
 __all__ = ["place"]
 
@@ -80,7 +81,7 @@ def test_many_jobs_due_at_once_need_no_directory_but_the_store_s(
         env={**jobs._environment, "FUNKER_STORE": str(place / "jobs.db")},
     )
     try:
-        up.until(lambda: store.count()["waiting"] == 0, "the start of all jobs")
+        until(lambda: store.count()["waiting"] == 0, "the start of all jobs")
     finally:
         process.kill()
         process.wait()
@@ -92,7 +93,7 @@ def test_a_full_disk_refuses_new_jobs_and_loses_none(up: Machine, place: Path) -
     note = funker.function("note")
     running = note.submit(place=str(place), n=1, sleep=3.0)
     later = note.later(delay=2).submit(place=str(place), n=2)
-    up.until(lambda: "1" in runs(place), "its run")
+    until(lambda: "1" in runs(place), "its run")
 
     with full_disk(up):
         with pytest.raises(funker.QueueFull, match="the jobs' store is not available"):

@@ -30,6 +30,7 @@ from funker.rpc.errors import CallError
 from funker.spec import FunctionSpec
 from tests.command_line import FUNKER, Finished, Funker
 from tests.processes import processes_with
+from tests.waiting import until
 
 #: Seconds until a test fails. Nothing here takes nearly as long.
 PATIENCE = 90.0
@@ -111,7 +112,7 @@ class Machine:
             with self.backend.controller() as router:
                 return router.functions()[function].queued >= calls
 
-        self.until(is_queued, f"{calls} calls in the queue")
+        until(is_queued, f"{calls} calls in the queue")
 
     def until_free(self, function: str = "add") -> None:
         """Wait until a replica has loaded the function and no call uses it."""
@@ -120,7 +121,7 @@ class Machine:
             with self.backend.controller() as router:
                 return router.functions()[function].free > 0
 
-        self.until(is_free, "a free replica")
+        until(is_free, "a free replica")
 
     def status(self) -> dict[str, Any]:
         return agent_api.ask(self.state, "status")
@@ -128,13 +129,6 @@ class Machine:
     def replicas(self, name: str = "add") -> list[dict[str, Any]]:
         replicas: list[dict[str, Any]] = self.status()["functions"][name]["replicas"]
         return replicas
-
-    def until(self, condition: Callable[[], object], what: str) -> None:
-        give_up, pause_s = time.monotonic() + PATIENCE, 0.01
-        while not condition():
-            assert time.monotonic() < give_up, f"never came: {what}"
-            time.sleep(pause_s)
-            pause_s = min(1.2 * pause_s, 1.0)  # conditions that take long are often commands
 
     def processes(self) -> list[int]:
         """Return all other processes with the state directory in their environment."""

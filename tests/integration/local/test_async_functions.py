@@ -15,6 +15,7 @@ import pytest
 from funker.keys import create_key
 from tests.integration.local.conftest import PATIENCE, Machine, MachineOfItsOwn
 from tests.ports import free_port
+from tests.waiting import until
 
 ORDER = """
     import funker, time
@@ -92,7 +93,7 @@ def ask(machine: Machine) -> Callable[..., Answer]:
         connection.close()
         return answer
 
-    machine.until(lambda: ask("GET", "/function/order").status == 201, "the public function")
+    until(lambda: ask("GET", "/function/order").status == 201, "the public function")
     return ask
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from funker.rpc.errors import FunctionError
+from tests.waiting import until
 
 #: Calls the other function once the file `begin` exists.
 ASKING = """
@@ -44,7 +45,7 @@ def test_two_functions_with_a_single_replica_each_don_t_block_each_other(machine
             ]
 
         first = call(pairs)
-        machine.until(are_busy, "a call in each replica")
+        until(are_busy, "a call in each replica")
         begin.touch()
         answers = [answer() for answer in first]
         (error,) = [answer for answer in answers if isinstance(answer, FunctionError)]

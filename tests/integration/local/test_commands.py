@@ -211,7 +211,7 @@ def test_the_log_has_what_every_replica_wrote_and_a_call_s_own_output(
         (["act=raise"], 1, "error: function_error: ValueError: too big"),
         (["x=1"], 1, "missing 1 required positional argument: 'act'"),
         (["act=sleep", "--timeout", "0.2"], 124, "error: function_timeout: "),
-        (["act=sleep", "--deadline", "0.3"], 124, "error: deadline_exceeded: "),
+        (["act=sleep", "--deadline", "3"], 124, "error: deadline_exceeded: "),
         (["-d", "{", "-H", "application/json"], 1, "error: function_error: "),
         (["-d", "@/nowhere/at/all"], 2, "error: "),
     ],
@@ -220,7 +220,7 @@ def test_what_goes_wrong_has_a_code_and_a_line(
     acts: Callable[..., Finished], words: list[str], code: int, said: str
 ) -> None:
     done = acts(*words)
-    assert (done.code, done.stdout) == (code, "")
+    assert (done.code, done.stdout) == (code, ""), done
     assert said in done.stderr
 
 

@@ -17,6 +17,7 @@ from funker.rpc.call_encoding import encode_value, invoke
 from funker.rpc.errors import ReplicaLost, RouterUnavailable
 from tests.effort import in_release
 from tests.integration.local.conftest import PATIENCE
+from tests.waiting import until
 
 ADD = "def handle(x, y): return x + y"
 #: Writes a character to a file for each run, then sleeps.
@@ -37,7 +38,7 @@ def _agent(machine: Any) -> int:
 
 def _child(name: str) -> Callable[[Any], int]:
     def find(machine: Any) -> int:
-        machine.until(lambda: machine.status()["children"][name], f"the {name}")
+        until(lambda: machine.status()["children"][name], f"the {name}")
         return int(machine.status()["children"][name])
 
     return find
@@ -58,12 +59,12 @@ def _worker(machine: Any) -> int:
                 found.extend(Path(f"/proc/{front}/task/{front}/children").read_text().split())
         return bool(found)
 
-    machine.until(look, "a worker")
+    until(look, "a worker")
     return int(found[0])
 
 
 def _kill(machine: Any, find: Callable[[Any], int]) -> None:
-    machine.until(lambda: machine.replicas()[0]["state"] == "ready", "a replica that is ready")
+    until(lambda: machine.replicas()[0]["state"] == "ready", "a replica that is ready")
     pid = parent = 0
 
     def killed() -> bool:
@@ -76,10 +77,10 @@ def _kill(machine: Any, find: Callable[[Any], int]) -> None:
             return False
         return True
 
-    machine.until(killed, "a process to kill")
-    machine.until(lambda: pid not in machine.processes(), f"the end of process {pid}")
+    until(killed, "a process to kill")
+    until(lambda: pid not in machine.processes(), f"the end of process {pid}")
     if find is not _agent:  # until the agent notices, calls may go to the dead replica
-        machine.until(
+        until(
             lambda: not {pid, parent} & {replica["pid"] for replica in machine.replicas()},
             "the news of it",
         )
@@ -148,7 +149,7 @@ def test_without_the_agent_idle_replicas_and_the_router_exit(up: Any) -> None:
     up.deploy(ADD, replicas=3)
     _kill(up, _agent)
     killed = time.monotonic()
-    up.until(lambda: not up.processes(), "the end of all processes")
+    until(lambda: not up.processes(), "the end of all processes")
     assert time.monotonic() - killed < 10
 
 
@@ -157,11 +158,11 @@ def test_a_call_survives_the_controller_and_runs_once(up: Any, again: str) -> No
     up.deploy(COUNTED, replicas=2)
     runs = up.sources / "runs"
     answer = up.call_later(file=str(runs), seconds=2)
-    up.until(runs.exists, "the call to run")
+    until(runs.exists, "the call to run")
     os.kill(_agent(up), signal.SIGKILL)
     if again == "later":
         # The busy replica stays: it finishes the call, then keeps the answer for the caller.
-        up.until(lambda: len(up.processes()) <= 2, "the end of what is idle")
+        until(lambda: len(up.processes()) <= 2, "the end of what is idle")
         time.sleep(2.5)
         assert up.processes()
     up.up()
@@ -173,7 +174,7 @@ def test_a_call_survives_the_router(up: Any) -> None:
     up.deploy(COUNTED)
     runs = up.sources / "runs"
     answer = up.call_later(file=str(runs), seconds=1)
-    up.until(runs.exists, "the call to run")
+    until(runs.exists, "the call to run")
     os.kill(_child("router")(up), signal.SIGKILL)
     assert answer() == "done"
     assert runs.read_text() == "x"
@@ -195,11 +196,11 @@ def test_processes_of_a_handler_end_with_a_killed_replica(up: Any) -> None:
     )
     told = up.sources / "pid"
     answer = up.call_later(file=str(told), deadline=30)
-    up.until(told.exists, "the handler's own process")
+    until(told.exists, "the handler's own process")
     pid = int(told.read_text())
     assert pid in up.processes()
     os.kill(_front(up), signal.SIGKILL)
-    up.until(lambda: pid not in up.processes(), "its end")
+    until(lambda: pid not in up.processes(), "its end")
     assert isinstance(answer(), ReplicaLost)
 
 
@@ -208,7 +209,7 @@ def test_down_stops_the_processes_of_a_killed_controller(up: Any) -> None:
     up.deploy(COUNTED)
     runs = up.sources / "runs"
     answer = up.call_later(file=str(runs), seconds=1, deadline=3)
-    up.until(runs.exists, "the call to run")
+    until(runs.exists, "the call to run")
     os.kill(_agent(up), signal.SIGKILL)
     # The caller gives up, so the replica keeps an answer for nothing.
     assert isinstance(answer(), RouterUnavailable)
@@ -258,14 +259,14 @@ def test_nothing_remains_even_if_the_kernel_doesnt_end_children_with_their_paren
     assert up.call(file="") == "done"
     told = up.sources / "pids"
     answer = up.call_later(file=str(told), deadline=30)
-    up.until(told.exists, "the handler's own process")
+    until(told.exists, "the handler's own process")
     os.kill(_front(up), signal.SIGKILL)
     pids = {int(pid) for pid in told.read_text().split()}
-    up.until(lambda: not pids & set(up.processes()), "the end of the worker and its child")
+    until(lambda: not pids & set(up.processes()), "the end of the worker and its child")
     assert isinstance(answer(), ReplicaLost)
     assert up.call(file="") == "done"
     _kill(up, _agent)
-    up.until(lambda: not up.processes(), "the end of all processes")
+    until(lambda: not up.processes(), "the end of all processes")
 
 
 @pytest.mark.release
@@ -273,11 +274,11 @@ def test_the_next_agent_stops_a_worker_whose_replica_and_agent_were_killed(up: A
     _deploy_portable(up)
     told = up.sources / "pids"
     answer = up.call_later(file=str(told), deadline=20)
-    up.until(told.exists, "the handler's own process")
+    until(told.exists, "the handler's own process")
     front = _front(up)
     os.kill(_agent(up), signal.SIGKILL)
     os.kill(front, signal.SIGKILL)
     up.up()
     pids = {int(pid) for pid in told.read_text().split()}
-    up.until(lambda: not pids & set(up.processes()), "the end of the worker and its child")
+    until(lambda: not pids & set(up.processes()), "the end of the worker and its child")
     assert isinstance(answer(), ReplicaLost)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.integration.local.conftest import Machine
+from tests.waiting import until
 
 
 def test_each_process_tells_the_steps_of_a_call_by_its_id(machine: Machine) -> None:
@@ -19,7 +20,7 @@ def test_each_process_tells_the_steps_of_a_call_by_its_id(machine: Machine) -> N
     replica = machine.funker.ok("logs", "add").stderr
     assert f"Start CALL {id} function='add'" in replica
     machine.funker.ok("scale", "add=0")
-    machine.until(lambda: not machine.replicas(), "none of them")
+    until(lambda: not machine.replicas(), "none of them")
     controller = machine.state.agent_log.read_text()
     steps = [line.partition(id)[2] for line in controller.splitlines() if id in line]
     assert " of add: QUEUED → SENT" in steps

@@ -10,6 +10,7 @@ import pytest
 
 from funker.rpc.errors import FunctionNotFound, Unauthorized
 from tests.integration.local.conftest import Machine
+from tests.waiting import until
 
 ADD = "def handle(x, y):\n    print('adding', flush=True)\n    return x + y\n"
 
@@ -50,7 +51,7 @@ def test_a_deployer_deploys_and_removes_and_a_new_router_changes_nothing(machine
     image = ask(machine, "inspect", name="add")["image"]
     begun = ask(machine, "deploy", config={"name": "plus", "image": image})
     assert begun == {"name": "plus", "created": True}
-    machine.until(lambda: machine.state.record("plus"), "the function")
+    until(lambda: machine.state.record("plus"), "the function")
     record = machine.state.record("plus")
     assert record is not None
     assert record.spec.may_call == ()  # only an operator may allow calls to other functions

@@ -17,6 +17,7 @@ from funker.function_settings import field_of
 from funker.rpc.errors import FunctionCrashed, FunctionError, FunctionNotFound, InitFailed
 from funker.spec import FunctionSpec
 from tests.command_line import Finished
+from tests.waiting import until
 
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples"
 ADD = """
@@ -53,7 +54,7 @@ def test_a_function_is_deployed_called_scaled_and_removed(up: Any) -> None:
     assert up.backend.find("add").wanted == 3
     assert len(up.replicas()) == 3
     up.backend.scale("add", 0)
-    up.until(lambda: up.replicas() == [], "the end of all replicas")
+    until(lambda: up.replicas() == [], "the end of all replicas")
     up.backend.scale("add", 1)
     assert up.call(x=1, y=2) == 3
     up.backend.remove("add")
@@ -81,7 +82,7 @@ def test_each_call_has_a_process_and_a_scratch_directory_of_its_own(up: Any) -> 
     assert first[0] != second[0]
     assert first[1] != second[1]
     assert sorted(second[2]) == ["locked", "mine"]
-    up.until(lambda: not Path(first[1]).exists(), "the end of the first one's scratch directory")
+    until(lambda: not Path(first[1]).exists(), "the end of the first one's scratch directory")
 
 
 def test_no_call_writes_to_the_source_that_all_share(up: Any) -> None:
@@ -180,7 +181,7 @@ def test_no_call_fails_while_a_function_is_updated(up: Any) -> None:
     try:
         up.deploy(version.format(2), replicas=2)
         seen = len(answers)
-        up.until(lambda: len(answers) > seen + 3, "more answers")
+        until(lambda: len(answers) > seen + 3, "more answers")
     finally:
         stop.set()
         thread.join()
@@ -251,7 +252,7 @@ def test_errors_of_a_function_have_the_usual_types(up: Any) -> None:
 def test_removing_a_function_waits_for_its_call(up: Any) -> None:
     up.deploy(SLOW)
     answer = up.call_later(seconds=1)
-    up.until(lambda: _running(up), "the call to run")
+    until(lambda: _running(up), "the call to run")
     up.backend.remove("add")
     assert answer() == "done"
 
@@ -265,7 +266,7 @@ def test_functions_outlive_their_controller(up: Any) -> None:
     up.backend.scale("add", 2)
     up.up()
     assert up.call(x=1, y=2) == 3
-    up.until(lambda: len(up.replicas()) == 2, "as many replicas as were asked for meanwhile")
+    until(lambda: len(up.replicas()) == 2, "as many replicas as were asked for meanwhile")
 
 
 def test_calls_that_wait_run_after_down_and_up(up: Any) -> None:
@@ -287,7 +288,7 @@ def test_calls_that_wait_run_after_down_and_up(up: Any) -> None:
 def test_going_down_waits_for_calls(up: Any) -> None:
     up.deploy(SLOW)
     answer = up.call_later(seconds=1)
-    up.until(lambda: _running(up), "the call to run")
+    until(lambda: _running(up), "the call to run")
     up.down()
     assert answer() == "done"
 
@@ -361,9 +362,9 @@ def test_ls_tells_when_calls_take_nearly_all_starts(machine: Any) -> None:
         typed(machine, "call", "add", "x=1", "y=2", "--repeat", "50", "--concurrency", "8")
         return typed(machine, "ls").stderr
 
-    machine.until(lambda: "`funker deploy --isolation process`" in warning(), "the warning")
+    until(lambda: "`funker deploy --isolation process`" in warning(), "the warning")
     machine.deploy(ADD, replicas=1, isolation="process")
-    machine.until(lambda: "--isolation" not in warning(), "its end")
+    until(lambda: "--isolation" not in warning(), "its end")
 
 
 @pytest.mark.parametrize("example", ["add", "program"])

@@ -16,6 +16,7 @@ import pytest
 from tests.browser import chromium
 from tests.integration.local.conftest import PATIENCE, Machine, MachineOfItsOwn, kill
 from tests.ports import free_port
+from tests.waiting import until
 
 #: Answers with the request's headers, or with a stream that never ends.
 SHOP = """
@@ -94,7 +95,7 @@ class Https:
 
     def until_served(self, host: str) -> None:
         """Wait until the gateway knows a new host name."""
-        self.machine.until(lambda: self.get(host, "/", "-f").returncode == 0, f"https://{host}")
+        until(lambda: self.get(host, "/", "-f").returncode == 0, f"https://{host}")
 
 
 @pytest.fixture(scope="module")
@@ -142,9 +143,7 @@ def test_streams_pass_at_once_and_end_when_the_client_leaves(https: Https, proto
         assert client.stdout is not None
         assert client.stdout.readline() == b"tick\n"
         client.kill()
-    https.machine.until(
-        lambda: https.outcomes().count("cancelled") > before, "the end of the function's call"
-    )
+    until(lambda: https.outcomes().count("cancelled") > before, "the end of the function's call")
 
 
 def test_websockets_pass(https: Https) -> None:
@@ -154,7 +153,7 @@ def test_websockets_pass(https: Https) -> None:
         "deploy", *words, https.machine.sources / "echo", env={"FUNKER_BACKEND": "local"}
     )
     https.until_served("echo.localhost")
-    https.machine.until(lambda: speaks_websocket(https), "a connection to the server")
+    until(lambda: speaks_websocket(https), "a connection to the server")
 
 
 def speaks_websocket(https: Https) -> bool:

@@ -15,6 +15,7 @@ from funker.backends.errors import DeployFailed
 from funker.backends.local.backend import Local
 from funker.images.source import read_source
 from funker.rpc.errors import FunctionError
+from tests.waiting import until
 
 BUNDLED = Path(sys.executable).with_name("node")  # scripts/test installs Node.js
 NODE = str(BUNDLED) if BUNDLED.exists() else shutil.which("node")
@@ -56,7 +57,7 @@ def test_a_handler_in_javascript_serves_and_its_log_tells_its_call(with_node: An
     assert with_node.call(x=1, y=2) == 3
     with pytest.raises(FunctionError, match="RangeError: y is missing"):
         raise with_node.call_later(x=4)()
-    with_node.until(lambda: len(list(with_node.backend.logs("add"))) >= 2, "both lines")
+    until(lambda: len(list(with_node.backend.logs("add"))) >= 2, "both lines")
     lines = list(with_node.backend.logs("add"))
     assert {"adding 1", "adding 4"} <= {line.text for line in lines}
     assert all(len(line.call) == 32 for line in lines if line.text.startswith("adding"))

@@ -18,6 +18,7 @@ from funker.keys import create_key, remove_key, rotate_key
 from funker.rpc.errors import CallError
 from funker.rpc.key_files import read
 from tests.effort import in_release
+from tests.waiting import until
 
 ADD = "def handle(x, y): return x + y"
 CALL = "import funker, sys; print(funker.call(sys.argv[1], x=1, y=2))"
@@ -109,7 +110,7 @@ def test_a_key_that_has_expired_is_refused(up: Any, tmp_path: Path) -> None:
     up.deploy(ADD)
     made = create_key(up.backend, "shop", call=["add"], serve=[], lasts=2)
     with up.backend.controller() as controller:
-        up.until(lambda: not controller.query("key", id=made.key.public), "the end of the key")
+        until(lambda: not controller.query("key", id=made.key.public), "the end of the key")
     assert time.time() >= made.key.expires
     assert "Unauthorized" in Owner(tmp_path, made.file).call("add")[1]
 
@@ -134,7 +135,7 @@ def test_a_function_calls_what_its_deploy_says(up: Any) -> None:
     before = up.replicas("shop")[0]["revision"]
     up.deploy(calls, "shop", may_call="mail")
     assert up.replicas("shop")[0]["revision"] == before
-    up.until(lambda: _answers(up, "mail"), "the new grant")
+    until(lambda: _answers(up, "mail"), "the new grant")
     assert not _answers(up, "add")
 
 
@@ -163,14 +164,14 @@ def test_rotating_a_functions_key_loses_no_call(up: Any, isolation: str) -> None
             answers.append(up.call(x="short"))
 
     with ThreadPoolExecutor() as threads, up.backend.controller() as controller:
-        up.until(lambda: controller.query("status")["functions"]["add"]["busy"], "the long call")
+        until(lambda: controller.query("status")["functions"]["add"]["busy"], "the long call")
         calling = [threads.submit(call) for _ in range(3)]
-        up.until(lambda: len(answers) > 3, "answers before it")
+        until(lambda: len(answers) > 3, "answers before it")
         try:
             rotate_key(up.backend, "add")
             assert not controller.query("key", id=old)
             seen = len(answers)
-            up.until(lambda: len(answers) > seen + 3, "answers after it")
+            until(lambda: len(answers) > seen + 3, "answers after it")
         finally:
             done.set()
         for one in calling:
@@ -189,5 +190,5 @@ def test_removing_a_function_removes_its_key(up: Any) -> None:
     with up.backend.controller() as controller:
         assert controller.query("key", id=key["CLIENT_PUBLIC"])
         up.backend.remove("add")
-        up.until(lambda: not controller.query("key", id=key["CLIENT_PUBLIC"]), "its end")
+        until(lambda: not controller.query("key", id=key["CLIENT_PUBLIC"]), "its end")
     assert not up.state.function_key("add").exists()

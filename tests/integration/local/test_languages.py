@@ -17,6 +17,7 @@ from funker.rpc.call_encoding import invoke
 from funker.rpc.errors import FunctionCrashed, FunctionError, FunctionTimeout
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.ports import free_port
+from tests.waiting import until
 
 ACTS = Path(__file__).parent / "languages"
 #: The program that each language needs. `scripts/test` installs the programs in Debian.
@@ -127,7 +128,7 @@ def test_a_crash_is_told_as_one(machine: Machine, function: str) -> None:
 def test_what_it_says_on_stderr_is_its_log(machine: Machine, function: str) -> None:
     machine.call(function, do="log", x=1)
     word = "a word to the log"
-    machine.until(lambda: any(word in line.text for line in machine.backend.logs(function)), word)
+    until(lambda: any(word in line.text for line in machine.backend.logs(function)), word)
 
 
 @pytest.mark.parametrize("function", [("go", "container")], indirect=True)

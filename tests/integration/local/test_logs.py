@@ -8,6 +8,8 @@ from typing import Any
 
 import pytest
 
+from tests.waiting import until
+
 CHATTY = """
 import sys
 
@@ -26,7 +28,7 @@ def test_lines_have_their_stream_replica_and_time(up: Any) -> None:
     up.deploy(CHATTY)
     started = time.time()
     up.call(text="hello")
-    up.until(lambda: len(_texts(up)) == 3, "all three lines")
+    until(lambda: len(_texts(up)) == 3, "all three lines")
     lines = list(up.backend.logs("add"))
     assert sorted((line.stream, line.text) for line in lines) == [
         ("stderr", "to stderr"),
@@ -66,7 +68,7 @@ def test_a_log_is_bounded(up: Any) -> None:
     up.deploy("def handle(n): print(('x' * 1000 + chr(10)) * n)")
     for _ in range(10):
         up.call(n=1000)
-    up.until(lambda: (up.state.logs / "add.log.1").exists(), "the second file")
+    until(lambda: (up.state.logs / "add.log.1").exists(), "the second file")
     size = sum(file.stat().st_size for file in up.state.logs.glob("add.log*"))
     assert size < 9 * 1024 * 1024
     assert _texts(up, tail=1) == ["x" * 1000] or _texts(up, tail=1) == [""]
@@ -75,14 +77,14 @@ def test_a_log_is_bounded(up: Any) -> None:
 def test_an_endless_line_is_split(up: Any) -> None:
     up.deploy("def handle(n): print('x' * n)")
     up.call(n=100_000)
-    up.until(lambda: sum(map(len, _texts(up))) == 100_000, "all of it")
+    until(lambda: sum(map(len, _texts(up))) == 100_000, "all of it")
 
 
 def test_a_line_has_the_id_of_its_call(up: Any) -> None:
     up.deploy(CHATTY)
     up.call(text="one")
     up.call(text="two")
-    up.until(lambda: len(_texts(up)) == 6, "all six lines")
+    until(lambda: len(_texts(up)) == 6, "all six lines")
     lines = list(up.backend.logs("add"))
     with up.backend.controller() as controller:
         newest, oldest = (record["id"] for record in controller.query("calls", function="add"))

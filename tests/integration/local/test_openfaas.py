@@ -18,6 +18,7 @@ from funker.rpc.messages import MAX_BODY
 from funker.spec import SpecError
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.ports import free_port
+from tests.waiting import until
 
 ADD = "def handle(x, y):\n    print('adding', flush=True)\n    return x + y\n"
 #: The status and the body of a response. A JSON body is decoded.
@@ -96,13 +97,13 @@ def test_faas_cli_s_requests_are_answered_as_it_expects(
         202,
         "",
     )
-    machine.until(lambda: ask("GET", "/system/function/plus")[1]["replicas"] == 2, "two replicas")
+    until(lambda: ask("GET", "/system/function/plus")[1]["replicas"] == 2, "two replicas")
     # The next call starts a function that was scaled to zero.
     assert ask("POST", "/system/scale-function/plus", {"replicas": 0})[0] == 202
     assert ask("POST", "/function/plus", {"x": 1, "y": 2}, **headers) == (200, 3)
 
     assert ask("DELETE", "/system/functions", {"functionName": "plus"})[0] == 202
-    machine.until(lambda: ask("GET", "/system/function/plus")[0] == 404, "its end")
+    until(lambda: ask("GET", "/system/function/plus")[0] == 404, "its end")
 
 
 @pytest.mark.parametrize(

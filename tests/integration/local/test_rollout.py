@@ -12,6 +12,7 @@ import pytest
 
 from funker.spec.scale_policy import STARTS_PER_CORE
 from tests.effort import in_release, pause
+from tests.waiting import until
 
 LOADS = """
 import time
@@ -61,7 +62,7 @@ def test_no_call_waits_for_a_new_version_to_load(
     shared_up.deploy(LOADS.format(seconds=0, version=1), **wanted)
     with Callers(shared_up, threads=2) as callers:
         shared_up.deploy(LOADS.format(seconds=load_s, version=2), **wanted)
-        shared_up.until(lambda: callers.answers[-1] == 2, "an answer of the new version")
+        until(lambda: callers.answers[-1] == 2, "an answer of the new version")
     assert set(callers.answers) == {1, 2}
     assert callers.longest_s < load_s / 2
 
@@ -79,7 +80,7 @@ def test_after_a_deploy_no_call_reaches_the_old_version(shared_up: Any, isolatio
             kwargs={"isolation": isolation},
         )
         deploy.start()
-        shared_up.until(lambda: is_stopping(shared_up, old), "the end of the old replica")
+        until(lambda: is_stopping(shared_up, old), "the end of the old replica")
         deploy.join(0.5)
         assert deploy.is_alive(), "the router still sends calls to the old replica"
     finally:
@@ -98,7 +99,7 @@ def test_a_long_call_doesnt_hold_up_a_deploy(shared_up: Any) -> None:
         with shared_up.backend.controller() as router:
             return router.functions()["add"].busy == 1
 
-    shared_up.until(runs, "the long call")
+    until(runs, "the long call")
     shared_up.deploy(sleeps.format(2))
     assert shared_up.call() == 2
     assert is_stopping(shared_up, old), "the long call still runs"
@@ -120,7 +121,7 @@ def test_replicas_that_load_slowly_delay_no_others(shared_up: Any) -> None:
         kwargs={"replicas": many, "isolation": "none"},
     )
     heavy.start()
-    shared_up.until(lambda: len(loading(shared_up)) == many, "replicas that load")
+    until(lambda: len(loading(shared_up)) == many, "replicas that load")
     assert [shared_up.call() for _ in range(5)] == [1] * 5  # each needs another replica
     assert len(loading(shared_up)) == many
     heavy.join()

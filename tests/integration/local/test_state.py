@@ -17,6 +17,7 @@ from funker.backends.local import running
 from funker.backends.local.state import StateDirectory, StateUnusable
 from funker.rpc.key_files import _local_file
 from tests.effort import in_release
+from tests.waiting import until
 
 ADD = "def handle(x, y): return x + y"
 
@@ -88,7 +89,7 @@ def test_running_answers_quickly_and_correctly(machine: Any) -> None:
     assert running(machine.environ)
     assert time.perf_counter() - started < 0.05
     machine.kill_all()
-    machine.until(lambda: not running(machine.environ), "the end of its socket")
+    until(lambda: not running(machine.environ), "the end of its socket")
 
 
 def test_only_the_owner_can_enter_the_directory(up: Any) -> None:
@@ -155,7 +156,7 @@ def test_an_invalid_manifest_becomes_a_warning(machine: Any, text: str) -> None:
     manifest.chmod(0o600)
     manifest.write_text(text)
     machine.up()
-    machine.until(lambda: machine.backend.find("add").warnings, "a warning")
+    until(lambda: machine.backend.find("add").warnings, "a warning")
     assert "a part of the function is gone" in machine.backend.find("add").warnings[0]
     machine.deploy(ADD)
     assert machine.call(x=1, y=2) == 3

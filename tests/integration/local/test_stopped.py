@@ -17,6 +17,7 @@ from funker.spec import Triggers
 from tests.integration.jobs.test_store_faults import full_disk
 from tests.integration.local.conftest import Machine, MachineOfItsOwn, kill
 from tests.ports import free_port
+from tests.waiting import until
 
 ADD = "def handle(data=''): return 1"
 #: Calls another function, which calls this function.
@@ -62,13 +63,13 @@ def test_a_full_disk_is_told_of(told: Told) -> None:
     machine = told.machine
     machine.deploy(ADD, isolation="process")
     with full_disk(machine):
-        machine.until(lambda: "jobs aren't stored, and don't run: " in told.ls(), "the words")
+        until(lambda: "jobs aren't stored, and don't run: " in told.ls(), "the words")
         said = told.metrics()
         assert 'kind="store"' in said
         assert "jobs aren't stored, and don't run: " in said
         (item,) = machine.funker.ok("ls", "--json").json
         assert [each["kind"] for each in item["controller"]] == ["store"]
-    machine.until(lambda: "jobs aren't stored" not in told.ls(), "the end")
+    until(lambda: "jobs aren't stored" not in told.ls(), "the end")
     assert told.metrics() == ""
 
 
@@ -78,11 +79,11 @@ def test_the_schedule_of_a_stopped_function_is_told_of(told: Told) -> None:
     machine.deploy(ADD, isolation="process", triggers=Triggers(schedule="@every 2s"))
     machine.funker.ok("scale", "add=0")
     words = "Can't run its schedule: add is stopped"
-    machine.until(lambda: words in told.ls(), "the words")
+    until(lambda: words in told.ls(), "the words")
     assert "`funker scale add=1` starts one" in told.ls()
     assert f'function="add",kind="schedule",says="{words}"' in told.metrics()
     machine.funker.ok("scale", "add=1")
-    machine.until(lambda: words not in told.ls(), "the end")
+    until(lambda: words not in told.ls(), "the end")
 
 
 @pytest.mark.release
@@ -99,10 +100,10 @@ def test_jobs_that_are_due_and_don_t_start_are_told_of(told: Told) -> None:
             answer(transport.run(question(fields)))
         answer(transport.run(question({"do": "submit", "function": "add"})))
     words = "Due jobs don't start, as 8 others run or wait"
-    machine.until(lambda: told.ls().count(words) == 2, "the words")
+    until(lambda: told.ls().count(words) == 2, "the words")
     assert f'function="add",kind="due",says="{words}"' in told.metrics()
     machine.funker.ok("scale", "shut0=1")
-    machine.until(lambda: words not in told.ls(), "the end")
+    until(lambda: words not in told.ls(), "the end")
     for name in shut:
         machine.backend.remove(name)
 
@@ -114,7 +115,7 @@ def test_functions_that_wait_for_each_other_are_told_of(told: Told) -> None:
         machine.until_free(name)
     answers = [machine.call_later(name, n=2) for name in ("order", "price")]
     words = "order and price wait for each other"
-    machine.until(lambda: words in told.ls(), "the words")
+    until(lambda: words in told.ls(), "the words")
     assert "more replicas only postpone that" in told.ls()
     assert f'function="order",kind="circle",says="{words}"' in told.metrics()
     for wait in answers:
@@ -127,17 +128,17 @@ def test_functions_that_wait_for_each_other_are_told_of(told: Told) -> None:
 def test_a_silent_process_is_told_of_and_a_restarted_one_isn_t(told: Told) -> None:
     machine = told.machine
     kill(machine.controller()["jobs"])
-    machine.until(lambda: machine.controller()["jobs"], "the next process")
+    until(lambda: machine.controller()["jobs"], "the next process")
     assert "jobs" not in told.ls()
     jobs = machine.controller()["jobs"]
     os.kill(jobs, signal.SIGSTOP)
     try:
         words = "the jobs' process is silent, so jobs and schedules don't run"
-        machine.until(lambda: words in told.metrics(), "the words")
+        until(lambda: words in told.metrics(), "the words")
         assert words in told.ls()
     finally:
         os.kill(jobs, signal.SIGCONT)
-    machine.until(lambda: told.metrics() == "", "the end")
+    until(lambda: told.metrics() == "", "the end")
 
 
 @pytest.mark.release
@@ -147,7 +148,7 @@ def test_why_the_jobs_process_can_t_start_is_told(told: Told) -> None:
     machine.state.jobs.write_bytes(b"no database" * 1000)
     kill(machine.controller()["jobs"])
     words = "the jobs' process can't start: "
-    machine.until(lambda: words in told.metrics(), "the words")
+    until(lambda: words in told.metrics(), "the words")
     assert words in told.ls()
     machine.state.jobs.write_bytes(before)
-    machine.until(lambda: told.metrics() == "", "the end")
+    until(lambda: told.metrics() == "", "the end")

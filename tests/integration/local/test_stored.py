@@ -16,6 +16,7 @@ from funker.backends.errors import BackendError
 from funker.backends.local import snapshot
 from funker.backends.local.state import NotUnderstood
 from tests.effort import in_release
+from tests.waiting import until
 
 ADD = "def handle(x, y): return x + y"
 GONE = "/var/cache/gone/bin/python3"
@@ -90,7 +91,7 @@ def test_a_failed_reinstallation_is_reported(machine: Any) -> None:
     place.chmod(0o755)
     (place / "requirements.txt").write_text("not a requirement\n")
     machine.up()
-    machine.until(lambda: machine.backend.find("add").problem, "a problem")
+    until(lambda: machine.backend.find("add").problem, "a problem")
     assert "requirements can't be installed" in machine.backend.find("add").problem
 
 

@@ -16,6 +16,7 @@ from funker.rpc.call_encoding import decode_value, encode_value, invoke
 from funker.spec import Triggers
 from tests.integration.local.conftest import Machine
 from tests.ports import free_port
+from tests.waiting import until
 
 NOTE = """
     import funker
@@ -64,7 +65,7 @@ def test_each_subscriber_has_a_job_for_each_event(up: Machine) -> None:
         assert up.call("shop", order=17) == "order-17"
         return {name: job["id"] for name in ("bill", "note", "other") for job in jobs_of(up, name)}
 
-    up.until(lambda: len(told()) == 2, "both subscribers")
+    until(lambda: len(told()) == 2, "both subscribers")
     answers = {name: ask(up, "result", id=id, wait=60)["value"] for name, id in told().items()}
     assert answers == {"bill": 17, "note": ["orders.created", "eu", 17]}
     assert [len(jobs_of(up, name)) for name in ("bill", "note", "other")] == [1, 1, 0]
@@ -84,7 +85,7 @@ def test_events_over_http_reach_whom_the_token_may_call(machine: Machine) -> Non
 
     assert post(token="other")["error"] == "unauthorized"
     once = ("-H", "ce-id: 1", "-H", "content-type: application/json")
-    machine.until(lambda: len(post(*once, token=token)[0]["jobs"]) == 2, "both subscribers")
+    until(lambda: len(post(*once, token=token)[0]["jobs"]) == 2, "both subscribers")
     (told,) = post(*once, token=token)
     assert ask(machine, "result", id=told["jobs"]["bill"], wait=60)["value"] == 1
     refused = ask(machine, "result", id=told["jobs"]["secret"], wait=60)
@@ -94,10 +95,10 @@ def test_events_over_http_reach_whom_the_token_may_call(machine: Machine) -> Non
 @pytest.mark.release
 def test_each_tick_has_one_run_whoever_dies(up: Machine) -> None:
     funker(up, "deploy", up.write(NOTE, "note"), "--schedule", "@every 1s", "--schedule-missed=all")
-    up.until(lambda: len(jobs_of(up, "note")) > 1, "the first runs")
+    until(lambda: len(jobs_of(up, "note")) > 1, "the first runs")
     os.kill(up.status()["children"]["jobs"], signal.SIGKILL)
     runs = len(jobs_of(up, "note"))
-    up.until(lambda: len(jobs_of(up, "note")) > runs + 2, "further runs")
+    until(lambda: len(jobs_of(up, "note")) > runs + 2, "further runs")
     ticks = sorted(int(job["source"].rpartition("@")[2]) for job in jobs_of(up, "note"))
     assert ticks == [*range(ticks[0], ticks[-1] + 1)]
     listed = funker(up, "jobs", "ls", "--schedules")

@@ -13,6 +13,7 @@ from funker.backends.errors import ControllerFailed
 from funker.keys import create_key, remove_key
 from tests.integration.local.conftest import PATIENCE, Machine, kill
 from tests.ports import free_port
+from tests.waiting import until
 
 ADD = "def handle(x, y): return x + y"
 
@@ -111,7 +112,7 @@ def test_requests_and_the_calls_that_functions_make_go_on_with_the_next_controll
     url = f"http://127.0.0.1:{port}/function/outer"
     body = json.dumps({"file": str(begun), "until": str(go_on)})
     with subprocess.Popen(["curl", "-s", url, "-d", body], stdout=subprocess.PIPE) as request:
-        machine.until(begun.exists, "the call to run")
+        until(begun.exists, "the call to run")
         before = machine.status()["pid"]
         machine.backend.up({"FUNKER_REMOTE_DEPLOY": "1"})
         assert machine.status()["pid"] != before
@@ -132,4 +133,4 @@ def test_a_function_s_host_name_comes_from_its_spec(machine: Machine) -> None:
             body: bytes = response.read()
             return body
 
-    machine.until(lambda: answer() == b"mine", "its own host name")
+    until(lambda: answer() == b"mine", "its own host name")

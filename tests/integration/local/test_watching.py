@@ -13,6 +13,7 @@ import pytest
 from funker.rpc.errors import FunctionError
 from tests.integration.local.conftest import Machine
 from tests.ports import free_port
+from tests.waiting import until
 
 FLAKY = """
 def handle(x):
@@ -54,7 +55,7 @@ def test_a_function_whose_calls_fail_is_told_of_until_it_is_mended(
     assert 0 < recent["median_s"] <= recent["p95_s"]
 
     up.deploy(FLAKY.replace("1", "2"), "bad", isolation="process")
-    up.until(lambda: listed()["bad"] == "ok", "the new version's own word")
+    until(lambda: listed()["bad"] == "ok", "the new version's own word")
 
 
 def test_that_no_router_answers_is_told(up: Machine, listed: Callable[[], dict[str, str]]) -> None:
@@ -65,7 +66,7 @@ def test_that_no_router_answers_is_told(up: Machine, listed: Callable[[], dict[s
         assert listed() == {"add": "unreachable: no router"}
     finally:
         os.kill(router, signal.SIGCONT)
-    up.until(lambda: listed() == {"add": "ok"}, "the router's answer")
+    until(lambda: listed() == {"add": "ok"}, "the router's answer")
     up.down()
     assert listed() == {"add": "unreachable: no router"}
     assert "`funker up`" in up.funker("inspect", "add", "--backend", "local").stderr
@@ -80,4 +81,4 @@ def test_the_router_knows_whether_there_is_a_gateway(machine: Machine) -> None:
     machine.up()
     assert gateway_age_s() is None
     machine.backend.up({"FUNKER_HTTP": f"127.0.0.1:{free_port()}"})
-    machine.until(lambda: gateway_age_s() is not None, "the gateway's question")
+    until(lambda: gateway_age_s() is not None, "the gateway's question")

@@ -14,6 +14,7 @@ from playwright.sync_api import Page, expect
 from tests.integration.page.conftest import ALL, Console, Visit
 from tests.integration.page.shop import INVOICE, ORDER, Shop
 from tests.integration.page.test_page import Enter
+from tests.waiting import until
 
 
 @pytest.fixture(scope="module")
@@ -34,12 +35,14 @@ def test_the_list_names_causes(shop: Shop) -> None:
 
 def test_the_tree_of_a_call_leads_to_the_slow_function(shop: Shop) -> None:
     funker = shop.machine.funker
-    (slowest,) = funker.ok("calls", "checkout", "--sort", "duration", "-n1", "--json").json
+    calls = funker.ok("calls", "checkout", "--sort", "duration", "--json").json
+    # On a busy machine, a call that fails before it gets to `price` may take longer.
+    slowest = next(call for call in calls if call["outcome"] == "ok")
 
     def tree() -> str:
         return funker.ok("calls", "--tree", slowest["id"]).stdout
 
-    shop.machine.until(lambda: "price" in tree(), "the last record")
+    until(lambda: "price" in tree(), "the last record")
     drawn = tree()
     lines = drawn.splitlines()
     assert [re.findall(r"[a-z]+", line)[0] for line in lines[:3]] == ["checkout", "stock", "price"]
@@ -229,7 +232,7 @@ def till(shop: Shop) -> str:
     server = f"sh -c 'sleep 1.5; exec {sys.executable} -m http.server $PORT'"
     options = ("--port", "3000", "--public", "--command", server, "--min", "0", "--idle", "1s")
     shop.machine.funker.ok("deploy", shop.machine.write("", "till"), *options)
-    shop.machine.until(lambda: not shop.machine.replicas("till"), "the app sleeps")
+    until(lambda: not shop.machine.replicas("till"), "the app sleeps")
     urllib.request.urlopen(f"{shop.url}/function/till/").close()
     return "function/till"
 

@@ -14,6 +14,7 @@ from funker.backends.local.fleet import LocalFleet, notify_agent
 from funker.rpc.status import RouterStatus
 from funker.spec import ScalePolicy
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.waiting import until
 
 SLEEPING = 200
 #: Seconds for which computing time is measured.
@@ -46,7 +47,7 @@ def test_two_hundred_sleeping_functions_cost_next_to_nothing(machine: Machine) -
         machine.state.put(dataclasses.replace(one, spec=spec))
     notify_agent(machine.state)
     with machine.backend.controller() as controller:
-        machine.until(
+        until(
             lambda: len(RouterStatus.from_json(controller.query("status")).functions) > SLEEPING,
             "the functions",
         )

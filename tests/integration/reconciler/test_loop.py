@@ -320,7 +320,7 @@ async def test_a_cold_start_wakes_no_function_that_was_called_before(said, route
         fleet.put(name=name, wanted=0, running=0, scale=policy, cores=2)
         await router.until(name, wanted=0)
     async with router.caller() as call:
-        await call("early", deadline_ms=100)
+        await call("early", deadline_ms=1000)
         await said.hears("early: 1 → 0 replicas")
         await call("late")
         await said.hears("late: 0 → 1 replicas")

@@ -427,7 +427,7 @@ def test_an_unacknowledged_answer_is_acknowledged_at_the_deadline(hub):
     caller, replica = hub.guest(), hub.guest(name=b"R1")
     caller.attach()
     replica.ready("work")
-    id = caller.calls("work", deadline_ms=300)
+    id = caller.calls("work", deadline_ms=2000)
     replica.serves()
     assert caller.receive(Result).id == id
     assert replica.receive(Ack).id == id

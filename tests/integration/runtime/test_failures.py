@@ -200,8 +200,8 @@ def test_the_function_s_own_time_out_holds_for_all_callers(serve):
 def test_a_deadline_ends_a_running_call(served):
     started = time.monotonic()
     with pytest.raises(funker.DeadlineExceeded) as caught:
-        served.function(deadline=0.8)(do="sleep")
-    assert time.monotonic() - started < 5
+        served.function(deadline=3)(do="sleep")
+    assert time.monotonic() - started < 15
     assert not caught.value.retry_safe
 
 

@@ -9,7 +9,6 @@ import shutil
 import signal
 import sys
 import textwrap
-import time
 from pathlib import Path
 
 import pytest
@@ -18,6 +17,7 @@ import funker
 from funker.rpc.messages import Ack, Pong, Result
 from tests.integration.conftest import _children
 from tests.processes import PATIENCE
+from tests.waiting import until
 
 BUNDLED = Path(sys.executable).with_name("node")  # scripts/test installs Node.js
 NODE = str(BUNDLED) if BUNDLED.exists() else shutil.which("node")
@@ -113,10 +113,7 @@ def test_a_call_writes_to_its_own_directory_alone(javascript, tmp_path):
 def test_all_that_a_call_prints_is_logged(javascript, isolation):
     served = javascript("export const handle = () => console.log('x'.repeat(900_000))", isolation)
     assert served() is None
-    give_up = time.monotonic() + PATIENCE
-    while served.stdout().count("x") < 900_000:
-        assert time.monotonic() < give_up
-        time.sleep(0.01)
+    until(lambda: served.stdout().count("x") >= 900_000)
 
 
 @pytest.mark.parametrize("isolation", ["container", "process"])

@@ -18,6 +18,7 @@ import funker
 from funker.rpc.messages import Accept, Cancel, Error, Result
 from tests.integration.conftest import PATIENCE
 from tests.ports import free_port
+from tests.waiting import until
 
 HANDLER = """
 import atexit, os, subprocess, sys, threading, time
@@ -171,9 +172,7 @@ def test_a_call_that_was_stopped_leaves_nothing_behind(shared, peer, news):
     assert served(do="count") == 1
     caller.send(Cancel(id=call.id))
     caller.receive(Error)
-    give_up = time.monotonic() + PATIENCE
-    while served(do="count"):
-        assert time.monotonic() < give_up
+    until(lambda: not served(do="count"))
 
 
 @pytest.mark.parametrize("isolation", ["container", "process", "none"])
@@ -226,9 +225,7 @@ def test_a_time_out_reaches_the_caller_on_time_and_stops_the_call_if_possible(
     if (slots, do) != ("3", "sleep"):
         assert served()[1] == pid
         return
-    give_up = time.monotonic() + PATIENCE
-    while served()[1] == pid:  # only the end of the process stops this
-        assert time.monotonic() < give_up
+    until(lambda: served()[1] != pid)  # only the end of the process stops this
 
 
 def test_each_call_s_output_is_kept_apart(shared):
@@ -298,9 +295,7 @@ def test_a_process_that_can_t_load_the_handler_replaces_nothing(shared):
     served = shared(code, FUNKER_MAX_CALLS="3")
     pids = {served() for _ in range(10)}
     assert len(pids) == 1
-    give_up = time.monotonic() + PATIENCE
-    while "no luck" not in served.stderr():
-        assert time.monotonic() < give_up
+    until(lambda: "no luck" in served.stderr())
     assert served() in pids
 
 

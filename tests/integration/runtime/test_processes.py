@@ -16,6 +16,7 @@ import pytest
 import funker
 from funker.rpc.messages import Accept, Ack, Busy, Bye, Call, Error, Pong, Result
 from tests.processes import PATIENCE
+from tests.waiting import until
 
 HANDLER = """
     import os, random, time
@@ -326,10 +327,7 @@ def test_an_idle_supervisor_that_is_killed_is_replaced(replica, threads):
     supervisors = tree.supervisors
     os.kill(supervisors[0], signal.SIGKILL)
     # A call right now might get the dying worker, and fail.
-    give_up = time.monotonic() + PATIENCE
-    while len(set(tree.supervisors) - {supervisors[0]}) < 2:
-        assert time.monotonic() < give_up, "it isn't replaced"
-        time.sleep(0.01)
+    until(lambda: len(set(tree.supervisors) - {supervisors[0]}) >= 2)
     assert [a["n"] for a in threads.map(lambda n: served(n=n), range(20))] == list(range(20))
     assert served.front == tree.front
     assert len(tree.supervisors) == 2
