@@ -81,11 +81,10 @@ class RouterPresence:
         self._ping_at = 0.0
         # Until when callers ask this router for the calls of the router before.
         self._asked_until = 0.0
-        self._is_refused = False
 
     def connected(self, now: float) -> None:
         """Note a new connection. Any router may be at the other end."""
-        self.is_up, self._heard_at, self._is_refused = True, now, False
+        self.is_up, self._heard_at = True, now
         self.link += 1
         if self._epoch:  # the next PONG says whether the router is another one
             self._asked_until = NEVER
@@ -93,10 +92,6 @@ class RouterPresence:
     def disconnected(self) -> None:
         """Note a failed send, or a dropped connection."""
         self.is_up = False
-
-    def refused(self) -> None:
-        """Note that the router doesn't accept the replica's key, and so will ask for nothing."""
-        self._is_refused = True
 
     def gave_up(self) -> None:
         """Note that the replica drops a connection whose router `is_silent`."""
@@ -107,15 +102,15 @@ class RouterPresence:
     def is_new(self) -> bool:
         """Whether callers may still ask this router for an earlier router's calls to this replica.
         If this router dies too, callers ask the next."""
-        return self._heard_at < self._asked_until and not self._is_refused
+        return self._heard_at < self._asked_until
 
     def relies(self, now: float) -> bool:
         """Whether a router may still count on this replica for a call."""
         return self.has_ready and not self.is_gone(now)
 
     def is_gone(self, now: float) -> bool:
-        """Whether waiting for a router has no use any more."""
-        return self._is_refused or now >= self._heard_at + HOLD_S
+        """Whether no router has spoken for so long that waiting has no use."""
+        return now >= self._heard_at + HOLD_S
 
     def note_heard(self, now: float) -> None:
         self._heard_at = now

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.effort import in_release
-from tests.journeys.conftest import Home, LocalHome
+from tests.journeys.conftest import Home
 from tests.journeys.hosting import CATALOGUE, Hosting, deploy, hosting, until_status
 from tests.journeys.website import PATIENCE, Customers, Website
 from tests.waiting import until
@@ -122,16 +122,3 @@ def test_a_server_that_dies_loses_only_its_open_requests(host: Hosting, site: We
         "IncompleteRead",
     }
     assert {at for name in customers.failed() for at in received.get(name, [])} <= {victim}
-
-
-def test_a_removed_app_ends_although_the_next_router_refuses_it(local_home: LocalHome) -> None:
-    """No router can tell the replica any more that its visitors have left."""
-    host = hosting(local_home)
-    site = deploy(host, "python", "closing", "-e", "RELEASE=1")
-    with site.chat() as chat:
-        chat.send("apples")
-        assert chat.recv(PATIENCE) == "apples"
-        local_home.backend.remove("closing", wait=False)
-        until(lambda: "closing is gone" in local_home.state.agent_log.read_text(), "removal")
-        host.kill_router()
-    until(lambda: "closing" not in local_home.status()["functions"], "the replica's end")

@@ -80,7 +80,7 @@ class Caller(Peer):
     next router finds complete notes.
     """
 
-    __slots__ = ("_attached_until", "_keep_s", "_pongs", "calls", "stalled")
+    __slots__ = ("_attached_until", "_keep_s", "_pongs", "calls", "stalled", "would_serve")
 
     def __init__(self, peer: bytes, now: float) -> None:
         super().__init__(peer, now)
@@ -90,6 +90,8 @@ class Caller(Peer):
         #: Calls that could have been handed out while the caller was silent. They go first
         #: afterwards.
         self.stalled: dict[str, OpenCall] = {}
+        #: The function of a replica that was refused because of its key.
+        self.would_serve = ""
         # When each PONG without an echo was sent, by stamp.
         self._pongs: OrderedDict[int, float] = OrderedDict()
         self._attached_until = float("-inf")

@@ -264,6 +264,8 @@ class Router:
             # Replicas say READY before they PING, so any other peer is a caller.
             known = peer in self._callers
             caller = self._callers.meet(peer, now)
+            if caller.would_serve and self.access.may_serve(peer, caller.would_serve):
+                caller.would_serve, known = "", False  # so the replica repeats its READY
             if caller.note_echo(ping.echo):
                 self._calls.on_attached(caller, now)
             caller.note_pong(self.stamp, now)
@@ -281,7 +283,7 @@ class Router:
         )
 
     def _on_ready(self, peer: bytes, ready: Ready, now: float) -> None:
-        if self._is_refused(peer, ready.function):
+        if self._is_refused(peer, ready.function, now):
             return
         self.access.add_token(peer, ready.credential)
         old = self._replicas.get(peer)
@@ -318,16 +320,17 @@ class Router:
         if not bye.held:
             self._replicas.forget(peer)
 
-    def _is_refused(self, peer: bytes, function: str) -> bool:
-        """Refuse a peer without the right to serve this function."""
+    def _is_refused(self, peer: bytes, function: str, now: float) -> bool:
+        """Refuse a peer without the right to serve this function. The right may still come."""
         if self.access.may_serve(peer, function):
             return False
         self.access.refused += 1
+        self._callers.meet(peer, now).would_serve = function
         self._say(peer, Error(code="unauthorized", message=f"this key may not serve {function}"))
         return True
 
     def _on_failed(self, peer: bytes, failed: Failed, now: float) -> None:
-        if self._is_refused(peer, failed.function):
+        if self._is_refused(peer, failed.function, now):
             return
         replica = self._replicas.get(peer)
         self._replicas.forget(peer)

@@ -70,7 +70,6 @@ from funker_runtime.replica_events import (
     Received,
     Reconnect,
     RouterConnected,
-    RouterRefused,
     Send,
     Terminate,
     Tick,
@@ -204,8 +203,6 @@ class Replica:
                 self._router.connected(now)
                 self._announce(now)
                 self._send(ROUTER, self._router.ping(now))
-            case RouterRefused():
-                self._router.refused()
             case PeerDisconnected(peer):
                 self._on_gone(peer, now)
             case LoadFailed() if self._stage is State.BOOT:
@@ -280,8 +277,6 @@ class Replica:
             case Pong() if peer == ROUTER:
                 if self._router.note_pong(message, now):
                     self._announce(now)
-            case Error(code="unauthorized", id=None) if peer == ROUTER:  # the answer to a READY
-                self._router.refused()
             case Ping(number=number):
                 if self.state is State.IDLE:
                     self._peers.note(peer, now)

@@ -47,10 +47,6 @@ class RouterConnected(Event):
     """The router is connected."""
 
 
-class RouterRefused(Event):
-    """The router doesn't accept this replica's key, as after the function's removal."""
-
-
 class PeerDisconnected(Event):
     """A peer has disconnected."""
 

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 from funker.rpc.connection import Connection
 from funker.rpc.key_files import Keys
-from funker.rpc.router_presence import Connected, Refused
-from funker_runtime.replica_events import ROUTER, Event, Received, RouterConnected, RouterRefused
+from funker.rpc.router_presence import Connected
+from funker_runtime.replica_events import ROUTER, Event, Received, RouterConnected
 
 #: The longest time between two tries to connect, in milliseconds. Each try looks the name up again.
 RECONNECT_MAX_MS = 500
@@ -55,7 +55,5 @@ class RouterConnection(Connection):
                 yield Received(ROUTER, message)
         if Connected() in changes:
             yield RouterConnected()
-        elif any(isinstance(change, Refused) for change in changes):
-            yield RouterRefused()
         if time.monotonic() >= self.dial_at:
             self.redial()

@@ -42,7 +42,6 @@ from funker_runtime.replica_events import (
     Reconnect,
     Release,
     RouterConnected,
-    RouterRefused,
     Send,
     Start,
     Terminate,
@@ -552,19 +551,11 @@ def test_a_visit_keeps_asking_for_its_end() -> None:
     assert visited().lives(2 * HOLD_S + 3 * BEAT_S) == [again, again]
 
 
-@pytest.mark.parametrize(
-    ("news", "seconds"),
-    [
-        (PeerDisconnected(ROUTER), HOLD_S),
-        (RouterRefused(), BEAT_S),
-        (Received(ROUTER, Error(code="unauthorized", message="may not serve add")), BEAT_S),
-    ],
-)
-def test_a_dismissed_replica_ends_a_visit_that_no_router_can_end(news, seconds) -> None:
+def test_a_dismissed_replica_ends_a_visit_that_no_router_can_end() -> None:
     life = visited()
     life.sees(Terminate())
-    life.sees(news)
-    assert Kill() not in life.waits(seconds - JUST)
+    life.sees(PeerDisconnected(ROUTER))
+    assert Kill() not in life.waits(HOLD_S - JUST)
     assert Kill() in life.waits(BEAT_S)
     life.sees(Died("was killed", ""))
     assert Exit(0) in life.waits(2 * BEAT_S + BYE_S)
@@ -573,15 +564,7 @@ def test_a_dismissed_replica_ends_a_visit_that_no_router_can_end(news, seconds) 
 def test_a_visit_outlasts_any_outage_of_the_router_and_a_sigterm_with_a_router() -> None:
     life = visited()
     life.sees(PeerDisconnected(ROUTER))
-    life.sees(RouterRefused())
     assert Kill() not in life.waits(3 * HOLD_S)
     life.sees(RouterConnected())
     life.sees(Terminate())
     assert Kill() not in life.lives(3 * HOLD_S)
-
-
-def test_a_refusal_interrupts_no_ordinary_call() -> None:
-    life = Life(State.RUNNING)
-    life.sees(Terminate())
-    life.sees(RouterRefused())
-    assert Kill() not in life.waits(30)

@@ -1687,6 +1687,20 @@ def test_a_name_in_an_environment_never_means_production_s_function() -> None:
     ]
 
 
+def test_a_refused_replica_is_asked_for_its_ready_once_its_key_is_valid() -> None:
+    desk, replica = Desk(), fingerprint("add's")
+    desk.dispatch = Router(epoch="one", now=desk.now, access=Access([]))
+
+    def is_known() -> bool:
+        ((_, answer),) = desk.hears(replica, Ping(number=0))
+        return answer.known
+
+    assert errors(desk.hears(replica, a_ready(ONE))) == [(replica, "unauthorized", False)]
+    assert is_known(), "another READY would be refused, too"
+    desk.sees(Catalogue({}, keys=[function_key("add", "add's", ALL)]))
+    assert [is_known(), is_known()] == [False, True]
+
+
 def test_a_name_is_resolved_only_after_the_tokens_owner_is_known() -> None:
     """A function's token is known only from its replicas, and a router may be new."""
     keys = [gateway_key("gateway"), function_key("cart-staging", "cart", ALL)]
