@@ -652,7 +652,7 @@ class Replica:
     def _on_time_of(self, run: Run, now: float) -> None:
         if now < run.due():
             return
-        is_stranded = run.call.visit and self._closed and self._router.is_gone(now)
+        is_stranded = run.call.visit and self._dismissed and self._router.is_gone(now)
         gone = is_stranded or now >= run.give_up_at()
         if run.is_undecided and now >= run.overdue_at:
             self._stop_call(run, run.overdue(), now)
