@@ -21,7 +21,7 @@ from typing import Any
 
 import pytest
 
-from funker.backends.base import Backend, Deployment, Transport
+from funker.backends.base import Backend, Controller, Deployment, Transport
 from funker.backends.errors import BackendError
 from funker.backends.local.backend import Local
 from funker.backends.local.process import remove_tree
@@ -53,9 +53,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 class Platform:
     """A backend with a running controller, and the operations of the tests."""
 
-    def __init__(self, backend: Backend, transport: Transport) -> None:
+    def __init__(self, backend: Backend, transport: Transport, controller: Controller) -> None:
         self.backend = backend
         self.transport = transport
+        #: Stays open: on a busy swarm, connecting takes longer than the calls that tests watch.
+        self.controller = controller
         self._numbers = itertools.count(1)
         self._given: list[str] = []
 
@@ -142,22 +144,21 @@ class Function:
 
     def _wait(self, condition: Callable[[FunctionStatus], bool], what: object) -> None:
         give_up = time.monotonic() + PATIENCE
-        with self.platform.backend.controller() as controller:
-            while True:
-                functions = RouterStatus.from_json(controller.query("status")).functions
-                status = functions.get(self.name, FunctionStatus())
-                if condition(status):
-                    return
-                assert time.monotonic() < give_up, f"never came to {what}: {status}"
-                threading.Event().wait(0.02)
+        while True:
+            functions = RouterStatus.from_json(self.platform.controller.query("status")).functions
+            status = functions.get(self.name, FunctionStatus())
+            if condition(status):
+                return
+            assert time.monotonic() < give_up, f"never came to {what}: {status}"
+            threading.Event().wait(0.02)
 
 
 @pytest.fixture(scope="package", params=BACKENDS)
 def platform(request: pytest.FixtureRequest) -> Iterator[Platform]:
     """Each backend in turn. Functions of this run are removed at the end."""
     opened = {"local": _local, "swarm": _swarm}[request.param]
-    with opened() as backend, backend.transport() as transport:
-        platform = Platform(backend, transport)
+    with opened() as backend, backend.transport() as transport, backend.controller() as controller:
+        platform = Platform(backend, transport, controller)
         try:
             yield platform
         finally:

@@ -15,8 +15,7 @@ PATIENCE = 60.0
 
 def reported(platform: Any, name: str) -> dict[str, Any]:
     """Return what the gateway hears about the function's address."""
-    with platform.backend.controller() as controller:
-        found: dict[str, Any] = controller.query("status")["functions"].get(name, {})
+    found: dict[str, Any] = platform.controller.query("status")["functions"].get(name, {})
     return found.get("http") or {}
 
 

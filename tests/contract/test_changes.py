@@ -94,8 +94,7 @@ def test_the_controller_remembers_calls_with_their_output(platform: Any, functio
     with pytest.raises(errors.FunctionError) as caught:
         function(act="raise", mark="told")
 
-    with platform.backend.controller() as controller:
-        record = CallRecord.from_json(controller.query("call", id=caught.value.id))
+    record = CallRecord.from_json(platform.controller.query("call", id=caught.value.id))
     assert (record.function, record.outcome) == (function.name, "function_error")
     assert record.output == "told\n"
     assert record.replica == caught.value.replica
@@ -215,10 +214,10 @@ def test_a_call_that_runs_while_its_function_is_removed_is_finished(
     platform: Any, background: Background
 ) -> None:
     function = platform.deployed()
-    call = background(function, act="sleep", seconds=2)
+    call = background(function, act="sleep", seconds=5)
     function.until(busy=1)
     platform.backend.remove(function.name)
-    assert call.result(timeout=60) == {"seconds": 2}
+    assert call.result(timeout=60) == {"seconds": 5}
     with pytest.raises(errors.FunctionNotFound):
         platform.backend.find(function.name)
     with pytest.raises(errors.FunctionNotFound):
