@@ -50,9 +50,9 @@ def test_the_last_versions_are_kept(store: LabelledStore) -> None:
 
 def test_deploys_at_the_same_time_get_different_numbers(store: LabelledStore) -> None:
     versions = VersionStore(store)
+    firsts = [next_version((), spec(number), About()) for number in range(KEPT)]
     with ThreadPoolExecutor(KEPT) as threads:
-        for number in range(KEPT):
-            threads.submit(versions.add, "add", next_version((), spec(number), About()))
+        list(threads.map(versions.add, ["add"] * KEPT, firsts))
     assert [version.number for version in versions.of("add")] == [*range(KEPT, 0, -1)]
 
 

@@ -250,7 +250,8 @@ class MemoryStore:
         return name if self._items.setdefault((kind, name), item) is item else ""
 
     def items(self, kind: Kind, label: str, value: str = "") -> list[Item]:
-        labelled = [item for item in self._items.values() if label in item.labels]
+        present = [*self._items.values()]  # other threads may add items
+        labelled = [item for item in present if label in item.labels]
         return [i for i in labelled if i.kind == kind and value in ("", i.labels[label])]
 
     def remove(self, item: Item) -> None:
