@@ -9,15 +9,16 @@ from typing import TypeVar
 T = TypeVar("T")
 
 #: Seconds until the test fails. Nothing takes nearly as long, even on a busy machine.
-PATIENCE = 120.0
+PATIENCE = 90.0
 
 
-def until(condition: Callable[[], T], what: object = "") -> T:
+def until(condition: Callable[[], T], what: object = "", *, within: float = PATIENCE) -> T:
     """Return the first true value of the condition. `what` is for the failure's message.
 
-    The pauses grow, because a condition that takes long often runs a command.
+    The pauses grow, because a condition that takes long often runs a command. Keep `within`
+    below any time limit of the product that would also make the condition true.
     """
-    give_up, pause_s = time.monotonic() + PATIENCE, 0.01
+    give_up, pause_s = time.monotonic() + within, 0.01
     while not (value := condition()):
         assert time.monotonic() < give_up, f"never came: {what or condition}"
         time.sleep(pause_s)

@@ -131,17 +131,15 @@ def test_a_call_that_waits_is_cancelled_and_never_runs(
     platform: Any, background: Callable[..., Future[Any]]
 ) -> None:
     function = platform.deployed()
-    cancel, end_first = threading.Event(), threading.Event()
-    first = background(function, act="sleep", seconds=60, cancel=end_first)
+    cancel = threading.Event()
+    first = background(function, act="sleep", seconds=5)
     function.until(busy=1)
     second = background(function, mark="never", cancel=cancel)
     function.until(queued=1)
     cancel.set()
 
     assert isinstance(second.exception(timeout=SOON), errors.Cancelled)
-    function.until(queued=0, busy=1)
-    end_first.set()
-    assert isinstance(first.exception(timeout=SOON), errors.Cancelled)
+    assert first.result(timeout=SOON) == {"seconds": 5}
     function.serves()
     assert "never" not in [line.text for line in platform.backend.logs(function.name)]
 

@@ -70,7 +70,11 @@ class FromSource:
     def kill_router(self) -> None:
         before = self.home.controller()["router"]
         os.kill(before, signal.SIGKILL)
-        until(lambda: self.home.controller().get("router", before) != before, "another router")
+        until(
+            lambda: self.home.controller().get("router", before) != before,
+            "another router",
+            within=60,
+        )
 
 
 class FromImages:
@@ -102,7 +106,7 @@ class FromImages:
         before = running()
         for container in before:
             self._docker.containers.get(container).kill()
-        until(lambda: running() - before, "another router")
+        until(lambda: running() - before, "another router", within=60)
 
 
 def hosting(home: Home) -> Hosting:

@@ -164,7 +164,11 @@ def test_previews_come_and_go_beside_production(shop: Shop, tmp_path):
     assert re.search(r"preview/1 is up, and goes on \d+ \w+ unless it is deployed again", told)
     assert "http://web-1.preview.example.com:" in told
     shop.deploy(2)
-    until(lambda: _page_or_none(shop, "web-2.preview.example.com") == "shop_2", "the preview")
+    until(
+        lambda: _page_or_none(shop, "web-2.preview.example.com") == "shop_2",
+        "the preview",
+        within=60,
+    )
     assert shop.page("shop.example.com") == "production"
 
     assert shop.run("call", "pay-1", "do=job", "name=pay").stdout.strip() == "for tests"
@@ -199,8 +203,14 @@ def test_previews_come_and_go_beside_production(shop: Shop, tmp_path):
 
     shop.deploy(2, LIFE="20s")
     assert "shop/preview/2 goes in" in shop.run("ls").stderr
-    until(lambda: "web-2" not in {f.name for f in shop.home.backend.functions()}, "the end")
-    until(lambda: shop.names() == before | {"web-3", "pay-3", "drop-3"}, "only the third preview")
+    until(
+        lambda: "web-2" not in {f.name for f in shop.home.backend.functions()}, "the end", within=60
+    )
+    until(
+        lambda: shop.names() == before | {"web-3", "pay-3", "drop-3"},
+        "only the third preview",
+        within=60,
+    )
     assert shop.run("call", "database").json == []
     assert shop.page("web-3.preview.example.com") == "shop_3"
     shop.run("rm", "-y", "--environment", "preview/3")

@@ -105,12 +105,12 @@ def test_a_server_that_dies_loses_only_its_open_requests(host: Hosting, site: We
 
     before = slow()
     with site.busy() as customers, site.closed(SLOTS) as orders:
-        until(lambda: len(slow()) == len(before) + SLOTS, "slow orders in the shop")
+        until(lambda: len(slow()) == len(before) + SLOTS, "slow orders in the shop", within=60)
         opened = {name: at for name, at in slow().items() if name not in before}
         (victim, *_) = next(iter(opened.values()))
         host.kill_server(victim)
         lost = {name for name, at in opened.items() if at == [victim]}
-        until(lambda: sum(order.done() for order in orders) == len(lost), "answers")
+        until(lambda: sum(order.done() for order in orders) == len(lost), "answers", within=60)
     outcomes = dict(order.result() for order in orders)
     assert outcomes == {name: "502" if name in lost else "200" for name in opened}
     received = site.orders()

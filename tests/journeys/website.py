@@ -153,7 +153,7 @@ class Customers:
     def until_served(self) -> None:
         """Wait until the customers have made some orders from now on."""
         wanted = len(self.outcomes) + 10 * CUSTOMERS
-        until(lambda: len(self.outcomes) >= wanted, "answers to orders")
+        until(lambda: len(self.outcomes) >= wanted, "answers to orders", within=60)
 
     def failed(self) -> Mapping[str, str]:
         return {order: outcome for order, outcome in self.outcomes.items() if outcome != "200"}

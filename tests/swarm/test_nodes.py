@@ -336,7 +336,9 @@ def _subnet(text: str) -> docker.types.IPAMConfig:
 
 
 def _remove_network(manager: docker.DockerClient) -> None:
-    until(lambda: not manager.api.tasks())  # of removed services; the swarm has no events for tasks
+    until(
+        lambda: not manager.api.tasks(), within=60
+    )  # of removed services; the swarm has no events for tasks
     for network in manager.networks.list(names=["funker"]):
         network.remove()
 

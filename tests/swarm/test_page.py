@@ -167,7 +167,9 @@ def test_only_keys_for_the_fleet_see_recorded_calls(
     funker.ok("call", *shop.order("c3"))
     (latest,) = funker.ok("calls", shop.price, "-n1", "--json").json
     tree = ("calls", "--tree", latest["id"])
-    until(lambda: "pricing c3" in funker.ok(*tree).stdout)  # the output comes after the answer
+    until(
+        lambda: "pricing c3" in funker.ok(*tree).stdout, within=100
+    )  # the output comes after the answer
     assert all(text in funker.ok(*tree).stdout for text in ('"cart":"c3"', "answer:\n  6\n"))
     other = funker.ok("keys", "create", name, "--call", "*,funker.jobs", "--json").json["token"]
     seen = [gateway.ask("page", each, do="call", id=latest["id"])[1] for each in (token, other)]
@@ -197,7 +199,7 @@ def test_a_stack_s_function_is_on_the_page(
 def test_ls_says_what_only_the_jobs_process_knows(funker: Funker, shop: Shop) -> None:
     job = funker.ok("submit", shop.price, "items=1").stdout.strip()
     assert "missing 1 required" in funker("jobs", "result", job).stderr
-    until(lambda: "1 failed job" in status(funker, shop.price))
+    until(lambda: "1 failed job" in status(funker, shop.price), within=100)
     funker.ok("jobs", "rm", job)
 
 
@@ -224,8 +226,8 @@ def test_a_function_sleeps_and_its_minutes_are_counted(funker: Funker, shop: Sho
         return funker.ok("calls", shop.checkout, "--by-minute", "--json").json
 
     funker.ok("call", *shop.order("c6"))
-    until(lambda: status(funker, shop.checkout) == "Asleep. The next call wakes it")
-    until(minutes)
+    until(lambda: status(funker, shop.checkout) == "Asleep. The next call wakes it", within=100)
+    until(minutes, within=100)
     assert {each["errors"] for each in minutes()} == {0}
 
 

@@ -88,7 +88,9 @@ def known(router):
 @pytest.fixture
 def acts(serve, router, known):
     served = serve(ACTS, name="acts", **router)
-    until(lambda: (known() or {}).get("free"))  # the router has no event for a free replica
+    until(
+        lambda: (known() or {}).get("free"), within=30
+    )  # the router has no event for a free replica
     return served
 
 

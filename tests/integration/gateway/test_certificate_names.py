@@ -30,7 +30,7 @@ def ask(hub: Hub, start: Callable[..., Gateway]) -> Callable[[str], int]:
 
 def test_host_names_of_functions_get_certificates(hub: Hub, ask: Callable[[str], int]) -> None:
     report(hub, shop={"http": {"public": True, "host": "shop.example"}}, add={})
-    until(lambda: ask("GET /?domain=shop.example") == 200)
+    until(lambda: ask("GET /?domain=shop.example") == 200, within=30)
     assert ask("GET /?domain=SHOP.example") == 200
     assert ask("GET /?domain=add.localhost") == ask("GET /?domain=localhost") == 200
     for name in ("add", "other.localhost", "a.shop.example", "example", "10.0.0.1"):

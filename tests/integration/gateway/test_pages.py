@@ -50,7 +50,7 @@ def page(hub: Hub, start: Callable[..., Gateway], function: Callable[..., Served
     function(TELL, name="tell", FUNKER_ISOLATION="none")
     report(hub, page={"http": {"host": "mine.localhost"}}, tell={})
     gateway = start()  # now, since a running gateway asks for functions every few seconds
-    until(lambda: gateway("/healthz", host="mine.localhost").body != b"ok\n")
+    until(lambda: gateway("/healthz", host="mine.localhost").body != b"ok\n", within=30)
     return str(gateway.port)
 
 
@@ -94,7 +94,7 @@ def test_a_token_typed_for_a_page_doesn_t_let_the_page_call_other_functions(
     token = Key("ann", "", call=["page", "tell"], token=sha256(b"secret").hexdigest())
     report(hub, [own, token], page={}, tell={})
     gateway = start(FUNKER_KEY_FILE=file)
-    until(lambda: gateway("/healthz", host="page.localhost").status == 401)
+    until(lambda: gateway("/healthz", host="page.localhost").status == 401, within=30)
     browser.get(f"http://ann:secret@page.localhost:{gateway.port}/")
     browser.get(f"http://page.localhost:{gateway.port}/")
     assert browser.title == "page"

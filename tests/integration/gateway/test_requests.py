@@ -180,7 +180,7 @@ def test_a_token_permits_the_calls_of_its_key(
     assert gateway("/function/add", authorization="Bearer wrong").status == 403
     assert gateway("/function/add", authorization="Bearer secret").body == b"0"
     assert gateway("/function/funker.fleet", authorization="Bearer secret").status in (403, 404)
-    until(lambda: gateway("/", host="open.example.com").body == b"0")
+    until(lambda: gateway("/", host="open.example.com").body == b"0", within=30)
 
 
 def test_too_large_requests_are_refused(
@@ -199,7 +199,7 @@ def test_too_large_requests_are_refused(
     assert (answer.status, answer.json()["error"]) == (431, "headers_too_large")
     with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
         client.sendall(b"GET / HTTP/1.1\r\na: ")
-        until(lambda: _is_refused(client))
+        until(lambda: _is_refused(client), within=30)
     assert gateway("/healthz").status == 200
 
 
@@ -251,7 +251,7 @@ def test_a_request_outlives_its_router(
     answer = gateway("/function/add")
     assert (answer.status, answer.headers["retry-after"]) == (503, "1")
     hub.start()
-    until(lambda: gateway("/function/add", {"until": path}).body == b"done")
+    until(lambda: gateway("/function/add", {"until": path}).body == b"done", within=30)
 
 
 def test_a_function_can_have_a_host_name(
@@ -259,7 +259,7 @@ def test_a_function_can_have_a_host_name(
 ) -> None:
     function(ADD, **EIGHT)
     report(hub, add={"http": {"host": "add.example.com", "path": "/v1"}})
-    until(lambda: gateway("/v1/x", {"x": 7}, host="Add.example.com:80").body == b"7")
+    until(lambda: gateway("/v1/x", {"x": 7}, host="Add.example.com:80").body == b"7", within=30)
     answer = gateway("/v1", {"x": 7}, host="add.example.com")
     assert answer.headers["content-security-policy"] is None
     assert gateway("/v11", {"x": 7}, host="add.example.com").status == 404
@@ -272,7 +272,7 @@ def test_no_address_is_unknown_while_a_new_router_waits_for_the_list_of_function
     function(ADD, **EIGHT)
     gateway, address = start(), {"host": "add.example.com"}
     report(hub, add={"http": address, "wanted": 1})
-    until(lambda: gateway("/", {"x": 7}, **address).body == b"7")
+    until(lambda: gateway("/", {"x": 7}, **address).body == b"7", within=30)
     hub.move()
     assert gateway("/", {"x": 8}, **address).body == b"8"
     answer = start()("/", {"x": 9}, **address)
@@ -390,9 +390,9 @@ def test_an_unread_answer_is_abandoned(
     gateway = start(**{"client_connection.STALLED_S": 1})
     with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
         client.sendall(b"GET /function/add HTTP/1.1\r\nHost: a\r\n\r\n")
-        until(lambda: b"200 OK" in client.recv(20, socket.MSG_PEEK))
+        until(lambda: b"200 OK" in client.recv(20, socket.MSG_PEEK), within=30)
         connected = _descriptors(gateway)
-        until(lambda: _descriptors(gateway) < connected)
+        until(lambda: _descriptors(gateway) < connected, within=30)
     assert len(gateway("/function/add").body) == 15_000_000
 
 
@@ -415,7 +415,7 @@ def test_shutdown_waits_for_running_requests(
     connection.request("POST", "/function/add", body, {"content-type": "application/json"})
     news.wait()
     gateway.process.terminate()
-    until(lambda: not _listens(gateway))
+    until(lambda: not _listens(gateway), within=30)
     (served.directory / "go").touch()
     assert connection.getresponse().read() == b"done"
     gateway.stop()

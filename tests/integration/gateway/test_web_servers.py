@@ -432,7 +432,7 @@ def test_one_of_several_gateways_leaves_without_losing_a_request(
 
     def await_more(news: Sequence[object]) -> None:
         count = len(news)
-        until(lambda: len(news) >= count + 100)
+        until(lambda: len(news) >= count + 100, within=30)
 
     with ThreadPoolExecutor() as threads, contextlib.ExitStack() as ending:
         ending.callback(is_over.set)

@@ -201,7 +201,7 @@ def test_a_deadline_ends_a_running_call(served):
     started = time.monotonic()
     with pytest.raises(funker.DeadlineExceeded) as caught:
         served.function(deadline=3)(do="sleep")
-    assert time.monotonic() - started < 15
+    assert time.monotonic() - started < 7
     assert not caught.value.retry_safe
 
 

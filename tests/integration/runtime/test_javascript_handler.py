@@ -113,7 +113,7 @@ def test_a_call_writes_to_its_own_directory_alone(javascript, tmp_path):
 def test_all_that_a_call_prints_is_logged(javascript, isolation):
     served = javascript("export const handle = () => console.log('x'.repeat(900_000))", isolation)
     assert served() is None
-    until(lambda: served.stdout().count("x") >= 900_000)
+    until(lambda: served.stdout().count("x") >= 900_000, within=30)
 
 
 @pytest.mark.parametrize("isolation", ["container", "process"])

@@ -172,7 +172,7 @@ def test_a_call_that_was_stopped_leaves_nothing_behind(shared, peer, news):
     assert served(do="count") == 1
     caller.send(Cancel(id=call.id))
     caller.receive(Error)
-    until(lambda: not served(do="count"))
+    until(lambda: not served(do="count"), within=30)
 
 
 @pytest.mark.parametrize("isolation", ["container", "process", "none"])
@@ -225,7 +225,7 @@ def test_a_time_out_reaches_the_caller_on_time_and_stops_the_call_if_possible(
     if (slots, do) != ("3", "sleep"):
         assert served()[1] == pid
         return
-    until(lambda: served()[1] != pid)  # only the end of the process stops this
+    until(lambda: served()[1] != pid, within=30)  # only the end of the process stops this
 
 
 def test_each_call_s_output_is_kept_apart(shared):
@@ -295,7 +295,7 @@ def test_a_process_that_can_t_load_the_handler_replaces_nothing(shared):
     served = shared(code, FUNKER_MAX_CALLS="3")
     pids = {served() for _ in range(10)}
     assert len(pids) == 1
-    until(lambda: "no luck" in served.stderr())
+    until(lambda: "no luck" in served.stderr(), within=30)
     assert served() in pids
 
 

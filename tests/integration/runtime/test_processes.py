@@ -327,7 +327,7 @@ def test_an_idle_supervisor_that_is_killed_is_replaced(replica, threads):
     supervisors = tree.supervisors
     os.kill(supervisors[0], signal.SIGKILL)
     # A call right now might get the dying worker, and fail.
-    until(lambda: len(set(tree.supervisors) - {supervisors[0]}) >= 2)
+    until(lambda: len(set(tree.supervisors) - {supervisors[0]}) >= 2, within=30)
     assert [a["n"] for a in threads.map(lambda n: served(n=n), range(20))] == list(range(20))
     assert served.front == tree.front
     assert len(tree.supervisors) == 2
