@@ -35,6 +35,7 @@ from funker.router.core.catalogue import Catalogue, Reports
 from funker.router.core.handouts import Unrecorded
 from funker.router.core.handover import SETTLE_S
 from funker.router.core.liveness import LATE_S
+from funker.router.core.open_calls import Phase
 from funker.router.core.reported_facts import ReportedFacts
 from funker.router.core.router import Router
 from funker.router.core.router_events import (
@@ -387,7 +388,10 @@ class RouterServer:
                 seen = filter(lambda record: may_see(record.function), records)
                 return [record.to_json() for record in islice(seen, query.limit or None)]
             case "call":
-                record = self._core.record(query.id) or self._log.find(query.id)
+                record = self._core.record(query.id)
+                # An answered call stays open until its caller acknowledges the outcome.
+                if record is None or record.outcome == Phase.ANSWERED.value:
+                    record = self._log.find(query.id) or record
                 if record is None or not may_see(record.function):
                     return None
                 return record.to_json()

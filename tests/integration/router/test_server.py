@@ -601,6 +601,20 @@ def test_the_router_remembers_a_calls_outcome_and_output(pool, hub, threads):
     assert hub.ask("calls", function="other") == []
 
 
+@pytest.mark.parametrize("outcome", ["ok", "function_error"])
+def test_a_call_has_its_outcome_before_the_caller_acknowledges_it(hub, outcome):
+    replica, caller = hub.guest(), hub.guest()
+    replica.ready("work")
+    caller.attach()
+    id = caller.calls("work")
+    replica.receive(Call)
+    failed = Error(id=id, code="function_error", message="no luck")
+    replica.send(Result(id=id, body=b"1") if outcome == "ok" else failed)
+    caller.receive(Result, Error)
+    record = hub.ask("call", id=id)
+    assert (record["outcome"], record["replica"]) == (outcome, "work.guest")
+
+
 def test_a_snapshot_tells_names_and_is_answered_with_the_status(hub, threads):
     guest = hub.guest(name=b"R1")
     guest.ready("shop_work", version="abc")
