@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 import os
 import select
+import signal
+import time
 
 #: The environment variable that marks a test's processes and their descendants.
 TOKEN = "FUNKER_TEST_TOKEN"
@@ -23,6 +26,15 @@ def is_gone(pid: int, within: float = PATIENCE) -> bool:
         return bool(select.select([fd], [], [], within)[0])
     finally:
         os.close(fd)
+
+
+def keep_terminating(pid: int) -> None:
+    """Send SIGTERM again and again until the process has ended, to hit each step of its end."""
+    fd, give_up = os.pidfd_open(pid), time.monotonic() + PATIENCE
+    with contextlib.closing(io.FileIO(fd)), contextlib.suppress(ProcessLookupError):
+        while not select.select([fd], [], [], 0)[0]:
+            assert time.monotonic() < give_up, f"process {pid} doesn't end"
+            signal.pidfd_send_signal(fd, signal.SIGTERM)
 
 
 def bearers(token: str) -> list[int]:

@@ -18,6 +18,7 @@ import funker
 from funker.rpc.messages import Accept, Cancel, Error, Result
 from tests.integration.conftest import PATIENCE
 from tests.ports import free_port
+from tests.processes import is_gone, keep_terminating
 from tests.waiting import until
 
 HANDLER = """
@@ -58,6 +59,8 @@ def handle(do="count", **given):
             raise LookupError(given["name"])
     if do == "run":
         subprocess.run(["echo", "a program's words"])
+    if do == "leave":
+        return subprocess.Popen(["sleep", "60"]).pid, os.getppid()
     if do == "trace":
         here.wait(20)
         from funker.rpc.running_call import traceparent
@@ -103,6 +106,13 @@ def test_the_next_call_finds_the_changes_of_the_last_one(shared):
     assert (first, second) == (1, 2)
     assert pid == again
     assert opened == [pid]  # once, in the process of the calls
+
+
+def test_no_signal_keeps_the_starter_from_ending_what_calls_have_left(shared):
+    """When the front is killed, the starter gets a signal for each thread of the front."""
+    child, starter = shared(HANDLER)(do="leave")
+    keep_terminating(starter)
+    assert is_gone(child)
 
 
 def test_plain_functions_run_one_at_a_time_unless_told_otherwise(shared, peer):

@@ -15,7 +15,7 @@ import pytest
 
 import funker
 from funker.rpc.messages import Accept, Ack, Busy, Bye, Call, Error, Pong, Result
-from tests.processes import PATIENCE
+from tests.processes import PATIENCE, keep_terminating
 from tests.waiting import until
 
 HANDLER = """
@@ -319,6 +319,20 @@ def test_the_death_of_any_process_ends_its_call_and_leaves_nothing(
     assert served()["n"] == 0
     if whom in ("worker", "supervisor"):
         assert served.front == tree.front
+
+
+def test_no_signal_keeps_a_supervisor_from_cleaning_up(replica, peer, news, is_gone):
+    served = replica(FUNKER_SLOTS="1")
+    tree = Tree(served)
+    (supervisor,) = tree.supervisors
+    peer(served).call(b'{"do": "daemon"}')
+    daemon = int(news.wait())
+    os.kill(tree.zygote, signal.SIGSTOP)  # otherwise the zygote would clean up
+    keep_terminating(supervisor)
+    try:
+        assert is_gone(daemon)
+    finally:
+        os.kill(tree.zygote, signal.SIGCONT)
 
 
 def test_an_idle_supervisor_that_is_killed_is_replaced(replica, threads):

@@ -100,17 +100,19 @@ class SlotSupervisor:
         )
 
     def run(self) -> NoReturn:
-        signal.signal(signal.SIGTERM, _leave)
         try:
-            linux.adopt_orphans()
-            linux.hear_of_death(self._zygote, signal.SIGTERM)
-            self._supply_workers()
+            signal.signal(signal.SIGTERM, _leave)
+            try:
+                linux.adopt_orphans()
+                linux.hear_of_death(self._zygote, signal.SIGTERM)
+                self._supply_workers()
+            finally:  # within the outer block, because the signal may follow another error
+                signal.signal(signal.SIGTERM, signal.SIG_IGN)
         except (BrokenPipeError, ConnectionResetError, SystemExit):
             pass  # the front or the zygote is gone
         except BaseException:  # noqa: BLE001 - logged
             sys.excepthook(*sys.exc_info())
         finally:
-            signal.signal(signal.SIGTERM, signal.SIG_IGN)
             until = time.monotonic() + CLEAN_S
             cleanup.end((), until)
             self._setup.close(until)
@@ -231,4 +233,6 @@ def _reset_pipe(pipe: int) -> None:
 
 
 def _leave(*_: object) -> NoReturn:
+    """Raise `SystemExit` for the first SIGTERM. Another would interrupt the cleanup."""
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
     sys.exit(0)

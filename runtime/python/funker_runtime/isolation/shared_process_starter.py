@@ -34,7 +34,8 @@ CLEAN_S = 10.0
 
 
 def main(front: socket.socket, life: Callable[[socket.socket], NoReturn]) -> NoReturn:
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    # A dying front causes a signal for each of its threads. An exception could skip the cleanup.
+    signal.signal(signal.SIGTERM, lambda *_: front.shutdown(socket.SHUT_RD))
     linux.hear_of_death(os.getppid(), signal.SIGTERM)
     linux.adopt_orphans()
     if "FUNKER_LIFELINE" in os.environ:
@@ -47,12 +48,11 @@ def main(front: socket.socket, life: Callable[[socket.socket], NoReturn]) -> NoR
     starter = _Starter(front, life)
     try:
         starter.run()
-    except (SystemExit, BrokenPipeError, ConnectionResetError):
+    except (BrokenPipeError, ConnectionResetError):
         pass  # the front is gone
     except BaseException:  # noqa: BLE001 - logged
         sys.excepthook(*sys.exc_info())
     finally:
-        signal.signal(signal.SIGTERM, signal.SIG_IGN)
         starter.end()
         os._exit(0)
 
@@ -66,7 +66,8 @@ class _Starter:
         self._poller = select.poll()
         self._poller.register(front, select.POLLIN)
 
-    def run(self) -> NoReturn:
+    def run(self) -> None:
+        """Start processes until the socket to the front has no more to read."""
         self._start()
         while True:
             for fd, _ in self._poller.poll():
@@ -75,7 +76,7 @@ class _Starter:
                 elif self._front.recv(1):
                     self._start()
                 else:
-                    sys.exit()
+                    return
 
     def end(self) -> None:
         until = time.monotonic() + END_S
