@@ -30,11 +30,11 @@ def is_gone(pid: int, within: float = PATIENCE) -> bool:
 
 def keep_terminating(pid: int) -> None:
     """Send SIGTERM again and again until the process has ended, to hit each step of its end."""
-    fd, give_up = os.pidfd_open(pid), time.monotonic() + PATIENCE
-    with contextlib.closing(io.FileIO(fd)), contextlib.suppress(ProcessLookupError):
-        while not select.select([fd], [], [], 0)[0]:
+    give_up = time.monotonic() + PATIENCE
+    with contextlib.suppress(ProcessLookupError), io.FileIO(os.pidfd_open(pid)) as process:
+        while not select.select([process], [], [], 0)[0]:
             assert time.monotonic() < give_up, f"process {pid} doesn't end"
-            signal.pidfd_send_signal(fd, signal.SIGTERM)
+            signal.pidfd_send_signal(process.fileno(), signal.SIGTERM)
 
 
 def bearers(token: str) -> list[int]:

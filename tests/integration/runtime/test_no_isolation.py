@@ -110,7 +110,9 @@ def test_the_next_call_finds_the_changes_of_the_last_one(shared):
 
 def test_no_signal_keeps_the_starter_from_ending_what_calls_have_left(shared):
     """When the front is killed, the starter gets a signal for each thread of the front."""
-    child, starter = shared(HANDLER)(do="leave")
+    served = shared(HANDLER)
+    child, starter = served(do="leave")
+    os.kill(served.front, signal.SIGKILL)
     keep_terminating(starter)
     assert is_gone(child)
 

@@ -34,9 +34,9 @@ CLEAN_S = 10.0
 
 
 def main(front: socket.socket, life: Callable[[socket.socket], NoReturn]) -> NoReturn:
-    # A dying front causes a signal for each of its threads. An exception could skip the cleanup.
-    signal.signal(signal.SIGTERM, lambda *_: front.shutdown(socket.SHUT_RD))
-    linux.hear_of_death(os.getppid(), signal.SIGTERM)
+    # The socket tells of the front's end. A signal's handler could interrupt the cleanup.
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    linux.hear_of_death(os.getppid(), signal.SIGTERM)  # instead of SIGKILL, which workers get
     linux.adopt_orphans()
     if "FUNKER_LIFELINE" in os.environ:
         if os.geteuid() == 0 and not os.getenv("FUNKER_COPY_OF"):
@@ -67,7 +67,7 @@ class _Starter:
         self._poller.register(front, select.POLLIN)
 
     def run(self) -> None:
-        """Start processes until the socket to the front has no more to read."""
+        """Start processes until the front closes the socket or dies."""
         self._start()
         while True:
             for fd, _ in self._poller.poll():
