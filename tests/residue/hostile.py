@@ -38,10 +38,14 @@ def fork_bomb_of_sessions():
             time.sleep(0.001)
 
 
-def memory():
+def memory(kind=bytearray):
     kept = []
     while True:
-        kept.append(bytearray(10_000_000))
+        kept.append(kind(10_000_000))
+
+
+def addresses():
+    memory(bytes)  # not filled: on a slow machine, filling reaches the limit of CPU time first
 
 
 def one_file():

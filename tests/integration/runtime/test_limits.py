@@ -18,8 +18,7 @@ import funker
 
 HOSTILE = Path(__file__).resolve().parents[2] / "residue" / "hostile.py"
 
-#: Bytes, seconds and numbers for each call of the function. (A slow machine writes half a GiB in
-#: half a second of CPU time, too.)
+#: Bytes, seconds and numbers for each call of the function.
 LIMITS = f"as={1 << 29},cpu=2,fsize={5_000_000},nofile=80"
 #: Seconds for a call that doesn't end by itself.
 TIMEOUT_S = 1.0
@@ -101,7 +100,7 @@ def test_a_fork_bomb_ends_with_its_call(function: Function, act: str) -> None:
 @pytest.mark.parametrize(
     ("act", "why"),
     [
-        ("memory", "MemoryError"),
+        ("addresses", "MemoryError"),
         ("one_file", "File too large"),
         ("descriptors", "Too many open files"),
     ],
