@@ -159,9 +159,7 @@ def parser(name: str = "") -> typer.Typer:
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
     """Run the command line and exit. Tracebacks need `--debug`."""
     words = hoisted(sys.argv[1:] if arguments is None else arguments)
-    signal.signal(signal.SIGTERM, _terminate)
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # `nohup` ignores this signal
-        signal.signal(signal.SIGHUP, _terminate)
+    _interrupt_on_signals()
     code = run(words)
     with contextlib.suppress(BrokenPipeError):
         sys.stdout.flush()
@@ -291,10 +289,23 @@ def _plain(message: str) -> str:
     return message[:1].lower() + message[1:].rstrip(".")
 
 
-def _terminate(signum: int, frame: FrameType | None) -> NoReturn:  # noqa: ARG001
-    """SIGTERM and a closed terminal work like Ctrl-C: open calls are cancelled, and the relay
-    stops."""
-    raise KeyboardInterrupt
+def _interrupt_on_signals() -> None:
+    """Let SIGTERM and a closed terminal work like the first Ctrl-C.
+
+    Only a second Ctrl-C interrupts the cleanup, because a logout may send SIGTERM and SIGHUP.
+    """
+    is_ending = False
+
+    def interrupt(number: int, _: FrameType | None) -> None:
+        nonlocal is_ending
+        if number == signal.SIGINT or not is_ending:
+            is_ending = True
+            raise KeyboardInterrupt
+
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        # `nohup` ignores SIGHUP, and a script's `&` ignores SIGINT.
+        if number == signal.SIGTERM or signal.getsignal(number) is not signal.SIG_IGN:
+            signal.signal(number, interrupt)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +13,7 @@ import pytest
 
 from tests.effort import in_release
 from tests.integration.local.test_requirements import BUILD, PROJECT
+from tests.waiting import until
 
 ADD = """
     import sys
@@ -29,24 +29,19 @@ _CALL = (str(Path(sys.executable).with_name("funker")), "call", "slow")
 SLOW = """
     import pathlib, time
 
-    def handle(began, seconds):
+    def handle(began):
         pathlib.Path(began).touch()
-        time.sleep(seconds)
+        while pathlib.Path(began).exists():
+            time.sleep(0.02)
         return "done"
 """
 
 
 def _begun(command: Any) -> tuple[subprocess.Popen[str], Path]:
-    """Start `funker run` with a slow function. Also returns the file that marks a call's start."""
+    """Start `funker run` with a slow function. Also return the file that a call creates, and
+    whose removal ends the call."""
     process = command.start("run", "-r", command.write(SLOW, "slow"))
     return process, command.place / "began"
-
-
-def _wait_for(path: Path) -> None:
-    give_up = time.monotonic() + 30
-    while not path.exists():
-        assert time.monotonic() < give_up, f"never came: {path}"
-        time.sleep(0.02)
 
 
 def test_one_call_is_made_and_its_answer_alone_goes_to_stdout(command):
@@ -174,33 +169,41 @@ def test_with_r_it_serves_calls_until_it_is_stopped(command, number):
     assert "Traceback" not in command.stderr
 
 
-@pytest.mark.release
-def test_a_running_call_is_answered_when_run_is_stopped(command):
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [(signal.SIGTERM, signal.SIGHUP), in_release(signal.SIGINT, signal.SIGTERM)],
+)
+def test_a_running_call_is_answered_even_when_run_is_stopped_twice(command, first, second):
     process, began = _begun(command)
     directory = next((command.place / "tmp").iterdir())
     with subprocess.Popen(
-        [*_CALL, f"began={began}", "seconds=2"],
+        [*_CALL, f"began={began}"],
         env={**command.environ, "FUNKER_STATE_DIR": str(directory)},
         stdout=subprocess.PIPE,
         text=True,
     ) as caller:
-        _wait_for(began)
-        process.send_signal(signal.SIGINT)
+        until(began.exists)
+        process.send_signal(first)
+        command.told("Press Ctrl-C again to end them now")
+        process.send_signal(second)
+        with pytest.raises(subprocess.TimeoutExpired):
+            caller.wait(4)  # seconds; a second Ctrl-C kills the call after two
+        began.unlink()
 
         assert caller.communicate(timeout=30)[0] == "done"
     assert command.ended(process) == 130
 
 
 @pytest.mark.release
-def test_a_second_signal_doesnt_wait_for_the_call(command):
+def test_a_second_ctrl_c_doesnt_wait_for_the_call(command):
     process, began = _begun(command)
     directory = next((command.place / "tmp").iterdir())
     with subprocess.Popen(
-        [*_CALL, f"began={began}", "seconds=60"],
+        [*_CALL, f"began={began}"],
         env={**command.environ, "FUNKER_STATE_DIR": str(directory)},
         stderr=subprocess.DEVNULL,
     ) as caller:
-        _wait_for(began)
+        until(began.exists)
         process.send_signal(signal.SIGINT)
         command.told("Press Ctrl-C again to end them now")
         process.send_signal(signal.SIGINT)
@@ -217,10 +220,7 @@ def test_nothing_remains_after_a_kill(command):
     process.kill()
     process.wait()
 
-    give_up = time.monotonic() + 10
-    while not command.is_clear():
-        assert time.monotonic() < give_up, command.processes()
-        time.sleep(0.05)
+    until(command.is_clear)
 
 
 @pytest.mark.release
