@@ -27,6 +27,7 @@ from tests.faults import processes
 from tests.faults.ground import PATIENCE, PROGRAM, Ground, as_word
 from tests.faults.processes import Process
 from tests.faults.schedule import KINDS, PARTITION
+from tests.waiting import until
 
 LAB = Path(__file__).parents[2] / "scripts" / "lab"
 #: A variable in the environment of the lab's engines and their child processes.
@@ -135,12 +136,12 @@ class SwarmGround(Ground):
 
     def hold_down(self, seconds: float, *modules: str) -> None:
         """Scale the services to zero, because the swarm would restart killed tasks at once."""
-        until = time.monotonic() + seconds
+        ends_at = time.monotonic() + seconds
         self.kill_modules(*modules)
         try:
             for module in modules:
                 self._scale(module, 0)
-            while time.monotonic() < until:
+            while time.monotonic() < ends_at:
                 self.kill_modules(*modules)  # the swarm may have started a new task
                 time.sleep(0.05)
         finally:
@@ -256,19 +257,22 @@ def share_management() -> None:
     The swarm then goes on whichever node is lost, except the first, which takes our commands.
     """
     first, second, *_ = os.environ["FUNKER_LAB_NODES"].split()
-    with contextlib.closing(DockerClient(base_url=first)) as engine:
+    with (
+        contextlib.closing(DockerClient(base_url=first)) as ours,
+        contextlib.closing(DockerClient(base_url=second)) as other,
+    ):
+
+        def views() -> set[bool]:
+            """Whether the first node manages, for the swarm and (later) for the node."""
+            is_listed = "ManagerStatus" in _node(other, "node1").attrs
+            return {is_listed, ours.info()["Swarm"]["ControlAvailable"]}
+
         for node in ("node2", "node3"):
-            _change(engine, node, Role="manager")
-    with contextlib.closing(DockerClient(base_url=second)) as engine:
-        _change(engine, "node1", Role="worker")
-        give_up = time.monotonic() + PATIENCE
-        while "ManagerStatus" in _node(engine, "node1").attrs:
-            assert time.monotonic() < give_up, "node1 stays a manager"
-            time.sleep(0.5)  # engines have no events for this
-        _change(engine, "node1", Role="manager")
-        while "ManagerStatus" not in _node(engine, "node1").attrs:
-            assert time.monotonic() < give_up, "node1 doesn't become a manager again"
-            time.sleep(0.5)
+            _change(ours, node, Role="manager")
+        _change(other, "node1", Role="worker")
+        until(lambda: views() == {False}, "node1 as a worker", within=PATIENCE)
+        _change(other, "node1", Role="manager")
+        until(lambda: views() == {True}, "node1 as a manager", within=PATIENCE)
 
 
 def _change(engine: DockerClient, name: str, **fields: str) -> None:
