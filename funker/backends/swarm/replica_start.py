@@ -23,6 +23,8 @@ OUTPUT_TAIL = 20
 _SLOW_S = 10.0
 #: Seconds for a running replica to answer its first ping.
 _FIRST_PONG_S = 15.0
+#: Relays to try. A relay ends with its node's anchor, and may be silent on a busy node.
+_RELAYS = 3
 #: Seconds for idle replicas to stop.
 _IDLE_STOP_S = 5.0
 
@@ -65,23 +67,26 @@ def wait_for_version(
 ) -> tuple[Pong | None, str]:
     """Wait until the watched replicas are up and one of them has loaded its handler.
 
-    Returns the replica's pong, or a warning if the relay has failed.
+    Returns the replica's pong, or a warning if each relay has failed.
     """
     wait_for_tasks(watch, fetch)
     name = str(service["Spec"]["Name"])
-    try:
-        with contextlib.closing(open_relay(engine, service)) as relay:
-            pong = _wait_for_handler(
-                watch,
-                lambda: relay.ping(name),
-                fetch,
-                last_output=lambda: logs.tail(engine, service, 1),
-            )
-    except DeployFailed:
-        raise
-    except (BackendError, CallError) as error:  # the relay has failed, not the function
-        return None, f"couldn't ask whether the handler is loaded: {error.message}"
-    return pong, ""
+    for _ in range(_RELAYS):
+        try:
+            with contextlib.closing(open_relay(engine, service)) as relay:
+                pong = _wait_for_handler(
+                    watch,
+                    lambda: relay.ping(name),
+                    fetch,
+                    last_output=lambda: logs.tail(engine, service, 1),
+                )
+        except DeployFailed:
+            raise
+        except (BackendError, CallError) as error:  # the relay has failed, not the function
+            problem = error.message
+        else:
+            return pong, ""
+    return None, f"couldn't ask whether the handler is loaded: {problem}"
 
 
 def has_loaded(engine: Engine, service: Service) -> bool:

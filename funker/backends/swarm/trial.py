@@ -29,7 +29,7 @@ from funker.backends.swarm.service_reader import Service, unix_time, variables_o
 from funker.backends.swarm.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services import Services
 from funker.backends.swarm.swarm_store import SwarmStore
-from funker.backends.swarm.tasks import PATIENCE, Task, TaskWatch
+from funker.backends.swarm.tasks import PATIENCE, Task, TaskWatch, problem_of
 from funker.backends.swarm.temporary_service import running
 from funker.rpc.messages import Pong
 from funker.spec.values import MAX_NAME
@@ -57,6 +57,8 @@ def try_out(engine: Engine, wanted: dict[str, Any]) -> Pong | None:
 
         try:
             pong, warning = wait_for_version(engine, service, watch, fetch)
+            if pong is None:
+                _require_no_crash(name, fetch())
         except (DeployFailed, NoNodeFits, ImageMissing) as error:
             if isinstance(error, DeployFailed):
                 error.hint = ""  # the hint names the trial's logs, which are about to go
@@ -68,6 +70,13 @@ def try_out(engine: Engine, wanted: dict[str, Any]) -> Pong | None:
     if warning:
         announce(f"{name}: {warning}")
     return pong
+
+
+def _require_no_crash(name: str, tasks: list[Task]) -> None:
+    """Judge a trial that gave no pong. A trial gets no calls, so only loading can crash it."""
+    for problem in map(problem_of, tasks):
+        if "non-zero exit" in problem:  # other problems are the node's
+            raise DeployFailed(f"{name} ends before it is ready: {problem}")
 
 
 def trial_spec(wanted: dict[str, Any], nonce: str) -> dict[str, Any]:
