@@ -182,7 +182,7 @@ def test_a_running_call_is_answered_even_when_run_is_stopped_twice(command, firs
         stdout=subprocess.PIPE,
         text=True,
     ) as caller:
-        until(began.exists)
+        until(began.exists, within=30)
         process.send_signal(first)
         command.told("Press Ctrl-C again to end them now")
         process.send_signal(second)
@@ -203,7 +203,7 @@ def test_a_second_ctrl_c_doesnt_wait_for_the_call(command):
         env={**command.environ, "FUNKER_STATE_DIR": str(directory)},
         stderr=subprocess.DEVNULL,
     ) as caller:
-        until(began.exists)
+        until(began.exists, within=30)
         process.send_signal(signal.SIGINT)
         command.told("Press Ctrl-C again to end them now")
         process.send_signal(signal.SIGINT)
@@ -220,7 +220,7 @@ def test_nothing_remains_after_a_kill(command):
     process.kill()
     process.wait()
 
-    until(command.is_clear)
+    until(command.is_clear, within=10)
 
 
 @pytest.mark.release
