@@ -25,6 +25,7 @@ from funker.function_names import canary_of
 from funker.images.source import Source
 from funker.project import last_deploy
 from funker.project.contents import with_contents
+from funker.project.ownership import command_by_name, require_replaceable
 from funker.project.reader import Project, Wanted
 from funker.rpc.errors import FunctionNotFound, FunkerError
 from funker.rpc.status import RouterStatus
@@ -118,12 +119,13 @@ class Deployer:
     ) -> Deployment:
         """Deploy a spec. Raises as `deploy`."""
         seen = Seen(self.before.get(spec.name), self.is_guarded)
-        self._require_own(spec, seen.spec)
+        warnings = require_replaceable(seen.spec, spec, is_named=self.is_named)
         self._require_address(spec)
         if seen.spec is not None and (same := self._unchanged(spec, seen.spec)):
             return same
         self._check(spec, seen)
-        return self._carry_out(spec, seen, checks, about or self.about)
+        done = self._carry_out(spec, seen, checks, about or self.about)
+        return replace(done, warnings=(*warnings, *done.warnings))
 
     def _carry_out(
         self, spec: FunctionSpec, seen: Seen, checks: Sequence[str], about: About
@@ -200,7 +202,7 @@ class Deployer:
             secrets=_with_new(after.secrets, spec.secrets, new),
             configs=_with_new(after.configs, spec.configs, new),
         )
-        self._require_own(spec, before)
+        require_replaceable(before, spec, is_named=self.is_named)
         self._require_address(spec)
         if before is None:
             return Change(name, "create", compared(None, after))
@@ -227,24 +229,6 @@ class Deployer:
             if project.has_deployed(spec) and name not in wanted
         ]
 
-    def _require_own(self, spec: FunctionSpec, before: FunctionSpec | None) -> None:
-        """Raises `NameTaken` for another project's function, unless the user named the function.
-
-        A preview never takes the place of another function.
-        """
-        if before and is_preview(spec.labels):
-            whose = before.labels.get(PROJECT_LABEL, "no project")
-            if whose != spec.labels[PROJECT_LABEL]:
-                hint = "Name previews by the numbers of their requests, which never collide."
-                raise NameTaken(f"{spec.name} belongs to {whose}", hint=hint)
-        whose, mine = (
-            each.labels.get(PROJECT_LABEL, "").partition("/")[0] if each else ""
-            for each in (before, spec)
-        )
-        if whose and whose != mine and not self.is_named:
-            hint = f"Choose another name, or take the function over: `{_by_name(spec)}`."
-            raise NameTaken(f"{spec.name} belongs to the project {whose}", hint=hint)
-
     def _require_address(self, spec: FunctionSpec) -> None:
         """Raises `NameTaken` if the host name and path belong to another function or the page."""
         if address := spec.address:
@@ -266,7 +250,7 @@ class Deployer:
             return
         if version := find_given_up(self.backend.versions(spec.name), spec):
             reason = f"this is its version {version.number}, which was given up"
-            hint = f"Change it, or deploy it by name: `{_by_name(spec)}`."
+            hint = f"Change it, or deploy it by name: `{command_by_name(spec)}`."
             raise TakenBack(f"{spec.name} stays as it is: {reason}", hint=hint)
 
     def _spec(
@@ -314,12 +298,6 @@ class Deployer:
 def about_of(source: Source | None, about: About) -> About:
     """Return what to store with a version. A source from a git address has its own commit."""
     return replace(about, commit=source.commit) if source and source.commit else about
-
-
-def _by_name(spec: FunctionSpec) -> str:
-    """Return the command that deploys the function regardless."""
-    environment = spec.labels.get(PROJECT_LABEL, "").partition("/")[2]
-    return f"funker deploy {spec.name}" + (f" --environment {environment}" if environment else "")
 
 
 def of_image(spec: FunctionSpec) -> FunctionConfig:

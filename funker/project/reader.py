@@ -109,7 +109,8 @@ class Wanted(NamedTuple):
     config: FunctionConfig
     #: All settings from files and options, before defaults.
     settings: dict[str, Any]
-    #: The value of the project's label. Empty: the project has no name.
+    #: The value of the project's label: `shop`, `shop/staging`, or `/staging` for an environment
+    #: without a suffix in a project without a name. Empty: no label.
     project: str = ""
     #: Secrets and configs with their content in the project, by kind and name.
     contents: Mapping[tuple[str, str], Content] = {}
@@ -144,8 +145,13 @@ class Project(NamedTuple):
         Without a name, a project owns the functions with names in its file.
         """
         names = {one.key for one in self.functions} | {*self.shared}
-        return is_in(function.name, function.labels, self.label, self.suffix, names) and (
-            bool(self.label) or function.name in {one.name for one in self.functions}
+        if self.label:
+            return is_in(function.name, function.labels, self.label, self.suffix, names)
+        return any(
+            is_in(function.name, function.labels, label, self.suffix, names)
+            for one in self.functions
+            if one.name == function.name
+            for label in (one.project, "")  # earlier releases wrote no label
         )
 
     def names_of(self, words: Sequence[str]) -> tuple[str, ...] | None:
@@ -245,6 +251,8 @@ def read_project(
         cleanup=around.cleanup,
     )
     label = "/".join(filter(None, (file.name, environment))) if file.name else ""
+    # With a suffix, the label of `OwnNames` records the environment.
+    owner_label = label or (f"/{environment}" if environment and not around.suffix else "")
     owner = f"{file.name}-{entry}" if branch else label.replace("/", "-")
     if branch or (*place, "suffix") in document.templates:  # each branch may have other contents
         owner += around.suffix
@@ -290,7 +298,7 @@ def read_project(
             raise _placed(error, layers, (_key(error),))
         if around.suffix:
             config = config.changed(labels=config.labels | names.label())
-        functions.append(Wanted(key, config, fields, label, contents))
+        functions.append(Wanted(key, config, fields, owner_label, contents))
     return Project(
         path,
         file.name,

@@ -52,7 +52,8 @@ from funker.rpc.platform_function import PlatformFunction
 from funker.spec import FunctionConfig, FunctionSpec, SpecError, Triggers
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.labels import write_policies
-from funker.spec.own_names import is_preview
+from funker.spec.own_names import LABEL as OWN_NAMES
+from funker.spec.own_names import PROJECT_LABEL, is_preview
 from funker.spec.request import Request, read_request
 from funker.spec.values import rfc3339
 from funker.spec.version_history import MAX_MESSAGE, About, Version, given_up, rollback_target
@@ -449,7 +450,13 @@ class Deploy(FleetRequest):
 
         told = last_deploy.read(runs.labels, runs.env) if runs else {}
         said = settings_said(self.said, told, config)
-        return Wanted(config.name, config.changed(base=base), said, self.project)
+        labels = config.labels
+        if self.project or not self.named:
+            # A project's deploy states its own owner. Inheriting the running function's labels
+            # would make it pass for that function's owner.
+            inherited = {OWN_NAMES, PROJECT_LABEL} - self.config.labels.keys()
+            labels = {name: text for name, text in labels.items() if name not in inherited}
+        return Wanted(config.name, config.changed(base=base, labels=labels), said, self.project)
 
     def allowed(self, fleet: FleetFunction) -> FunctionConfig:
         """Return the function as the caller may deploy it. Raises `FunkerError`."""

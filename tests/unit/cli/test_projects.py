@@ -436,3 +436,74 @@ def test_rm_says_why_it_removes_nothing(typed, shop, words, said):
     code, _, err = typed("rm", "-y", *words)
     assert (code != 0, said in err) == (True, True), err
     assert {*shop.deployed()} == before
+
+
+STAGES = """\
+environments:
+  staging: {defaults: {env: {DATABASE: staging}}}
+  live: {}
+  test: {suffix: -test}
+functions:"""
+
+
+@pytest.mark.parametrize("project_name", ["name: shop\n", ""])
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ((), ("--environment", "staging")),
+        (("--environment", "staging"), ()),
+        (("--environment", "staging"), ("--environment", "live")),
+    ],
+)
+def test_an_environment_replaces_another_one_s_function_only_by_name(
+    typed, shop, project_name, first, second
+):
+    change("name: shop\nfunctions:", project_name + STAGES)
+    assert typed("deploy", *first)[0] == typed("deploy", *first, "--timeout", "7s")[0] == 0
+    before = shop.deployed()
+    for flags in ((), ("--dry-run",), ("--prune",) if project_name else ()):
+        code, _, err = typed("deploy", *second, *flags)
+        assert (code, "a `suffix` or a `context`" in err) == (2, True), err
+    assert shop.deployed() == before
+    assert typed("deploy", "thumb", "resize", *second)[0] == 0
+    assert typed("deploy", *second)[0] == 0
+    assert shop.deployed()["thumb"].timeout == 5
+
+
+def test_the_environment_variable_doesn_t_replace_production_either(typed, shop, monkeypatch):
+    change("functions:", STAGES)
+    typed("deploy")
+    monkeypatch.setenv("FUNKER_ENVIRONMENT", "staging")
+    assert "thumb belongs to the project shop" in typed("deploy")[2]
+    assert shop.deployed()["thumb"].env == {}
+    assert "and now belongs to the environment staging" in typed("deploy", "thumb")[2]
+
+
+def test_a_suffix_doesn_t_reach_a_function_of_production(typed, shop):
+    change("functions:", STAGES + "\n  thumb-test: {source: functions/thumb}")
+    typed("deploy")
+    assert "thumb-test belongs to the project shop" in typed("deploy", "--environment", "test")[2]
+    assert shop.deployed()["thumb-test"].labels[PROJECT_LABEL] == "shop"
+
+
+@pytest.mark.parametrize(
+    ("flags", "owner"),
+    [((), "shop"), (("--environment", "live"), "shop/live"), (("--environment", "staging"), None)],
+)
+def test_functions_without_a_project_are_adopted_except_by_another_stage(typed, shop, flags, owner):
+    Path("funker.yaml").unlink()
+    assert typed("deploy", "functions/thumb", "--env", "DATABASE=production")[0] == 0
+    assert typed("init")[0] == 0
+    functions = Path("funker.yaml").read_text().partition("\nfunctions:")[2]
+    Path("funker.yaml").write_text(f"name: shop\n{STAGES}{functions}")
+    assert typed("deploy", *flags)[0] == (0 if owner else 2)
+    assert shop.deployed()["thumb"].labels.get(PROJECT_LABEL) == owner
+    assert shop.deployed()["thumb"].env == {"DATABASE": "production"}
+
+
+def test_a_project_keeps_its_functions_when_it_gets_a_name(typed, shop):
+    change("name: shop\nfunctions:", STAGES)
+    for name in ("", "name: shop\n"):
+        change("environments:", name + "environments:")
+        for environment in ("staging", "test"):
+            assert typed("deploy", "--environment", environment)[0] == 0

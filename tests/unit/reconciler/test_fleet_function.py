@@ -12,7 +12,14 @@ from typing import Any, NoReturn
 import pytest
 
 from funker.backends.base import DeployedFunction, Deployment, LogLine, Permit, Prepared
-from funker.backends.errors import AddressTaken, BackendError, NoController, NoPolicy, Overtaken
+from funker.backends.errors import (
+    AddressTaken,
+    BackendError,
+    NameTaken,
+    NoController,
+    NoPolicy,
+    Overtaken,
+)
 from funker.images.registry import PushError
 from funker.project import last_deploy
 from funker.reconciler import fleet_function
@@ -426,3 +433,18 @@ def test_an_answer_has_as_much_of_a_log_as_fits(
     assert fleet.ask("logs", name="add", tail=0)["lines"] == []
     fleet.backend.lines.append(LogLine(text="a node is away", stream="stderr"))
     assert fleet.ask("logs", name="add")["until"] == log["until"]
+
+
+@pytest.mark.parametrize("project", ["shop/staging", "other", "/staging", ""])
+def test_a_project_s_deploy_replaces_another_owner_s_function_only_by_name(
+    fleet: Fleet, project: str
+) -> None:
+    fleet.backend.specs["sub"] = FunctionSpec(
+        name="sub", image=DIGEST, labels={PROJECT_LABEL: "shop"}
+    )
+    request = {"config": {"name": "sub", "image": "sub:2"}, "project": project, "wait": True}
+    with pytest.raises(NameTaken, match="sub belongs to the project shop"):
+        fleet.ask("deploy", named=False, **request)
+    assert not fleet.backend.made
+    fleet.ask("deploy", named=True, **request)
+    assert fleet.backend.made[0].labels[PROJECT_LABEL] == (project or "shop")
