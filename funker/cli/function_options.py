@@ -60,6 +60,11 @@ class FunctionOptions:
         return variables | parse_env(self.given.get("env", ()), warn=output.warn)
 
     @property
+    def bare_variables(self) -> list[str]:
+        """The arguments of `--env` that have no value."""
+        return [text for text in self.given.get("env", ()) if "=" not in text]
+
+    @property
     def scales(self) -> bool:
         """Whether an option asks for scaling with the load."""
         return any(field_of(name).startswith("scale.") for name in self.given)

@@ -48,6 +48,24 @@ def project_of(
     return project, tuple(words) if names is None else names
 
 
+def reject_environment_as_variable(bare_variables: Sequence[str], file: Path | None) -> None:
+    """Raise `UsageError` for `--env staging` where `--environment staging` is meant.
+
+    The command would otherwise act on production.
+    """
+    from funker.project import reader
+
+    path = (file or reader.find(Path())) if bare_variables else None
+    if path is None:
+        return
+    for word in bare_variables:
+        if environment := reader.environment_like(word, path, fuzzy=word not in os.environ):
+            raise UsageError(
+                f"--env sets a variable, but {environment} is an environment of {path}",
+                hint=f"Use `--environment {environment}`, or for a variable `--env {word}=VALUE`.",
+            )
+
+
 def whole_name(environment: str, file: Path | None) -> str:
     """See `reader.whole_name`."""
     from funker.project import reader

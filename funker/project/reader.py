@@ -329,6 +329,25 @@ def whole_name(environment: str, path: Path | None) -> str:
     return f"{content['name']}/{environment}"
 
 
+def environment_like(word: str, path: Path, *, fuzzy: bool) -> str:
+    """Return the project's environment that `word` names, or "" if it names none.
+
+    With `fuzzy`, misspelled and abbreviated names count, too.
+    """
+    content = _top_of(path)
+    declared = content.get("environments")
+    entries = [*declared] if isinstance(declared, dict) else []
+    name = word.removeprefix(f"{content.get('name')}/")
+    entry, has_branch, _ = name.partition("/")
+    if name in entries or (has_branch and entry in (*entries, previews.PREVIEW)):
+        return name
+    if not fuzzy:
+        return ""
+    similar = difflib.get_close_matches(name, entries, n=1)
+    similar += [entry for entry in entries if entry.startswith(name) or name.startswith(entry)]
+    return similar[0] if name and similar else ""
+
+
 def _top_of(path: Path | None) -> dict[str, Any]:
     """Return what can be read of a project's file."""
     try:

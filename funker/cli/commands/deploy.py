@@ -22,7 +22,7 @@ from funker.cli.examples import example, over_http
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import FunctionOptions
 from funker.cli.output import Format, render_one
-from funker.cli.projects import project_of
+from funker.cli.projects import project_of, reject_environment_as_variable
 from funker.cli.signature import who
 
 if TYPE_CHECKING:
@@ -124,6 +124,7 @@ def deploy(
     form = options.chosen(format, json, default=Format.TABLE)
     session: Session = ctx.obj
     words = [word for word in (path, *(name or ())) if word is not None]
+    reject_environment_as_variable(flags.bare_variables, file)
     settings = flags.settings() | ({"checks": check} if check else {})
     found = None if image else project_of(file, environment, words, settings)
     if found is None and (prune or environment):

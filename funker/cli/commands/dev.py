@@ -16,7 +16,7 @@ from funker.cli.commands import logs
 from funker.cli.exit_codes import UsageError
 from funker.cli.foreground import Foreground
 from funker.cli.function_options import FunctionOptions
-from funker.cli.projects import project_of
+from funker.cli.projects import project_of, reject_environment_as_variable
 from funker.rpc.errors import FunkerError
 
 if TYPE_CHECKING:
@@ -60,6 +60,7 @@ def dev(
     """
     from funker.deploy import open_source
 
+    reject_environment_as_variable(flags.bare_variables, file)
     wanted = _wanted(src, name, flags, file, environment)
     configs = [one.config for one in wanted]
     reading = [(_local(str(config.source)), partial(open_source, config)) for config in configs]

@@ -507,3 +507,34 @@ def test_a_project_keeps_its_functions_when_it_gets_a_name(typed, shop):
         change("environments:", name + "environments:")
         for environment in ("staging", "test"):
             assert typed("deploy", "--environment", environment)[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("words", "meant"),
+    [
+        (("deploy", "--env", "staging"), "staging"),
+        (("deploy", "-e", "test"), "test"),
+        (("deploy", "--env=stage"), "staging"),
+        (("deploy", "--env", "shop/staging"), "staging"),
+        (("deploy", "--env", "preview/42"), "preview/42"),
+        (("deploy", "thumb", "--env", "staging"), "staging"),
+        (("deploy", "--prune", "--env", "staging"), "staging"),
+        (("deploy", "--key", "ci.key", "--env", "staging"), "staging"),
+        (("deploy", "--image", "thumb:2", "thumb", "--env", "staging"), "staging"),
+        (("dev", "--env", "staging"), "staging"),
+    ],
+)
+def test_env_with_the_name_of_an_environment_is_refused(typed, shop, monkeypatch, words, meant):
+    monkeypatch.setenv("test", "a variable with this name changes nothing")
+    change("functions:", STAGES)
+    code, _, err = typed(*words)
+    assert (code, f"Use `--environment {meant}`" in err) == (2, True), err
+    assert {*shop.deployed()} == {"add", "echo"}
+
+
+def test_variables_may_resemble_environments(typed, shop, monkeypatch):
+    monkeypatch.setenv("stage", "2")
+    monkeypatch.delenv("STAGING", raising=False)
+    change("functions:", STAGES)
+    assert typed("deploy", "-e", "staging=1", "-e", "stage", "-e", "STAGING")[0] == 0
+    assert shop.deployed()["thumb"].env == {"staging": "1", "stage": "2"}
