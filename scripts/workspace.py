@@ -23,7 +23,7 @@ from types import FrameType
 from typing import IO
 
 from private_engine import engine as private_engine
-from private_engine import permission, surroundings
+from private_engine import ownership, permission, surroundings
 from private_engine.commands import run, say, works
 from private_engine.errors import LabError
 from private_engine.state import Lab
@@ -195,31 +195,57 @@ def announce(*command: str) -> None:
 def engine() -> Iterator[dict[str, str]]:
     """Yield the environment for an engine with a swarm: a running engine, or the lab's.
 
-    A lab that was already up stays up. If a script started the lab, the last script that uses the
-    lab takes it down. Raises NotPossible or NotAllowed if no engine runs and we may not start one.
+    The engine may serve production, so callers only add and remove services of their own. Raises
+    NotPossible or NotAllowed if no engine runs and we may not start one.
     """
-    if not private_engine.is_up(Lab.load()) or os.environ.get("DOCKER_HOST"):
-        found = surroundings.swarm()
-        if found:
-            say(f"using the swarm at {found}, which stays as it is")
-            yield {"DOCKER_HOST": found}
-            return
+    if found := found_swarm():
+        say(f"using the swarm at {found}")
+        yield {"DOCKER_HOST": found}
+        return
     with _lab_in_use() as lab:
         yield private_engine.environment(lab)
 
 
 @contextmanager
-def engines(most: int) -> Iterator[tuple[dict[str, str], list[str]]]:
-    """Like `engine`, but also yield the addresses of up to `most` engines, each with its own swarm.
+def disposable_engine(named: str = "") -> Iterator[dict[str, str]]:
+    """Yield the environment for an engine on which the caller may start and remove a controller.
 
-    Only a lab can provide more than one engine.
+    This is the engine at the address `named`, or else the lab's. Raises NotAllowed if Funker is in
+    use there, and NotPossible or NotAllowed if we may not start the lab.
     """
-    with engine() as env, ExitStack() as others:
-        lab, addresses = Lab.load(), [env["DOCKER_HOST"]]
-        if lab.slot is not None and lab.node(1).host in addresses:
-            numbers = range(2, most + 1)
+    if named:
+        ownership.require_disposable(named, is_named=True)
+        say(f"using the swarm at {named}")
+        yield {"DOCKER_HOST": named}
+        return
+    with _lab_in_use() as lab:
+        if not lab.temporary:  # a person has started this lab, and may be working in it
+            ownership.require_disposable(lab.node(1).host)
+        yield private_engine.environment(lab)
+
+
+@contextmanager
+def disposable_engines(most: int, named: str = "") -> Iterator[tuple[dict[str, str], list[str]]]:
+    """Like `disposable_engine`, but also yield the addresses of up to `most` separate swarms.
+
+    Only a lab can provide more than one.
+    """
+    with disposable_engine(named) as env, ExitStack() as others:
+        addresses = [env["DOCKER_HOST"]]
+        if not named:
+            lab, numbers = Lab.load(), range(2, most + 1)
             addresses += [others.enter_context(_lab_beside(lab, number)) for number in numbers]
         yield env, addresses
+
+
+def found_swarm() -> str | None:
+    """Return the address of the swarm that docker's client finds, unless the lab is preferred.
+
+    Raises LabError if DOCKER_HOST names an engine without a swarm.
+    """
+    if private_engine.is_up(Lab.load()) and not os.environ.get("DOCKER_HOST"):
+        return None
+    return surroundings.swarm()
 
 
 def has_swarm() -> bool:
@@ -251,6 +277,7 @@ def stop_on_signals() -> None:
 
 @contextmanager
 def _lab_in_use() -> Iterator[Lab]:
+    """Yield the lab. If a script has started it, the last script that uses it takes it down."""
     lab = Lab.load()
     if not private_engine.is_up(lab):
         permission.require(private_engine=False)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from funker.backends.local import control_plane
-from tests import warm_python
+from tests import engine_guard, warm_python
 from tests.command_line import Funker
 from tests.effort import IS_RELEASE
 from tests.postgres import Postgres, programs, server
@@ -33,9 +33,10 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_configure() -> None:
-    """Give each parallel worker its own Docker engine, from FUNKER_TEST_ENGINES."""
-    engines = os.environ.get("FUNKER_TEST_ENGINES", "").split()
-    if engines and (worker := os.environ.get("PYTEST_XDIST_WORKER")):
+    """Hide the user's engines, and give each parallel worker its own disposable engine."""
+    engine_guard.confine(os.environ)
+    engines = os.environ.get(engine_guard.APPROVED, "").split()
+    if len(engines) > 1 and (worker := os.environ.get("PYTEST_XDIST_WORKER")):
         os.environ["DOCKER_HOST"] = engines[int(worker.removeprefix("gw"))]
         with contextlib.suppress(OSError):  # like the engines: see ENGINES_FIRST in scripts/test
             Path("/proc/self/autogroup").write_text("-8")

@@ -36,7 +36,7 @@ jobs:
       - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
       - run: docker swarm init --advertise-addr 127.0.0.1
       - run: scripts/release package "$GITHUB_REF_NAME" "$REPOSITORY" amd64 arm64
-      - run: FUNKER_WHEEL=$(realpath dist/*.whl) scripts/test tests/swarm/test_wheel.py
+      - run: FUNKER_WHEEL=$(realpath dist/*.whl) scripts/test --engine unix:///var/run/docker.sock tests/swarm/test_wheel.py
       - uses: actions/upload-artifact@v4
         with:
           name: dist

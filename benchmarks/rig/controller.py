@@ -71,18 +71,17 @@ class Keys:
 
 @contextlib.contextmanager
 def brought_up(engine: Engine) -> Iterator[Router]:
-    """Bring up the engine's own controller. If it wasn't up before, take it down at the end."""
+    """Bring up the engine's own controller. Take it down at the end."""
+    if components.services(engine):
+        raise SystemExit(f"a controller is up at {engine.host}: run scripts/bench instead")
     backend = Swarm(engine)
-    was_there = bool(components.services(engine))
-    base = os.environ.get("FUNKER_BASE", "")
-    backend.up({} if was_there else {"FUNKER_BASE": base})
+    backend.up({"FUNKER_BASE": os.environ.get("FUNKER_BASE", "")})
     try:
         (secret,) = engine.client.secrets.list(filters={"name": CLIENT_SECRET})
         key = backend.client_key().encode()
         yield Router(ROUTER_NAME, key, str(secret.id), CLIENT_SECRET)
     finally:
-        if not was_there:
-            backend.down()
+        backend.down()
 
 
 def new_keys() -> Keys:

@@ -45,13 +45,13 @@ def require(*, private_engine: bool) -> None:
     if os.geteuid() != 0:
         raise NotPossible(
             "starting an engine and installing packages need root",
-            hint="run it as root, or point DOCKER_HOST at an engine with a swarm",
+            hint="run it as root, or name a swarm without Funker: scripts/test --engine ADDRESS",
         )
     if private_engine or in_ci():
         return
     remedy = (
-        "scripts/test uses that engine as it is if it has a swarm; to start another, private one "
-        "beside it, run scripts/lab up --private-engine"
+        "start a private engine beside it with `scripts/lab up --private-engine`, or name a swarm "
+        "without Funker: scripts/test --engine ADDRESS"
     )
     running = surroundings.foreign_engine()
     if running:

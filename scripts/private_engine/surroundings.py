@@ -24,7 +24,7 @@ def foreign_engine() -> str | None:
     Looks where docker's client would look.
     """
     for address in _addresses():
-        if _swarm(address) is not None and not _is_lab(address):
+        if _swarm(address) is not None and not is_lab(address):
             return address
     return None
 
@@ -48,6 +48,14 @@ def swarm() -> str | None:
     return None
 
 
+def is_lab(address: str) -> bool:
+    """Whether a lab's engine is running at this address."""
+    if not address.startswith("unix://") or not api.answers(_path(address)):
+        return False
+    labels = api.get(_path(address), "/info").get("Labels") or []
+    return any(label.startswith(f"{LABEL}=") for label in labels)
+
+
 def _named() -> str:
     return os.environ.get("DOCKER_HOST", "")
 
@@ -69,13 +77,6 @@ def _swarm(address: str) -> tuple[str, bool] | None:
         return str(swarm["LocalNodeState"]), bool(swarm["ControlAvailable"])
     state, _, manages = _client("--host", address, "info", "--format", ASK_SWARM).partition(" ")
     return (state, manages == "true") if state else None
-
-
-def _is_lab(address: str) -> bool:
-    if not address.startswith("unix://"):
-        return False
-    labels = api.get(_path(address), "/info").get("Labels") or []
-    return any(label.startswith(f"{LABEL}=") for label in labels)
 
 
 def _in_a_lab(address: str) -> bool:

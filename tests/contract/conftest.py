@@ -195,14 +195,8 @@ def _swarm() -> Iterator[Backend]:
             pytest.fail(f"no engine to test on: {reason}", pytrace=False)
         if reason:
             pytest.skip(f"no engine to test on: {reason}")
-        if "FUNKER_LAB_DIR" in os.environ:
-            with kept_controller.running():
-                yield backend
-            return
-        was_up = not backend.up({"FUNKER_BASE": os.environ.get("FUNKER_BASE", "")})
-        yield backend
-        if not was_up:
-            backend.down()
+        with kept_controller.running():
+            yield backend
 
 
 @pytest.fixture(scope="package", params=["container", in_release("process"), in_release("none")])

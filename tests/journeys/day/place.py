@@ -15,6 +15,7 @@ from pathlib import Path
 import docker
 
 from funker.backends.swarm.engine import connect
+from tests import engine_guard
 from tests.cluster import new_lab
 from tests.command_line import FUNKER, Funker
 from tests.faults.ground import Ground
@@ -110,12 +111,15 @@ def place(backend: str, nodes: int) -> Iterator[Place]:
             if "FUNKER_LAB_NODES" not in os.environ:
                 cluster = stack.enter_context(new_lab(nodes=nodes, registry=True))
                 os.environ.update(cluster.env)
+            if reason := engine_guard.confine(os.environ):
+                raise SystemExit(f"day: no swarm to run on: {reason}")
             os.environ["FUNKER_LOG"] = "json"  # for the first `up`, or the second restarts all
             if len(os.environ["FUNKER_LAB_NODES"].split()) >= 3:
                 share_management()
             ground: Ground = SwarmGround(connect())
             environ = {**os.environ}
         else:
+            engine_guard.confine(os.environ)
             ground = LocalGround()
             environ = ground.environ
         stack.callback(_close, ground)
