@@ -10,14 +10,22 @@ in the caller's thread, without a timeout. To test other failures, pass an error
 
     with funker.testing.functions(add=funker.FunctionTimeout("add ran longer than 5s")):
         ...
+
+Nothing reaches a controller. Jobs, events and answers to jobs are validated and recorded:
+
+    with funker.testing.functions() as calls:
+        funker.publish("orders.paid", {"order": 17})
+    assert calls.sent.events[0].data == {"order": 17}
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import functools
 import inspect
+import os
 import tempfile
 import threading
 import time
@@ -28,10 +36,12 @@ from typing import Any, NamedTuple
 from unittest import mock
 
 from funker.function_names import choose
-from funker.rpc import loop_transport, running_call, shared_transports
+from funker.rpc import aio, loop_transport, running_call, shared_transports
 from funker.rpc.call_encoding import decode_value, encode_value
 from funker.rpc.errors import CallError, FunctionError, FunkerError
+from funker.rpc.key_permissions import JOBS
 from funker.rpc.messages import JSON, PAUSE, Call, Error, Result
+from funker.testing_jobs import RecordedJobs, Sent
 from funker_runtime.handlers import durable_steps
 from funker_runtime.handlers.handler import invoke
 from funker_runtime.handlers.loader import prepared
@@ -40,32 +50,89 @@ from funker_runtime.handlers.loader import prepared
 Handler = Callable[..., Any] | CallError
 
 
+#: An address without a router, for connections that a test opens and for its child processes.
+_NO_ROUTER = "ipc:///dev/null/funker-testing"
+
+#: Whether this context runs a callable that replaces a function.
+_in_function = contextvars.ContextVar("funker_testing_in_function", default=False)
+
+
+class Calls(list[tuple[str, Any]]):
+    """The name and the arguments of each call. `sent` also has jobs, events and answers."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.sent = Sent(calls=self)
+
+
 @contextlib.contextmanager
-def functions(
-    handlers: Mapping[str, Handler] | None = None, /, **more: Handler
-) -> Iterator[list[tuple[str, Any]]]:
+def functions(handlers: Mapping[str, Handler] | None = None, /, **more: Handler) -> Iterator[Calls]:
     """Replace all functions for the calls of this process, within a `with` statement.
 
     `handlers` is for names that can't be keywords, such as `my-job`. Yields a list of all calls so
-    far: the name of the function, and its arguments.
+    far: the name of the function, and its arguments. The list's attribute `sent` has the `jobs`,
+    the `events`, the `answers` to jobs, and the ids of `cancelled` jobs.
     """
     double = Functions({**(handlers or {}), **more})
+    begin_call, running_job = running_call.begin, running_call.job
 
     async def run(call: Call, *_: str, body: Iterable[bytes] | None = None) -> Result | Error:
         return await asyncio.to_thread(double.begin, call, body=body)
 
+    def connect(client: aio.Client, *_: object, **__: object) -> None:
+        loop_transport.LoopTransport.__init__(client, _NO_ROUTER)
+
     with (
         mock.patch.object(shared_transports, "transport", return_value=double),
         mock.patch.multiple(loop_transport, run=run, begin=run, run_directly=run),
+        mock.patch.multiple(aio.Client, __init__=connect, begin=staticmethod(run)),
+        # A replaced function shares the caller's process, but is no part of the caller's job.
+        mock.patch.multiple(
+            running_call,
+            begin=lambda call: None if _in_function.get() else begin_call(call),
+            job=lambda: None if _in_function.get() else running_job(),
+        ),
+        _without_router(),
     ):
         yield double.calls
 
 
-class JobRun(NamedTuple):
-    """What a tested job has returned, and the answers of its steps, sleeps and waits by name."""
+@contextlib.contextmanager
+def _without_router() -> Iterator[None]:
+    """Keep child processes, which don't have the replacements, away from the controller."""
+    previous = os.environ.get("FUNKER_ROUTER")
+    os.environ["FUNKER_ROUTER"] = _NO_ROUTER
+    try:
+        yield
+    finally:
+        if previous is None:
+            os.environ.pop("FUNKER_ROUTER", None)
+        else:
+            os.environ["FUNKER_ROUTER"] = previous
 
+
+@contextlib.contextmanager
+def _recording() -> Iterator[Sent]:
+    """Replace all functions, unless the test has done so already."""
+    if isinstance(shared_transports.transport, mock.Mock):
+        double = shared_transports.transport()
+        if isinstance(double, Functions):
+            yield double.calls.sent
+            return
+    with functions() as calls:
+        yield calls.sent
+
+
+class _JobResult(NamedTuple):
     value: Any
     steps: dict[str, Any]
+
+
+class JobRun(_JobResult):
+    """What a tested job has returned, and the answers of its steps, sleeps and waits by name."""
+
+    #: Not a field, so that `value, steps = run` works.
+    sent: Sent
 
 
 def job(
@@ -83,6 +150,9 @@ def job(
 
     The handler starts again from the top after each step of its main line, as after a crash. So a
     test finds code that takes another way then. Waits without one of the `answers` time out.
+
+    Nothing reaches a controller: `run.sent` has the `calls`, `jobs`, `events` and `answers`. Use
+    `functions` around `job` if the handler calls functions.
     """
     from funker.jobs import step_requests, steps
     from funker.jobs.store import NewJob, Store
@@ -101,6 +171,7 @@ def job(
     with (
         tempfile.TemporaryDirectory() as place,
         contextlib.closing(Store(f"{place}/jobs.db")) as store,
+        _recording() as sent,
         mock.patch.object(durable_steps, "ask", ask),
         contextlib.ExitStack() as cleanup,
     ):
@@ -120,7 +191,9 @@ def job(
     values = {
         each.name: decode_value(each.answer_type, each.answer) for each in taken if each.answer
     }
-    return JobRun(decode_value(result.content_type, body), values)
+    run = JobRun(decode_value(result.content_type, body), values)
+    run.sent = sent
+    return run
 
 
 class Functions:
@@ -128,12 +201,14 @@ class Functions:
 
     def __init__(self, handlers: Mapping[str, Handler]) -> None:
         self._handlers = handlers
-        #: The name and the arguments of each call.
-        self.calls: list[tuple[str, Any]] = []
+        self.calls = Calls()
+        self._jobs = RecordedJobs(self.calls.sent, self.run)
 
     def run(self, call: Call, *, cancel: threading.Event | None = None) -> Result | Error:  # noqa: ARG002
         """Make the call in this thread. `cancel` has no effect."""
         try:
+            if call.function == JOBS and JOBS not in self._handlers:
+                return self._answer_jobs_request(call)
             name = choose(call.function, dict.fromkeys(self._handlers, ""))
             head, body = self._answer(name, call)
         except CallError as error:
@@ -151,6 +226,14 @@ class Functions:
         """As `run`. A large body is read first."""
         return self.run(call if body is None else call.replace(body=b"".join(body)), cancel=cancel)
 
+    def _answer_jobs_request(self, call: Call) -> Result:
+        """Raises `FunctionError` for an invalid request, as the controller does."""
+        try:
+            content_type, body = encode_value(self._jobs.answer(call))
+        except FunkerError as error:
+            raise FunctionError(error.message, hint=error.hint, function=JOBS) from None
+        return Result(id=call.id, content_type=content_type, body=body)
+
     def _answer(self, name: str, call: Call) -> tuple[dict[str, Any], bytes]:
         """Return the fields and the body of the answer. Raises a `CallError`."""
         given = decode_value(call.content_type, call.body or b"")
@@ -158,6 +241,7 @@ class Functions:
         handler = self._handlers[name]
         if isinstance(handler, CallError):
             raise handler
+        token = _in_function.set(True)
         try:
             told = {"content_type": call.content_type}
             return invoke(prepared(_finishing(handler)), told, call.body or b"")
@@ -169,6 +253,8 @@ class Functions:
                 exception_type=kind,
                 traceback="".join(traceback.format_exception(error)),
             ) from error
+        finally:
+            _in_function.reset(token)
 
 
 def _finishing(handler: Callable[..., Any]) -> Callable[..., Any]:
@@ -179,7 +265,8 @@ def _finishing(handler: Callable[..., Any]) -> Callable[..., Any]:
         value = handler(*values, **named)
         if inspect.isawaitable(value):
             with ThreadPoolExecutor(1) as thread:  # the caller's thread may have an event loop
-                return thread.submit(asyncio.run, _awaited(value)).result()
+                context = contextvars.copy_context()
+                return thread.submit(context.run, asyncio.run, _awaited(value)).result()
         return value
 
     return finished

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
+import subprocess
+import sys
 from typing import Any
 
 import pytest
@@ -143,3 +147,95 @@ def test_a_job_finds_steps_whose_names_change() -> None:
     seen = []
     with pytest.raises(funker.FunkerError, match="is new, but the job has already done"):
         job(handle)
+
+
+async def call_with_own_client() -> None:
+    async with funker.aio.Client("127.0.0.1:9") as client:
+        await client.call("add", x=1, y=2)
+
+
+async def await_job() -> None:
+    assert await funker.submit("add", x=1, y=2) == 3
+
+
+ADDED = [("add", {"x": 1, "y": 2})]
+#: Each way to a controller, with the list that records it and the first fields of the record.
+WAYS = {
+    "call": (lambda: funker.call("add", x=1, y=2), "calls", ADDED),
+    "stream": (lambda: [*funker.stream("add", x=1, y=2)], "calls", ADDED),
+    "aio": (lambda: asyncio.run(funker.aio.call("add", x=1, y=2)), "calls", ADDED),
+    "client": (lambda: asyncio.run(call_with_own_client()), "calls", ADDED),
+    "submit": (lambda: funker.submit("add", x=1, y=2).id, "jobs", ADDED),
+    "await job": (lambda: asyncio.run(await_job()), "jobs", ADDED),
+    "publish": (lambda: funker.publish("paid", {"n": 1}), "events", [("paid", {"n": 1})]),
+    "publish bytes": (lambda: funker.publish("paid", b"\0"), "events", [("paid", b"\0")]),
+    "answer": (lambda: funker.Job("j").answer("ok", 1), "answers", [("j", "ok")]),
+    "cancel": (lambda: funker.Job("j").cancel(), "cancelled", ["j"]),
+}
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_everything_that_a_job_sends_is_recorded_once(way: str) -> None:
+    send, records, expected = WAYS[way]
+
+    def handle() -> None:
+        funker.step("send", send)
+        funker.sleep("1d")  # fails if sending has ended the job
+
+    with functions(add=add) as calls:
+        run = job(handle)
+    assert run.sent is calls.sent
+    assert [record[:2] for record in getattr(run.sent, records)] == expected
+
+
+def test_a_job_without_replaced_functions_reaches_no_controller() -> None:
+    def handle() -> str:
+        funker.step("announce", funker.publish, "paid", in_environment="staging", subject="17")
+        with pytest.raises(funker.FunctionNotFound):
+            funker.call("add", x=1, y=2)
+        return "done"
+
+    run = job(handle)
+    value, steps = run
+    assert (value, [*steps]) == ("done", ["announce"])
+    (event,) = run.sent.events
+    assert (event.data, event.attributes["subject"], event.environment) == (None, "17", "staging")
+
+
+def test_a_submitted_job_runs_once_when_its_result_is_requested() -> None:
+    with functions(add=add) as calls:
+        later = funker.function("add").later(delay=60, idempotency_key="sum")
+        submitted = later.submit(x=1, y=2)
+        assert later.submit(x=1, y=2).id == submitted.id
+        assert (submitted.status()["state"], calls) == ("waiting", [])
+        assert submitted.result() == funker.Job("sum").result() == 3
+    assert calls == ADDED
+    assert [each.options for each in calls.sent.jobs] == [{"delay": 60, "idempotency_key": "sum"}]
+
+
+def test_failed_cancelled_and_unknown_jobs_raise_their_errors() -> None:
+    with functions(div=lambda x: 1 / x):
+        with pytest.raises(funker.FunctionError, match="ZeroDivisionError"):
+            funker.submit("div", x=0).result()
+        cancelled = funker.submit("div", x=1)
+        cancelled.cancel()
+        with pytest.raises(funker.Cancelled):
+            cancelled.result()
+        with pytest.raises(funker.FunctionError, match="there is no job other"):
+            funker.Job("other").status()
+
+
+def test_an_invalid_event_is_refused_as_by_the_controller() -> None:
+    with functions() as calls, pytest.raises(funker.FunctionError, match="invalid name"):
+        funker.publish("paid", Subject="17")
+    assert calls.sent.events == []
+
+
+def test_a_child_process_finds_no_router(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("FUNKER_ROUTER", "127.0.0.1:9")
+    monkeypatch.setenv("FUNKER_ROUTER_WAIT", "0")
+    with functions():
+        program = [sys.executable, "-c", "import funker; funker.publish('paid')"]
+        child = subprocess.run(program, capture_output=True, text=True, check=False)
+    assert "no router at ipc:///dev/null/funker-testing" in child.stderr
+    assert os.environ["FUNKER_ROUTER"] == "127.0.0.1:9"

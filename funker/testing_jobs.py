@@ -1,0 +1,187 @@
+"""Replaces `funker.jobs` in users' tests: validates and records jobs, events and answers.
+
+A recorded job runs when its result is first requested, so a test decides whether it runs at all.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from funker.rpc.call_encoding import decode_value, encode_value
+from funker.rpc.errors import FunkerError
+from funker.rpc.messages import Call, Error, Result
+
+
+class SentJob(NamedTuple):
+    function: str
+    arguments: Any
+    #: The options of `funker.function` and `later` that were set.
+    options: dict[str, Any]
+    id: str
+
+
+class SentEvent(NamedTuple):
+    type: str
+    data: Any
+    #: `id`, `source`, `time` and the publisher's own attributes.
+    attributes: dict[str, str]
+    environment: str
+
+
+class SentAnswer(NamedTuple):
+    job: str
+    name: str
+    value: Any
+
+
+@dataclass
+class Sent:
+    """Everything that the tested code has sent, in order."""
+
+    #: The name and the arguments of each call.
+    calls: list[tuple[str, Any]] = field(default_factory=list)
+    jobs: list[SentJob] = field(default_factory=list)
+    events: list[SentEvent] = field(default_factory=list)
+    answers: list[SentAnswer] = field(default_factory=list)
+    #: The ids of cancelled jobs.
+    cancelled: list[str] = field(default_factory=list)
+
+
+@dataclass
+class _Job:
+    call: Call
+    idempotency_key: str
+    state: str = "waiting"
+    #: The answer or the failure, in the form of `job_json.result`.
+    result: dict[str, Any] = field(default_factory=dict)
+    lock: threading.RLock = field(default_factory=threading.RLock)
+
+
+class RecordedJobs:
+    """Answers the requests of `funker.submit`, `funker.publish` and `funker.Job`. Thread-safe."""
+
+    def __init__(self, sent: Sent, run: Callable[[Call], Result | Error]) -> None:
+        """`run` makes the call of a job."""
+        self._sent = sent
+        self._run = run
+        self._jobs: dict[str, _Job] = {}
+        self._lock = threading.RLock()
+
+    def answer(self, call: Call) -> object:
+        """Return the answer to a call of `funker.jobs`. Raises `FunkerError`."""
+        # These modules load slowly, and tests that only call functions don't need them.
+        from funker.jobs import jobs_function, step_requests
+        from funker.spec.request import read_request
+
+        kind, fields = read_request(call, jobs_function.REQUESTS)
+        request = kind(**fields)
+        if isinstance(request, jobs_function.Result):
+            return self._result(self._find(request.id))
+        with self._lock:
+            match request:
+                case jobs_function.Submit():
+                    jobs_function.check_function(request.function)
+                    return {"id": self._submit(call, fields, *_content(request))}
+                case jobs_function.Publish():
+                    return self._publish(call, request.events, request.environment)
+                case step_requests.Answer():
+                    value = decode_value(*_content(request))
+                    return {"is_new": self._answer(SentAnswer(request.id, request.name, value))}
+                case jobs_function.Cancel():
+                    return self._cancel(request.id)
+                case jobs_function.Status():
+                    return _status(self._find(request.id))
+                case step_requests.Steps():
+                    self._find(request.id)
+                    return []
+        raise FunkerError(
+            f"funker.testing doesn't support the request {kind.do!r} of funker.jobs",
+            hint='Pass your own callable: functions({"funker.jobs": ...}).',
+        )
+
+    def _submit(self, call: Call, fields: dict[str, Any], content_type: str, body: bytes) -> str:
+        function, key = fields["function"], fields.get("idempotency_key", "")
+        for job in self._jobs.values() if key else ():
+            if (job.call.function, job.idempotency_key) == (function, key):
+                if job.call.body != body:
+                    raise FunkerError(f"the idempotency key {key!r} was used for another input")
+                return job.call.id
+        job_call = Call(id=call.id, function=function, content_type=content_type, body=body)
+        self._jobs[call.id] = _Job(job_call, key)
+        input_fields = ("function", "value", "body", "content_type")
+        options = {name: value for name, value in fields.items() if name not in input_fields}
+        arguments = decode_value(content_type, body)
+        self._sent.jobs.append(SentJob(function, arguments, options, call.id))
+        return call.id
+
+    def _publish(self, call: Call, given: tuple[dict[str, Any], ...], environment: str) -> object:
+        from funker.jobs.events import read_event
+
+        events = [
+            read_event(fields, id=f"{call.id}-{number}", source="funker", now=time.time())
+            for number, fields in enumerate(given)
+        ]
+        for event in events:
+            attributes = dict(event.attributes)
+            data = decode_value(event.content_type, event.data) if event.data else None
+            self._sent.events.append(SentEvent(attributes["type"], data, attributes, environment))
+        return [{"id": event.attributes["id"], "jobs": {}} for event in events]
+
+    def _answer(self, answer: SentAnswer) -> bool:
+        """Record an answer, also for a job from outside the test. Returns whether it is new."""
+        is_new = all(
+            (earlier.job, earlier.name) != (answer.job, answer.name)
+            for earlier in self._sent.answers
+        )
+        self._sent.answers.append(answer)
+        return is_new
+
+    def _cancel(self, id: str) -> dict[str, Any]:
+        """Record a cancellation, also of a job from outside the test."""
+        self._sent.cancelled.append(id)
+        if (job := self._lookup(id)) is None:
+            return {"id": id, "state": "cancelled"}
+        if job.state == "waiting":
+            job.state = "cancelled"
+        return _status(job)
+
+    def _result(self, job: _Job) -> dict[str, Any]:
+        from funker.jobs import job_json
+
+        with job.lock:
+            if job.state == "waiting":
+                job.state = "running"
+                outcome = self._run(job.call)
+                if isinstance(outcome, Result):
+                    job.result = job_json.content(outcome.body or b"", outcome.content_type)
+                    job.state = "done"
+                else:
+                    job.result = {"failure": outcome.exception().fields()}
+                    job.state = "dead"
+        return _status(job) | job.result
+
+    def _lookup(self, id: str) -> _Job | None:
+        with self._lock:
+            with_key = (job for job in self._jobs.values() if id and job.idempotency_key == id)
+            return self._jobs.get(id) or next(with_key, None)
+
+    def _find(self, id: str) -> _Job:
+        if (job := self._lookup(id)) is None:
+            hint = "In a test, only the jobs that the test has submitted exist."
+            raise FunkerError(f"there is no job {id}", hint=hint)
+        return job
+
+
+def _content(request: Any) -> tuple[str, bytes]:
+    """Return the content type and the bytes of a request with a `value` or a `body`."""
+    if request.body is None:
+        return encode_value(request.value)
+    return request.content_type, request.body
+
+
+def _status(job: _Job) -> dict[str, Any]:
+    return {"id": job.call.id, "function": job.call.function, "state": job.state}
