@@ -2,7 +2,7 @@
 
 A call goes directly only if no router can have it, or if the router says that it can't reach the
 function. A wrong key is no reason. Functions with a key of their own refuse direct calls; such a
-call then waits for a router.
+call then waits for a router, as do calls without a direct way (`absent_router`).
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Iterable, Mapping
 
+from funker.rpc.absent_router import found_no_router
 from funker.rpc.answer_reader import AnswerReader
 from funker.rpc.caller_settings import max_body, router_address, router_wait
 from funker.rpc.direct import Direct
@@ -91,9 +92,7 @@ def call_for_replicas(call: Call, outcome: Result | Error, spent_s: float) -> Ca
 
     `spent_s` seconds of the deadline have passed. Returns None if the outcome is final.
     """
-    if not (
-        isinstance(outcome, Error) and outcome.code == "router_unavailable" and outcome.retry_safe
-    ):
+    if not found_no_router(outcome):
         return None
     if is_reserved(call.function):
         return None  # a namesake on the network isn't the control plane's function

@@ -20,6 +20,8 @@ from funker.rpc.messages import Call, Error
 
 #: Seconds for an answer from `funker.jobs`, and how long each question waits for a job's end.
 ANSWER_S, WAIT_S = 60.0, 30.0
+#: Seconds by which the question for a result may outlast the caller's `timeout`.
+LATE_ANSWER_S = 5.0
 #: States that a job leaves only if somebody retries it.
 FINAL = frozenset({"done", "cancelled", "dead", "lost"})
 
@@ -50,7 +52,7 @@ class Job:
 
     def __init__(self, id: str, *, ask: Ask | None = None) -> None:
         self.id = id
-        self._ask = ask_jobs if ask is None else ask
+        self._ask: Ask = ask_jobs if ask is None else ask
 
     def __repr__(self) -> str:
         return f"Job({self.id!r})"
@@ -83,7 +85,12 @@ class Job:
         """
         until = None if timeout is None else time.monotonic() + timeout
         while True:
-            answer = self._ask(self._question(until))
+            fields = self._question(until)
+            if self._ask is ask_jobs and fields["wait"] < WAIT_S:
+                # The timeout also limits the wait for a router that is away.
+                answer = ask_jobs(fields, deadline=fields["wait"] + LATE_ANSWER_S)
+            else:
+                answer = self._ask(fields)
             if self._has_ended(answer, until):
                 return answered(answer)
 

@@ -20,6 +20,7 @@ from typing import Any, ClassVar, Self
 import zmq
 
 from funker.rpc import shared_transports
+from funker.rpc.absent_router import call_to_wait
 from funker.rpc.answer_reader import AnswerReader, Outcome
 from funker.rpc.body_pump import pieces
 from funker.rpc.caller_settings import max_body, router_address, router_wait, way
@@ -76,6 +77,7 @@ class LoopTransport:
         self.end: AsyncGenerator[None] | None = None
         if not (address := router_address(environ)):
             raise RouterUnavailable("no router is known here", hint="Set FUNKER_ROUTER.")
+        self._address = address
         self._session = SessionConnection(
             address,
             keys=keys or client_keys(environ),
@@ -109,9 +111,14 @@ class LoopTransport:
         """
         started = time.monotonic()
         outcome = await self.begin_routed(call, body=body)
-        if isinstance(outcome, LoopAnswerReader) or body is not None:
+        if isinstance(outcome, LoopAnswerReader):
             return outcome
-        if (rest := call_for_replicas(call, outcome, time.monotonic() - started)) is None:
+        spent_s = time.monotonic() - started
+        if (rest := call_to_wait(call, outcome, spent_s, router=self._address)) is not None:
+            return await self.begin_routed(rest, body=body, waits=True)
+        if body is not None:
+            return outcome
+        if (rest := call_for_replicas(call, outcome, spent_s)) is None:
             return outcome
         direct = await run_directly(rest)
         if (rest := call_for_router(call, direct, time.monotonic() - started)) is None:

@@ -12,12 +12,13 @@ from collections.abc import Iterable
 
 import zmq
 
-from funker.rpc.answer_reader import SIGNAL_S
+from funker.rpc.absent_router import call_to_wait
+from funker.rpc.answer_reader import SIGNAL_S, AnswerReader
 from funker.rpc.connection import Connection
 from funker.rpc.direct_call import Tick
 from funker.rpc.errors import FunkerError, PayloadTooLarge, RouterUnavailable
 from funker.rpc.key_files import Keys
-from funker.rpc.messages import MAX_BODY, Error, Ping
+from funker.rpc.messages import MAX_BODY, Call, Error, Ping, Result
 from funker.rpc.router_session import (
     ROUTER_WAIT_S,
     AdmitBody,
@@ -120,8 +121,8 @@ class SessionConnection:
 class Routed(BlockingTransport):
     """A transport over a router. Thread-safe.
 
-    `address` is "host:port" or a ZeroMQ endpoint. A call waits for a router for `wait_s` seconds.
-    Raises `FunkerError` for an invalid address.
+    `address` is "host:port" or a ZeroMQ endpoint. A call waits for a router for `wait_s` seconds,
+    or until its deadline if it has no direct way. Raises `FunkerError` for an invalid address.
     """
 
     def __init__(
@@ -145,6 +146,23 @@ class Routed(BlockingTransport):
         self._waker.setblocking(False)
         self._thread = threading.Thread(target=self._live, name="funker-router", daemon=True)
         self._thread.start()
+
+    def begin(
+        self,
+        call: Call,
+        *,
+        body: Iterable[bytes] | None = None,
+        cancel: threading.Event | None = None,
+        waits: bool = False,
+    ) -> Result | Error | AnswerReader:
+        started = time.monotonic()
+        outcome = super().begin(call, body=body, cancel=cancel, waits=waits)
+        if not isinstance(outcome, Error):
+            return outcome
+        rest = call_to_wait(call, outcome, time.monotonic() - started, router=self._address)
+        if rest is None:
+            return outcome
+        return super().begin(rest, body=body, cancel=cancel, waits=True)
 
     def close(self) -> None:
         """Flush and close. Open calls end as `router_unavailable`."""

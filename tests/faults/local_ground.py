@@ -42,8 +42,7 @@ class LocalGround(Ground):
         self._discard_callers()
         self._callers = subprocess.Popen(
             python(self._load, as_word(order)),
-            # Local calls need a router. After a fault, callers wait up to 60 s for the next router.
-            env={**self.environ, "FUNKER_ROUTER_WAIT": "60"},
+            env=self.environ,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

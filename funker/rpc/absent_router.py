@@ -1,0 +1,47 @@
+"""Decides which calls keep waiting for a router that is away, instead of going directly."""
+
+from __future__ import annotations
+
+import os
+import socket
+
+from funker.rpc.direct_call import after
+from funker.rpc.key_permissions import OF_JOBS
+from funker.rpc.messages import Call, Error, Result
+
+#: The name of the socket of a local controller's agent, in the directory of the router's socket.
+_AGENT_SOCKET = "agent"
+
+
+def found_no_router(outcome: Result | Error) -> bool:
+    """Whether a call has ended without running, because no router could take it."""
+    return (
+        isinstance(outcome, Error) and outcome.code == "router_unavailable" and outcome.retry_safe
+    )
+
+
+def call_to_wait(
+    call: Call, outcome: Result | Error, spent_s: float, *, router: str
+) -> Call | None:
+    """Return the call that waits for the router at the address `router` until its deadline.
+
+    `outcome` is that of the first attempt, which took `spent_s` seconds. Returns None if the
+    outcome is final, or if the call can go directly.
+    """
+    if not found_no_router(outcome):
+        return None
+    if router.startswith("ipc://"):
+        path = router.removeprefix("ipc://")
+        if _is_local_controller_running(path):
+            return after(call, spent_s)  # local replicas accept no direct calls
+        if not os.path.exists(path):  # noqa: PTH110 - importing pathlib costs 5 ms
+            return None  # the controller was stopped, so no router will come
+    # Calls of `funker.fleet` have deadlines of many minutes, too long to report a wrong address.
+    return after(call, spent_s) if call.upload or call.function in OF_JOBS else None
+
+
+def _is_local_controller_running(router_socket: str) -> bool:
+    directory, _, _ = router_socket.rpartition("/")
+    with socket.socket(socket.AF_UNIX) as agent:
+        agent.setblocking(False)
+        return agent.connect_ex(f"{directory}/{_AGENT_SOCKET}") == 0
