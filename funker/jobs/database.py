@@ -18,6 +18,7 @@ from sqlalchemy.dialects import postgresql, sqlite
 
 from funker.jobs.schema import migrate
 from funker.rpc.errors import FunkerError, QueueFull
+from funker.spec.values import SpecError
 
 #: Seconds that an SQLite transaction waits for another process.
 LOCKED_S = 5.0
@@ -30,13 +31,23 @@ _POSTGRESQL: dict[str, Any] = {
     "keepalives_count": 3,
     "tcp_user_timeout": 10_000,
 }
+#: Seconds after which PostgreSQL ends the transaction of a silent client, and releases its locks.
+ABANDONED_S = 10.0
+#: The first version of SQLite with `RETURNING`.
+MIN_SQLITE = (3, 35)
 _CHANNEL = "funker_jobs"
 #: PostgreSQL's error for a read-only connection, such as to a standby.
 _READ_ONLY = "25006"
+#: PostgreSQL's error for a transaction that it has aborted to resolve a deadlock.
+_DEADLOCK = "40P01"
 
 
 class StoreUnreachable(QueueFull):
     """Raised when the database can't be reached, or the connection is lost."""
+
+
+class Deadlock(QueueFull):
+    """Raised when the database has aborted a transaction in a deadlock. A retry can succeed."""
 
 
 class BadStore(FunkerError):
@@ -71,7 +82,9 @@ class Database:
                 raise BadStore(
                     "psycopg, the driver for PostgreSQL, is not installed", hint=hint
                 ) from None
+            sa.event.listen(self._engine, "connect", _set_up_postgresql)
         else:
+            _check_sqlite_version()
             arguments = {"timeout": LOCKED_S, "check_same_thread": False}
             self._engine = sa.create_engine(
                 url, poolclass=sa.QueuePool, connect_args=arguments, **options
@@ -95,7 +108,8 @@ class Database:
         """Run a transaction, which is on disk afterwards. Inner transactions join the outer one.
 
         Raises `QueueFull` if the database can't execute it. Nothing has changed then, except
-        perhaps when the connection is lost during the commit.
+        perhaps when the connection is lost during the commit. Raises `SpecError` for a value that
+        the database can't store.
         """
         with self._lock:
             if self._connection is not None:
@@ -166,6 +180,12 @@ class Database:
             connection.execute(put, rows)
 
     def _translate(self, error: sa.exc.DBAPIError, *, is_connected: bool) -> FunkerError:
+        # Neither error means that the store is unhealthy, so `on_error` isn't called.
+        if isinstance(error, sa.exc.DataError):
+            return SpecError("input", f"the jobs' store refuses a value: {error.orig}")
+        if getattr(error.orig, "sqlstate", "") == _DEADLOCK:
+            hint = "Nothing was changed. Try again."
+            return Deadlock("two transactions of the jobs' store blocked each other", hint=hint)
         translated = self._typed(error, is_connected=is_connected)
         self.on_error(translated)
         return translated
@@ -216,6 +236,36 @@ def _url(place: str) -> sa.URL:
         hint = "In a password, write /, @ and : as %2F, %40 and %3A."
         raise BadStore("FUNKER_STORE is not a valid URL", hint=hint) from None
     return url if scheme == "sqlite" else url.set(drivername="postgresql+psycopg")
+
+
+def _set_up_postgresql(connection: Any, _: object) -> None:
+    """Make the server end the session of a lost node.
+
+    By default, the session keeps its locks until the system's TCP keepalive fails after two hours.
+    """
+    settings = {
+        "idle_in_transaction_session_timeout": round(ABANDONED_S * 1000),
+        # A session that is receiving a statement or sending rows doesn't count as idle.
+        "tcp_keepalives_idle": _POSTGRESQL["keepalives_idle"],
+        "tcp_keepalives_interval": _POSTGRESQL["keepalives_interval"],
+        "tcp_keepalives_count": _POSTGRESQL["keepalives_count"],
+        "tcp_user_timeout": _POSTGRESQL["tcp_user_timeout"],
+    }
+    for name, value in settings.items():
+        # Skips settings that this version of the server doesn't have.
+        query = "SELECT set_config(name, %s, false) FROM pg_settings WHERE name = %s"
+        connection.execute(query, (str(value), name))
+    connection.commit()
+
+
+def _check_sqlite_version() -> None:
+    if sqlite3.sqlite_version_info < MIN_SQLITE:
+        needed, found = (".".join(map(str, v)) for v in (MIN_SQLITE, sqlite3.sqlite_version_info))
+        raise BadStore(
+            f"jobs need SQLite {needed} or later, and this Python has {found}",
+            hint="Install Funker with a Python that has a newer SQLite, for example from "
+            "`uv python install`, or name a PostgreSQL database in FUNKER_STORE.",
+        )
 
 
 def _set_up_sqlite(connection: Any, _: object) -> None:

@@ -426,7 +426,7 @@ class Store(Database):
             connection.execute(steps.delete().where(_of_jobs(*ended), _is_to_repeat))
             return connection.execute(jobs.update().where(*ended).values(**values)).rowcount
 
-    def remove(self, ids: Sequence[str] | sa.Select[str]) -> int:
+    def remove(self, ids: Sequence[str]) -> int:
         """Remove finished jobs, and return how many."""
         ended = (_c.id.in_(ids), _c.state.in_(FINAL))
         with self.transaction() as connection:
@@ -439,8 +439,10 @@ class Store(Database):
         These are successful and cancelled jobs, or failed ones if `is_dead`.
         """
         old = sa.select(_c.id).where(IS_DEAD if is_dead else IS_DONE, _c.ended_at < before)
-        with self.transaction():
-            return self.remove(old.order_by(_c.ended_at).limit(REMOVE_BATCH))
+        with self.transaction() as connection:
+            # Read once: in PostgreSQL, each statement of `remove` could select other jobs.
+            ids = connection.scalars(old.order_by(_c.ended_at).limit(REMOVE_BATCH)).all()
+            return self.remove(ids)
 
     def done_sizes(self, before: float) -> list[tuple[float, int]]:
         """Return when the last `SIZE_BATCH` successful or cancelled jobs ended, and their bytes."""

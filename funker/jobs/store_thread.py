@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
-from funker.jobs.database import StoreUnreachable
+from funker.jobs.database import Deadlock, StoreUnreachable
 from funker.jobs.store import Store
 from funker.rpc.errors import FunkerError
 
@@ -19,6 +19,8 @@ T = TypeVar("T")
 STORE_S = 1.0
 #: Maximum queries in a transaction.
 MAX_BATCH = 512
+#: Retries of a query whose transaction ends in a deadlock with another process.
+DEADLOCK_RETRIES = 3
 
 
 class StoreThread:
@@ -55,12 +57,17 @@ class StoreThread:
                     done.set_result(outcome)
         self._working = None
 
-    def _commit(self, batch: list[Callable[[Store], Any]]) -> list[Any]:
+    def _commit(
+        self, batch: list[Callable[[Store], Any]], retries: int = DEADLOCK_RETRIES
+    ) -> list[Any]:
         try:
             with self.store.transaction():
                 return [work(self.store) for work in batch]
         except StoreUnreachable as error:
             return [error] * len(batch)
+        except Deadlock as error:
+            if len(batch) == 1:
+                return self._commit(batch, retries - 1) if retries else [error]
         except Exception as error:  # noqa: BLE001 - it is raised where it belongs
             if len(batch) == 1:
                 return [error]
