@@ -1,7 +1,8 @@
 """When a canary gets all calls of the function, and when the canary is withdrawn. Pure.
 
-The rule must work with few calls: three errors are too many, unless the present version fails as
-often.
+A canary is withdrawn by the rule for regressions: it fails more than twice as often as the present
+version, beyond chance. A canary that can't be compared yet is neither released nor withdrawn,
+unless all of its calls fail.
 """
 
 from __future__ import annotations
@@ -10,10 +11,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from funker.function_names import canary_of, function_of_canary
+from funker.health.pace import fails_more, is_failing
 from funker.reconciler.commands import Command, ReleaseCanary, WithdrawCanary
 from funker.reconciler.regression import CallCount
 from funker.rpc.status import FunctionStatus
-from funker.spec.canary import CALLS, ERRORS, PATIENCE_S
+from funker.spec.canary import CALLS, PATIENCE_S
 
 
 @dataclass(slots=True)
@@ -27,12 +29,17 @@ class _Trial:
 
     def decide(self, name: str, now: float) -> Command | None:
         new, old = self.new, self.old
-        if new.errors >= ERRORS and new.rate > old.rate:
+        is_overdue = now >= self.since + PATIENCE_S
+        never_works = new.errors == new.calls and is_failing(new.errors, new.calls, old.rate)
+        is_worse = never_works or fails_more(new.calls, new.errors, old.calls, old.errors)
+        # Unlike `fails_more`, this also holds while the present version has too few calls.
+        may_be_worse = is_failing(new.errors, new.calls, 2 * old.rate)
+        if is_worse or (may_be_worse and is_overdue):
             before = f"{old.errors} of {old.calls} in the present version"
             return WithdrawCanary(name, f"{new.errors} of {new.calls} calls failed, {before}")
-        if new.calls >= CALLS:
+        if new.calls >= CALLS and not may_be_worse:
             return ReleaseCanary(name, f"{new.errors} of {new.calls} calls failed")
-        if now >= self.since + PATIENCE_S:
+        if is_overdue:
             return WithdrawCanary(
                 name, f"it had only {new.calls} calls in {PATIENCE_S / 60:.0f} minutes"
             )

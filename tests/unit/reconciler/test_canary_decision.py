@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from funker.reconciler.canary_decision import CALLS, PATIENCE_S, Canaries
@@ -28,7 +30,12 @@ def heard(
     [
         ((3, 2), (100, 0), None),
         ((3, 3), (100, 0), WithdrawCanary),
-        ((40, 3), (100, 1), WithdrawCanary),
+        ((40, 3), (100, 0), WithdrawCanary),
+        ((40, 3), (100, 1), None),  # perhaps by chance
+        ((40, 12), (100, 1), WithdrawCanary),
+        ((CALLS, 6), (450, 45), ReleaseCanary),  # both versions fail one call in ten
+        ((20, 20), (100, 55), WithdrawCanary),  # can't fail twice as often, but never works
+        ((CALLS, 25), (5, 0), None),  # too few calls to compare with, so no release either
         ((40, 3), (10, 5), None),  # the present version fails as well
         ((CALLS, 2), (0, 0), ReleaseCanary),
         ((CALLS, 3), (100, 50), ReleaseCanary),
@@ -42,6 +49,30 @@ def test_few_calls_decide(new: Counts, old: Counts, then: type[object] | None) -
     assert [type(command) for command in commands] == ([then] if then else [])
     assert canaries.is_trying is (then is None)
     assert heard(canaries, (999, 999), (999, 300)) == [] or then is None, "it is said once"
+
+
+@pytest.mark.parametrize("share", [0.1, 0.5, 0.9])
+@pytest.mark.parametrize("failure_rate", [0.05, 0.2, 0.5])
+def test_an_equally_good_version_is_released(share: float, failure_rate: float) -> None:
+    chance = random.Random(1)
+
+    def decision() -> object:
+        canaries, new, old = Canaries(), [0, 0], [0, 0]
+        while not (commands := heard(canaries, (new[0], new[1]), (old[0], old[1]))):
+            version = new if chance.random() < share else old
+            version[0] += 1
+            version[1] += chance.random() < failure_rate
+        return commands[0]
+
+    assert sum(isinstance(decision(), ReleaseCanary) for _ in range(50)) >= 38
+
+
+def test_a_failing_canary_without_a_comparison_is_withdrawn_in_the_end() -> None:
+    canaries = Canaries()
+    heard(canaries, (0, 0), (0, 0))
+    assert heard(canaries, (CALLS, 25), (5, 0), now=PATIENCE_S) == [
+        WithdrawCanary("add", "25 of 50 calls failed, 0 of 5 in the present version")
+    ]
 
 
 def test_a_canary_without_calls_is_withdrawn() -> None:
