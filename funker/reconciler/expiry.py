@@ -24,23 +24,38 @@ class Expiry:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._thread = threading.Thread()
+        #: When to retry each environment whose removal has failed, by the names of its functions.
+        self._retry_at: dict[frozenset[str], float] = {}
 
     def see(self, functions: Sequence[DeployedFunction]) -> None:
+        """Start removing one expired environment, unless a removal is running."""
+        if self._thread.is_alive():
+            return
         labels = [(each.name, each.labels) for each in functions]
-        if not self._thread.is_alive() and expired(labels, time.time()):
-            self._thread = threading.Thread(target=self._remove, name="funker-expiry", daemon=True)
+        self._retry_at = {
+            names: self._retry_at.get(names, 0.0)
+            for names in map(frozenset, expired(labels, time.time()))
+        }
+        # The earliest first, so that slow failures can't starve the other environments.
+        names = min(self._retry_at, key=self._retry_at.__getitem__, default=None)
+        if names is not None and self._retry_at[names] <= time.monotonic():
+            self._thread = threading.Thread(
+                target=self._remove, args=(names,), name="funker-expiry", daemon=True
+            )
             self._thread.start()
 
-    def _remove(self) -> None:
+    def _remove(self, names: frozenset[str]) -> None:
         """Remove one environment. Look again first: a deploy may have renewed it."""
+        listed = ", ".join(sorted(names))
         try:
             deployed = self._backend.deployed()
             labels = [(name, spec.labels) for name, spec in deployed.items()]
-            for names in expired(labels, time.time())[:1]:
-                functions = {name: deployed[name] for name in names}
+            if names in map(frozenset, expired(labels, time.time())):
+                functions = {name: spec for name, spec in deployed.items() if name in names}
                 for warning in deployed_environment.remove(self._backend, functions):
                     log.warning(warning)
-                log.info("removed %s: nobody has deployed them in time", ", ".join(names))
+                log.info("removed %s: nobody has deployed them in time", listed)
         except FunkerError as error:
-            log.warning("an environment stays after its end: %s", error.message)
-            time.sleep(RETRY_S)
+            log.warning("can't remove the expired functions %s: %s", listed, error.message)
+        finally:
+            self._retry_at[names] = time.monotonic() + RETRY_S
