@@ -31,7 +31,7 @@ from funker.gateway.outcome_to_response import STATUS
 from funker.gateway.passed_headers import credential_of
 from funker.health.controller import problems, silent_router
 from funker.health.troubles import STOPPED, troubles
-from funker.rpc.errors import RouterUnavailable
+from funker.rpc.errors import CallError, RouterUnavailable
 from funker.rpc.status import BUCKETS_S, RouterStatus
 
 #: One function in the router's answer to `metrics`.
@@ -168,8 +168,11 @@ async def metrics(request: Request) -> Response:
         headers = {"www-authenticate": 'Basic realm="funker"'}
         return PlainTextResponse("Send a token: Authorization: Bearer TOKEN\n", 401, headers)
     router = request.app.state.router
-    status = RouterStatus.from_json(await router.query("status", credential=credential))
-    figures = await router.query("metrics", credential=credential)
+    try:
+        status = RouterStatus.from_json(await router.query("status", credential=credential))
+        figures = await router.query("metrics", credential=credential)
+    except CallError as error:
+        return PlainTextResponse(f"Metrics are unavailable: {error.message}\n", 503)
     registry = CollectorRegistry()
     openfaas = os.environ.get("FUNKER_OPENFAAS_METRICS") == "1"
     registry.register(RouterCollector(status, figures, openfaas=openfaas))

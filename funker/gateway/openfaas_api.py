@@ -300,7 +300,8 @@ async def logs(fleet: FleetCaller, _: None, request: Request) -> object:
         tail = int(asked.get("tail") or 0)
     except ValueError:
         raise _Refused(400, "tail: not a number") from None
-    fields: dict[str, Any] = {"name": name, "instance": asked.get("instance", "")}
+    instance = asked.get("instance", "")
+    fields: dict[str, Any] = {"name": name, "instance": instance}
     if tail > 0:
         fields["tail"] = min(tail, 1000)
     first = await fleet.ask("logs", since=asked.get("since", ""), **fields)
@@ -314,7 +315,7 @@ async def logs(fleet: FleetCaller, _: None, request: Request) -> object:
             if not follows:
                 return
             await asyncio.sleep(FOLLOW_S)
-            page = await fleet.ask("logs", name=name, since=page["until"])
+            page = await fleet.ask("logs", name=name, instance=instance, since=page["until"])
 
     return StreamingResponse(lines(), media_type="application/x-ndjson")
 

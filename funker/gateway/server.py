@@ -87,6 +87,8 @@ class Crew:
     def __init__(self, size: int) -> None:
         self.size = size
         self._others: list[int] = []
+        #: Why the gateway ends without having been asked to. Empty: nothing has failed.
+        self.failure = ""
         self._lifeline, self._end = os.pipe()
         for _ in range(size - 1):
             if not (pid := os.fork()):
@@ -107,7 +109,12 @@ class Crew:
 
     def is_whole(self) -> bool:
         """Whether all processes still run. Only the first process knows."""
-        return not any(os.waitpid(pid, os.WNOHANG)[0] for pid in self._others)
+        for pid in self._others:
+            ended, status = os.waitpid(pid, os.WNOHANG)
+            if ended:
+                self.failure = f"process {pid} {_describe_exit(status)}"
+                return False
+        return True
 
     def dismiss(self) -> None:
         """Let the other processes end. Signal handlers may call this."""
@@ -120,6 +127,14 @@ class Crew:
         for pid in self._others:
             with contextlib.suppress(ChildProcessError):  # `is_whole` has noticed the end
                 os.waitpid(pid, 0)
+
+
+def _describe_exit(status: int) -> str:
+    code = os.waitstatus_to_exitcode(status)
+    if code >= 0:
+        return f"exited with code {code}"
+    names = {number.value: number.name for number in signal.Signals}
+    return f"was killed by {names.get(-code, f'signal {-code}')}"
 
 
 def crew_size(environ: Mapping[str, str]) -> int:
@@ -182,6 +197,11 @@ async def serve(
                 await asyncio.wait_for(ended.wait(), LOOK_S)
             front.look()
             visits.report()
+        if following.done():
+            cause = following.exception() or "the connection to the router is closed"
+            crew.failure = f"the list of functions can't be updated: {cause}"
+        if crew.failure:
+            log.error("%s, so the gateway exits", crew.failure)
         crew.dismiss()
         await front.close(server, has_others=environ.get("FUNKER_GATEWAYS", "") not in ("", "1"))
         following.cancel()
@@ -242,3 +262,5 @@ def main() -> None:
         log.error(error)
         sys.exit(1)
     crew.wait()
+    if crew.failure:
+        sys.exit(1)

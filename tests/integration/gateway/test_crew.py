@@ -36,3 +36,14 @@ def test_no_process_outlives_another(start: Callable[..., Gateway], victim: int)
     os.kill(members(gateway)[victim], signal.SIGKILL)
     # The pipe ends with the last process.
     gateway.process.communicate(timeout=PATIENCE)
+
+
+def test_a_gateway_whose_worker_dies_logs_the_cause_and_fails(
+    start: Callable[..., Gateway],
+) -> None:
+    gateway = start(FUNKER_GATEWAY_PROCESSES="2")
+    worker = members(gateway)[1]
+    os.kill(worker, signal.SIGKILL)
+    _, log = gateway.process.communicate(timeout=PATIENCE)
+    assert gateway.process.returncode == 1
+    assert f"process {worker} was killed by SIGKILL" in log.decode()

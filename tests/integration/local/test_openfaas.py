@@ -5,7 +5,9 @@ from __future__ import annotations
 import base64
 import http.client
 import json
+import select
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -228,3 +230,26 @@ def test_names_that_are_paths_lead_nowhere(
     with pytest.raises(SpecError):
         remove_key(machine.backend, name)
     assert files() == before
+
+
+def test_following_a_log_keeps_the_instance_filter(
+    shared: tuple[Machine, int, str], machine: Machine
+) -> None:
+    _, port, password = shared
+    machine.deploy("def handle(text): print(text, flush=True)", isolation="process")
+
+    def follow(instance: str) -> http.client.HTTPConnection:
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+        path = f"/system/logs?name=add&follow=true&instance={instance}"
+        connection.request("GET", path, headers={"Authorization": f"Basic {password}"})
+        return connection
+
+    with closing(follow("another")) as filtered, closing(follow("")) as unfiltered:
+        filtered_lines, all_lines = filtered.getresponse(), unfiltered.getresponse()
+        # Both requests poll at the same interval, so the filtered one has seen the first line, too.
+        for text in ("first", "second", "third"):
+            machine.call(text=text)
+            while json.loads(all_lines.readline())["text"] != text:
+                pass
+        assert select.select([filtered.sock], [], [], 0)[0] == []
+        filtered_lines.close()

@@ -1,0 +1,17 @@
+"""`/metrics` of a real gateway."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from tests.integration.gateway.conftest import Gateway
+from tests.integration.rpc.conftest import Hub
+
+
+def test_without_a_router_metrics_are_unavailable(hub: Hub, start: Callable[..., Gateway]) -> None:
+    hub.stop()
+    gateway = start(FUNKER_ROUTER_WAIT="0.1")
+    response = gateway("/metrics", authorization="Bearer any")
+    assert response.status == 503
+    assert b"no router at" in response.body
+    gateway.stop()  # fails if the log has a traceback
