@@ -1,7 +1,7 @@
 """Answers `funker.callback`: sends a job's answer to a URL.
 
 Anyone who may submit a job chooses the URL, so the URL isn't trusted. `AllowedHosts` checks the
-address after name resolution, and the connection uses this address. Redirects are not followed, and
+addresses after name resolution, and only those are used. Redirects are not followed, and
 nothing but the response's status is read.
 """
 
@@ -28,6 +28,8 @@ from funker.rpc.messages import Call
 SLOTS, MAX_PER_HOST = 64, 8
 #: Seconds to wait for a free slot, and seconds for the request including name resolution.
 SLOT_WAIT_S, ANSWER_S = 2.0, 20.0
+#: Seconds to connect to an address while the host has further addresses.
+CONNECT_S = 4.0
 
 
 class CallbackSender:
@@ -86,13 +88,7 @@ class CallbackSender:
 
     async def _post(self, url: Url, call: Call, *, is_anonymous: bool) -> int:
         """Return the status of the response."""
-        address = await self._resolve(url, is_anonymous=is_anonymous)
-        reader, writer = await asyncio.open_connection(
-            address,
-            url.port,
-            ssl=self._tls if url.is_secure else None,
-            server_hostname=url.host if url.is_secure else None,
-        )
+        reader, writer = await self._connect(url, is_anonymous=is_anonymous)
         try:
             assert call.http is not None
             body = call.body or b""
@@ -117,18 +113,37 @@ class CallbackSender:
         finally:
             writer.transport.abort()
 
-    async def _resolve(self, url: Url, *, is_anonymous: bool) -> str:
-        """Resolve the host to an allowed address. Raises `Unauthorized` or `OSError`."""
+    async def _connect(
+        self, url: Url, *, is_anonymous: bool
+    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Connect to the first allowed address that accepts. Raises the last address's error."""
+        connect = functools.partial(
+            asyncio.open_connection,
+            port=url.port,
+            ssl=self._tls if url.is_secure else None,
+            server_hostname=url.host if url.is_secure else None,
+        )
+        *others, last = await self._resolve(url, is_anonymous=is_anonymous)
+        for address in others:
+            with contextlib.suppress(OSError):  # includes the timeout
+                async with asyncio.timeout(CONNECT_S):
+                    return await connect(address)
+        return await connect(last)
+
+    async def _resolve(self, url: Url, *, is_anonymous: bool) -> list[str]:
+        """Resolve the host to its allowed addresses. Raises `Unauthorized` or `OSError`."""
         loop = asyncio.get_running_loop()
         found = await loop.run_in_executor(
             self._resolvers, lambda: socket.getaddrinfo(url.host, url.port, type=socket.SOCK_STREAM)
         )
-        why = ""
+        allowed, why = [], ""
         for *_, (address, *_rest) in found:
             text = str(address)
             why = self._hosts.refusal(
                 url, ip_address(text.partition("%")[0]), is_anonymous=is_anonymous
             )
             if not why:
-                return text
-        raise Unauthorized(why, hint=f"{SETTING} says which hosts may be called.")
+                allowed.append(text)
+        if not allowed:
+            raise Unauthorized(why, hint=f"{SETTING} says which hosts may be called.")
+        return allowed

@@ -133,16 +133,11 @@ class TriggeredJobs:
         ]
         ids = await self._store_thread.run(lambda store: store.add(jobs, now))
         self._runner.wake()
-        created = {(job.source, job.function): id for job, id in zip(jobs, ids, strict=True)}
+        ids_by_source: dict[str, dict[str, str]] = {}
+        for job, id in zip(jobs, ids, strict=True):
+            ids_by_source.setdefault(job.source, {})[job.function] = id
         return [
-            {
-                "id": event.attributes["id"],
-                "jobs": {
-                    function: id
-                    for (source, function), id in created.items()
-                    if source == f"event:{event.key}"
-                },
-            }
+            {"id": event.attributes["id"], "jobs": ids_by_source.get(f"event:{event.key}", {})}
             for event in read
         ]
 

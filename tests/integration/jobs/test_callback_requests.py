@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
 import subprocess
 from collections.abc import AsyncIterator
@@ -128,3 +129,26 @@ async def test_certificates_are_verified(tmp_path: Path, monkeypatch: pytest.Mon
         assert heads == []
         monkeypatch.setenv("SSL_CERT_FILE", str(files[1]))
         await callback_requests.CallbackSender(AllowedHosts())(a_call(f"https://localhost:{port}"))
+
+
+@pytest.mark.parametrize("first", ["refuses", "is silent", "is forbidden"])
+async def test_the_next_address_of_a_host_is_tried(
+    monkeypatch: pytest.MonkeyPatch, first: str
+) -> None:
+    monkeypatch.setattr(callback_requests, "CONNECT_S", 0.2, raising=False)
+    monkeypatch.setattr(callback_requests, "ANSWER_S", 5.0)
+    async with server(b"HTTP/1.1 200 OK\r\n\r\n") as (port, heads):
+        found = [
+            (socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port))
+            for address in ("127.0.0.2", "127.0.0.1")
+        ]
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
+        with socket.socket() as other, socket.socket() as filler:
+            other.bind(("127.0.0.2", port))
+            if first != "refuses":
+                other.listen(0)
+            if first == "is silent":  # with a full backlog, the kernel ignores new connections
+                filler.connect(("127.0.0.2", port))
+            hosts = AllowedHosts.read("127.0.0.1" if first == "is forbidden" else "")
+            await callback_requests.CallbackSender(hosts)(a_call(f"http://shop.test:{port}"))
+        assert len(heads) == 1

@@ -5,6 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import pytest
+
+from funker.jobs.events import Event
 from funker.jobs.job_json import time_text
 from funker.jobs.runner import Runner
 from funker.jobs.scheduled_runs import NextCheck, add_runs, describe_schedules, missed_runs
@@ -126,3 +129,25 @@ def test_a_run_that_waits_for_a_stopped_function_is_missed(store: Store) -> None
     finish(store, START + 301)
     assert missed(START + 76, "report") == []
     assert missed(START + 115) == [Fact("schedule", "report", "", 40)]
+
+
+async def test_the_work_of_publishing_is_linear_in_the_events(
+    store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keys_built: list[Event] = []
+    key = Event.key
+    counted = property(lambda event: keys_built.append(event) or key.__get__(event))
+    monkeypatch.setattr(Event, "key", counted)
+    router, store_thread = Router(), StoreThread(store)
+    subscriber = FunctionStatus(triggers={"subscribe": ["paid"]})
+    router.functions.set_result({"mail": subscriber, "ship": subscriber})
+    triggers = TriggeredJobs(store_thread, Runner(store_thread, router), router)  # type: ignore[arg-type]
+    events = [{"type": "paid", "id": str(number)} for number in range(40)]
+
+    unheard, repeated = {"type": "other"}, events[0]
+    answers = await triggers.publish([*events, unheard, repeated], Call(id="a", function=JOBS))
+
+    assert [[*answer["jobs"]] for answer in answers[:41]] == [["mail", "ship"]] * 40 + [[]]
+    assert answers[41] == answers[0]
+    assert len({id for answer in answers for id in answer["jobs"].values()}) == 80
+    assert len(keys_built) < 10 * len(events)
