@@ -1,7 +1,7 @@
 """Reads what the engine's classic builder streams: steps, their output, and a failure. Pure.
 
 Each message is an object with one of these fields: `stream` (text, cut anywhere), `status` (of a
-pull), `aux` (the image's id) or `error`. A step begins with a line `Step 3/7 : COMMAND`.
+pull), `aux` (the image's id) or `errorDetail`. A step begins with `Step 3/7 : COMMAND`.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ class BuildLog:
     def feed(self, message: Mapping[str, Any]) -> Iterator[str]:
         if "aux" in message:
             self.image = message["aux"].get("ID", self.image)
-        if "error" in message:
-            self.error = str(message["error"]).strip()
+        if error := error_of(message):
+            self.error = error
             match = _EXIT_CODE.search(self.error)
             self.exit_code = int(match[1]) if match else None
         *lines, self._rest = (self._rest + message.get("stream", "")).split("\n")
@@ -79,6 +79,15 @@ class BuildLog:
         line = _COLOUR.sub("", line).rstrip().rpartition("\r")[2].rstrip()
         if line and not _CHATTER.match(line):
             self._output.append(line)
+
+
+def error_of(message: Mapping[str, Any]) -> str:
+    """Return the error in a message of a build, push or pull, or "".
+
+    The field `error` is deprecated since version 1.48 of the engine's API.
+    """
+    detail = message.get("errorDetail") or {}
+    return str(detail.get("message") or message.get("error") or "").strip()
 
 
 def _shorten(command: str) -> str:

@@ -14,6 +14,7 @@ from requests.exceptions import RequestException
 from urllib3.exceptions import HTTPError
 
 from funker.announcements import announce
+from funker.images.build_log import error_of
 from funker.images.image_plan import TAG_DIGITS, repository
 from funker.rpc.errors import FunkerError
 
@@ -59,7 +60,7 @@ def push(
     try:
         docker.api.tag(image.id, target, version)
         for message in docker.api.push(target, tag=version, stream=True, decode=True):
-            problem = str(message.get("error", problem))
+            problem = error_of(message) or problem
             if match := _PUSHED.search(str(message.get("status", ""))):
                 digest = match[1]
     except (DockerException, RequestException) as exc:
@@ -98,7 +99,7 @@ def pull(reference: str, *, docker: DockerClient, silence_s: float) -> None:
             raise PullError(f"can't pull {reference}: no answer for {silence_s:g} s") from None
         if message is None:
             return
-        if problem := message.get("error"):
+        if problem := error_of(message):
             raise PullError(f"can't pull {reference}: {problem}")
         status, layer = str(message.get("status")), str(message.get("id"))
         if status in _ON_ITS_WAY:

@@ -13,6 +13,7 @@ import docker.errors
 
 from funker.backends.errors import BackendError, EngineUnavailable, NotAManager, NotASwarm
 from funker.backends.swarm.docker_context import Endpoint, endpoint
+from funker.backends.swarm.engine_tls import EngineTLS
 from funker.backends.swarm.ssh import Tunnel
 
 #: Seconds for an answer. Pulls and builds stream progress and never take as long to answer.
@@ -102,7 +103,7 @@ class Engine:
             base_url=base_url,
             version=self._version or "auto",
             timeout=TIMEOUT,
-            tls=self._where.tls or False,
+            tls=EngineTLS(self._where.tls) if self._where.tls else False,
         )
         self._version = client.api.api_version
         if client.api.base_url.startswith("http+docker:"):  # a local socket needs no proxy
@@ -131,6 +132,8 @@ class Engine:
             hint = f"Try `docker -H {self.host} info`; {_SSH_NEEDS}"
         elif "Permission denied" in message:
             hint = "Join the group `docker` (then log in again), or use sudo."
+        elif "certificate" in message.lower():
+            hint = "Check the certificates in DOCKER_CERT_PATH, or those of the docker context."
         elif "timed out" in message.lower():
             hint = "The engine is there but doesn't answer; see its log."
         return EngineUnavailable(f"can't reach {self.host}: {message}", hint=hint)

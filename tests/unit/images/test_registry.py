@@ -6,9 +6,12 @@ import threading
 from types import SimpleNamespace
 
 import pytest
+from docker.errors import NotFound
 from urllib3.exceptions import ProtocolError
 
-from funker.images.registry import PullError, pull
+from funker.images.build_log import BuildLog
+from funker.images.builder import Image
+from funker.images.registry import PullError, PushError, pull, push
 
 
 def says(status, layer="a"):
@@ -47,3 +50,23 @@ def test_unpacking_may_take_longer():
     messages = says("Downloading"), says("Extracting")
     pull("shop", docker=an_engine(*messages, then=unpacked.wait), silence_s=0.1)
     assert unpacked.is_set()
+
+
+@pytest.mark.parametrize("failure", [{"error": "denied"}, {"errorDetail": {"message": "denied"}}])
+def test_pulls_pushes_and_builds_read_both_forms_of_an_error(failure):
+    def not_found(_):
+        raise NotFound("no such tag")
+
+    engine = an_engine(failure, then=lambda: None)
+    with pytest.raises(PullError, match="denied"):
+        pull("shop", docker=engine, silence_s=30)
+
+    engine.api.inspect_distribution, engine.api.tag = not_found, lambda *_: None
+    engine.api.push = engine.api.pull
+    image = Image(id="sha256:1", tag="funker/shop:1", name="shop", platform="linux/amd64")
+    with pytest.raises(PushError, match="denied"):
+        push(image, "registry.test", docker=engine)
+
+    log = BuildLog()
+    assert [*log.feed(failure)] == []
+    assert log.error == "denied"
