@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import TYPE_CHECKING
+import sys
+from typing import TYPE_CHECKING, Any
 
 from funker.rpc.key_files import find_client_file
 from funker_runtime.replica_settings import SettingError
@@ -25,6 +26,8 @@ def load(find: Finder, settings: Settings) -> Handler:
         seccomp.forbid_sockets()
     except (OSError, KeyError) as error:
         raise SettingError(f"this machine can't keep calls from networks: {error}") from None
+    if sys.version_info >= (3, 14):
+        _default_to_fork()
     if key := find_client_file(os.environ):
         with contextlib.suppress(OSError):
             _rules.append(landlock.hiding(os.path.realpath(key.path)))
@@ -32,6 +35,15 @@ def load(find: Finder, settings: Settings) -> Handler:
     if settings.isolation == "container":
         hide_key()
     return find(settings)
+
+
+def _default_to_fork() -> None:
+    """Replace `forkserver`, the default start method of `multiprocessing`: it needs a socket."""
+    import multiprocessing
+
+    # After `set_start_method` here, the handler's own call of that function would fail.
+    default: Any = multiprocessing.context._default_context
+    default._default_context = multiprocessing.get_context("fork")
 
 
 def hide_key() -> None:
