@@ -3,10 +3,14 @@
 #
 # FUNKER_PREVIEW_KEY is a secret of the repository: the file of a key for `funker.fleet:preview`.
 # REGISTRY_TOKEN is another: a token that may write packages. FUNKER_PACKAGE is a variable: where pip
-# finds Funker.
+# finds Funker. The runner's image needs Python 3.11 or later, and Docker.
 on:
   pull_request:
     types: [opened, reopened, synchronize, closed]
+# A removal waits for the deploy before it. Gitea ignores this setting before version 1.26.
+concurrency:
+  group: preview-${{ github.event.number }}
+  cancel-in-progress: false
 env:
   NUMBER: ${{ github.event.number }}
   FUNKER_KEY: ${{ secrets.FUNKER_PREVIEW_KEY }}

@@ -2,14 +2,13 @@
 #
 # FUNKER_PREVIEW_KEY is a secret of the repository: the file of a key for `funker.fleet:preview`.
 # FUNKER_PACKAGE is a variable: where pip finds Funker, such as a wheel's address.
+#
+# Branches must not be able to push production's images: see README.md, "Protect production's images".
 name: Previews
 on:
   pull_request:
-    types: [opened, reopened, synchronize]
-  # Unlike `pull_request`, this event comes for requests with conflicts, too. Its job must never
-  # check out the request's code.
-  pull_request_target:
-    types: [closed]
+    # GitHub sends no event for a request with merge conflicts. Its preview stays until it expires.
+    types: [opened, reopened, synchronize, closed]
 # A removal waits for the deploy before it.
 concurrency: preview-${{ github.event.number }}
 env:
@@ -19,8 +18,10 @@ env:
 
 jobs:
   deploy:
-    # Requests from forks get no secrets, and no preview.
-    if: github.event_name == 'pull_request' && github.event.pull_request.head.repo.full_name == github.repository
+    # Requests from forks and from Dependabot get no secrets, and no preview.
+    if: >-
+      github.event.action != 'closed' && github.actor != 'dependabot[bot]'
+      && github.event.pull_request.head.repo.full_name == github.repository
     runs-on: ubuntu-latest
     permissions: {contents: read, packages: write}
     environment:
@@ -38,7 +39,9 @@ jobs:
           funker deploy --key "$RUNNER_TEMP/funker.key" --environment "preview/$NUMBER"
 
   remove:
-    if: github.event.action == 'closed' && github.event.pull_request.head.repo.full_name == github.repository
+    if: >-
+      github.event.action == 'closed' && github.actor != 'dependabot[bot]'
+      && github.event.pull_request.head.repo.full_name == github.repository
     runs-on: ubuntu-latest
     permissions: {}
     steps:

@@ -2,6 +2,8 @@
 #
 # FUNKER_KEY is a secret of the repository: the text of the key file. FUNKER_PACKAGE is a variable:
 # where pip finds Funker, such as a wheel's address.
+#
+# Branches must not be able to push these images: see README.md, "Protect production's images".
 name: Deploy functions
 on:
   push:

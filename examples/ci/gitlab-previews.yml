@@ -1,10 +1,11 @@
 # For .gitlab-ci.yml: each merge request gets a preview, and the button "View app".
 #
 # FUNKER_PREVIEW_KEY is a variable of the type File: the file of a key for `funker.fleet:preview`.
-# Don't protect this variable, but protect the key that deploys production.
+# Don't protect this variable, but protect the key that deploys production. That isn't enough:
+# these jobs can push production's images unless you protect those, too. See README.md.
 .funker:
   image: docker:28-cli
-  # A removal waits for the deploy before it.
+  # One job at a time. They run in order only with the process mode `oldest_first`: see README.md.
   resource_group: preview-$CI_MERGE_REQUEST_IID
   before_script:
     - apk add --no-cache git py3-pip

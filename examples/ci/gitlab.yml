@@ -2,10 +2,14 @@
 #
 # FUNKER_KEY is a variable of the type File: the key file. FUNKER_PACKAGE is where pip finds Funker,
 # such as a wheel's address.
+#
+# Set the resource group's process mode to `oldest_first`, and protect the container repositories:
+# see README.md.
 deploy:
   image: docker:28-cli
   services: [docker:28-dind]
   resource_group: deploy-functions
+  environment: production  # lets GitLab skip outdated deployment jobs
   rules:
     - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH
   variables:

@@ -1,8 +1,9 @@
 """Tells Caddy which host names may have a certificate.
 
 Clients can ask Caddy for any host name, and certifiers limit the orders. So before Caddy orders a
-certificate, Caddy sends `GET /?domain=NAME` to this port, and expects 200 or an error. The port has
-no other use: a function with the right host name could otherwise answer for the gateway.
+certificate or loads a stored one, Caddy sends `GET /?domain=NAME` to this port, and expects 200 or
+an error. The port has no other use: a function with the right host name could otherwise answer for
+the gateway.
 """
 
 from __future__ import annotations

@@ -301,6 +301,8 @@ def test_the_jobs_of_a_forge_deploy_and_remove_a_preview(shop: Shop, forge, tmp_
 
 def test_a_push_to_a_bare_repository_deploys_its_branch(shop: Shop, tmp_path):
     script = f"""
+        export GIT_CONFIG_GLOBAL=$PWD/gitconfig
+        git config --global safe.bareRepository explicit  # the default of Git 3
         git init -q --bare shop.git && cp {CI}/post-receive shop.git/hooks/
         git init -q -b feature/Red clone && cd clone && mkdir hi
         echo 'def handle(): return "hi"' > hi/handler.py
