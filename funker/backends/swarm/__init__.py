@@ -1,6 +1,7 @@
 """The backend `swarm`: all code that uses Docker's API. Other packages import `backend.Swarm`.
 
 engine, docker_context, ssh      the connection to a Docker engine
+engine_tls                       which certificates of an engine are accepted
 service_spec, service_settings   write a function's spec as a service spec
 service_reader                   reads services, whoever wrote them
 service_status, lint             the state of functions, and advice for their services
