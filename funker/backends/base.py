@@ -175,6 +175,17 @@ class Backend(Protocol):
     def reject(self, spec: FunctionSpec, about: About) -> None:
         """Store a version that was tried and taken back, so that no rollback chooses it."""
 
+    # -- unfinished project deploys ------------------------------------------------------------
+
+    def pending_deploys(self) -> dict[str, str]:
+        """Return the note of each marked function. See `project.pending_deploys`."""
+
+    def mark_pending_deploy(self, function: str, note: str) -> None:
+        """Record that a deploy has yet to create or update the function."""
+
+    def clear_pending_deploy(self, function: str) -> None:
+        """Remove the function's mark, if it has one."""
+
     # -- secrets and files ---------------------------------------------------------------------
 
     def secrets(self, *, of_deployers: bool = False) -> list[str]:

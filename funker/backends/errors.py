@@ -19,6 +19,8 @@ class Unsupported(BackendError):
     def __init__(self, backend: str, option: str, *, hint: str) -> None:
         name = option.replace("_", "-")  # as in `--limit-memory`
         super().__init__(f"{name}: the {backend} backend has no such thing", hint=hint)
+        self.backend = backend
+        self.option = option
 
 
 class EngineUnavailable(BackendError):

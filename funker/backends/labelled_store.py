@@ -28,6 +28,8 @@ VERSION_LABEL = "funker.version-of"
 #: `spec.content`), and a digest.
 CONTENT_LABEL = "funker.content-of"
 NUMBER_LABEL, DIGEST_LABEL = "funker.content-number", "funker.content-digest"
+#: On the marker of an unfinished project deploy: the name of the function.
+PENDING_LABEL = "funker.pending-deploy"
 #: The version of a key's JSON, raised if this release would allow the key too much.
 _KEY_FORMAT = 1
 #: Characters in the name of a config or secret, as a swarm allows.
@@ -189,6 +191,20 @@ class StoreBackend:
             for kept in unused_contents(ages, used, gone):
                 with contextlib.suppress(BackendError):  # a function has just received the content
                     self._store.remove(stored[kept])
+
+    def pending_deploys(self) -> dict[str, str]:
+        items = self._store.items("config", PENDING_LABEL)
+        return {item.labels[PENDING_LABEL]: item.content.decode() for item in items}
+
+    def mark_pending_deploy(self, function: str, note: str) -> None:
+        name, labels = item_name(function, ".funker-pending"), {PENDING_LABEL: function}
+        if not self._store.put("config", name, note.encode(), labels):
+            self.clear_pending_deploy(function)
+            self._store.put("config", name, note.encode(), labels)
+
+    def clear_pending_deploy(self, function: str) -> None:
+        for item in self._store.items("config", PENDING_LABEL, function):
+            self._store.remove(item)
 
     def keys(self) -> list[Key]:
         return self._keys.all()

@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 import json
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from funker.cli import exit_codes, output
 from funker.cli.output import Format
@@ -16,40 +16,97 @@ from funker.rpc.errors import FunkerError
 
 if TYPE_CHECKING:
     from funker.backends.base import Deployment
+    from funker.project.deploy_by_key import KeyDeployer
     from funker.project.deployer import Change, Deployer
     from funker.project.reader import Wanted
     from funker.spec.function import FunctionSettings
+
+P = TypeVar("P")
 
 #: By change, the mark of the function's line and its colour.
 _SIGNS = {"create": ("+", "32"), "update": ("~", "33"), "remove": ("-", "31"), "keep": ("!", "33")}
 
 
 def deploy_all(
-    deployer: Deployer, wanted: Sequence[Wanted], left: Sequence[str], form: Format
+    deployer: Deployer,
+    wanted: Sequence[Wanted],
+    left: Sequence[str],
+    form: Format,
+    *,
+    left_out: Collection[str] = (),
 ) -> int:
-    """Deploy functions side by side, then remove those in `left`. Return the exit code."""
+    """Validate all functions, deploy them, then remove those in `left`. Return the exit code.
+
+    `left_out` are the project's other functions.
+    """
     if deployer.before:
         deployer.start_listing()
-    code = deploy_each(deployer.deploy, wanted, form)
+    plans, errors = _plan_each(deployer.plan, wanted)
+    if errors:
+        return _refuse(errors, form)
+    changing = [name for name, plan in plans.items() if plan.is_change]
+    deployer.begin([plan.spec for plan in plans.values()], changing, left_out)
+    code = _deploy_each(lambda function: deployer.apply(plans[function.name]), wanted, form)
     with contextlib.suppress(FunkerError):  # the next deploy removes them
         deployer.backend.clear_contents()
-    if not code:  # a failed function may need them
-        for name, error in side_by_side(left, deployer.backend.remove):
-            if error is None:
-                output.note(f"{name} removed")
-            else:
-                output.fail(error)
-                code = code or error.exit_code
+    if code:  # a failed function may need the functions to remove
+        if left:
+            output.note(f"not removed: {', '.join(left)}")
+        return code
+    for name, error in side_by_side(left, deployer.backend.remove):
+        if error is None:
+            output.note(f"{name} removed")
+        else:
+            output.fail(error)
+            code = code or error.exit_code
     return code
 
 
-def deploy_each(
+def deploy_all_by_key(
+    deployer: KeyDeployer, wanted: Sequence[Wanted], form: Format, *, left_out: Collection[str] = ()
+) -> int:
+    """Like `deploy_all`, through the controller."""
+    plans, errors = _plan_each(deployer.plan, wanted)
+    if not errors and len(plans) > 1:
+        errors = deployer.begin([*plans.values()], left_out, warn=output.warn)
+    if errors:
+        return _refuse(errors, form)
+    return _deploy_each(lambda function: deployer.apply(plans[function.name]), wanted, form)
+
+
+def _plan_each(
+    plan: Callable[[Wanted], P], wanted: Sequence[Wanted]
+) -> tuple[dict[str, P], dict[str, FunkerError]]:
+    """Plan functions side by side. Return the plans and the errors, by function."""
+    plans: dict[str, P] = {}
+    errors: dict[str, FunkerError] = {}
+    with output.progress():
+        for function, result in side_by_side(wanted, plan):
+            if isinstance(result, FunkerError):
+                errors[function.name] = result
+            else:
+                plans[function.name] = result
+    return plans, errors
+
+
+def _refuse(errors: Mapping[str, FunkerError], form: Format) -> int:
+    """Report the functions that failed validation. Return the exit code."""
+    for name, error in errors.items():
+        output.note(f"{name} failed:")
+        output.fail(error)
+    _report([], form)
+    output.note("nothing was deployed")
+    return next(iter(errors.values())).exit_code
+
+
+def _deploy_each(
     deploy: Callable[[Wanted], Deployment], wanted: Sequence[Wanted], form: Format
 ) -> int:
     """Deploy functions side by side, and report on each. Return the exit code."""
     from funker.project.deployer import TakenBack
 
     found: list[tuple[Wanted, Deployment]] = []
+    failed: list[str] = []
     code = exit_codes.OK
     with output.progress():
         for function, done in side_by_side(wanted, deploy):
@@ -58,10 +115,17 @@ def deploy_each(
             elif isinstance(done, FunkerError):
                 output.note(f"{function.name} failed:")
                 output.fail(done)
+                failed.append(function.name)
                 code = code or done.exit_code
             else:
                 found.append((function, done))
     _report(found, form)
+    if failed and len(wanted) > 1:
+        changed = [deployment.name for _, deployment in found if deployment.outcome != "unchanged"]
+        output.warn(
+            f"the deploy is incomplete. Changed: {', '.join(changed) or 'none'}. "
+            f"Failed: {', '.join(failed)}"
+        )
     return code
 
 

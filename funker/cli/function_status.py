@@ -111,7 +111,30 @@ def look(backend: Backend, functions: Sequence[DeployedFunction]) -> Seen:
     for each in found:
         since = f" (for {output.age(each.age_s)})" if each.age_s else ""
         output.warn(f"{each.says}{since}: {each.remedy}")
-    return Seen(status, found, of(functions, status, said))
+    return Seen(status, found, _with_incomplete_deploys(backend, of(functions, status, said)))
+
+
+def _with_incomplete_deploys(backend: Backend, states: list[Live]) -> list[Live]:
+    """Add a trouble to each function whose environment is only partly deployed, and warn."""
+    from funker.project import pending_deploys
+
+    functions = [(state.function.name, state.function.labels) for state in states]
+    affected = pending_deploys.incomplete(pending_deploys.read(backend), functions)
+    for owner, pending in dict(affected.values()).items():
+        output.warn(
+            f"{owner} is incomplete: its last deploy has not finished for {', '.join(pending)}. "
+            "Unless that deploy is still running, deploy again"
+        )
+    marked = []
+    for state in states:
+        if (name := state.function.name) in affected:
+            _, pending = affected[name]
+            says = "incomplete: not updated" if name in pending else "incomplete environment"
+            trouble = Trouble("note", "incomplete", says)
+            marked.append(state._replace(troubles=[*state.troubles, trouble]))
+        else:
+            marked.append(state)
+    return marked
 
 
 def of(

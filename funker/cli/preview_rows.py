@@ -24,7 +24,10 @@ def rows(found: Sequence[Live], now: float) -> list[dict[str, object]]:
                 for state in states
                 for each in state.troubles
                 if each.level in ("bad", "slow")
-            ] or ["ok" if wanted else "asleep"]
+            ]
+            if any(each.kind == "incomplete" for state in states for each in state.troubles):
+                marks.append("incomplete")
+            marks = marks or ["ok" if wanted else "asleep"]
             marks += [f"goes in {age(max(own.expires - now, 0))}"] if own.expires else []
             row: dict[str, object] = dict.fromkeys(("median", "p95", "image", "age"), "-")
             row |= {"name": own.whole_name, "replicas": f"{running}/{wanted}"}

@@ -53,6 +53,12 @@ def check(
                 )
 
 
+def require_readable(calls: Sequence[str]) -> None:
+    """Raise `SpecError` for a check with unbalanced quotes."""
+    for text in calls:
+        _parsed(text, lambda _: b"")
+
+
 def without_files(words: Sequence[str]) -> bytes:
     """Turn arguments into JSON where the caller's files can't be read. Raises `SpecError`."""
     found = {}

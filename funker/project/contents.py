@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
@@ -71,6 +72,41 @@ class Content(NamedTuple):
 
     def _file(self) -> Path:
         return self.document.path.parent / str(self.origin["file"])
+
+
+class ContentCache:
+    """Looks up or stores each content once, because comparing hashes is slow by design.
+
+    Threads may share a cache.
+    """
+
+    def __init__(self, keep: Keep) -> None:
+        self._keep = keep
+        self._lock = threading.Lock()
+        #: The results of `keep`, by kind and the project's name for the content.
+        self._results: dict[tuple[Kind, str], tuple[str, bool]] = {}
+        #: New contents that weren't stored, by kind and the name that they are expected to get.
+        self._planned: dict[tuple[Kind, str], tuple[str, bytes]] = {}
+        self._stored: dict[tuple[Kind, str], str] = {}
+
+    def keep(self, kind: Kind, of: str, content: bytes, *, make: bool = True) -> tuple[str, bool]:
+        """See `Backend.keep_content`. Without `make`, `stored` can store the content later."""
+        with self._lock:
+            if (kind, of) not in self._results:
+                name, is_new = self._results[kind, of] = self._keep(kind, of, content, make=make)
+                if is_new and not make:
+                    self._planned[kind, name] = (of, content)
+            return self._results[kind, of]
+
+    def stored(self, kind: Kind, file: F) -> F:
+        """Store the file's content if it is only planned, and return the file with its name."""
+        key = (kind, file.source)
+        with self._lock:
+            if key not in self._planned:
+                return file
+            if key not in self._stored:
+                self._stored[key], _ = self._keep(kind, *self._planned[key])
+            return file.model_copy(update={"source": self._stored[key]})
 
 
 def with_contents(

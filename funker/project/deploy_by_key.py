@@ -6,8 +6,8 @@ Any other engine can build the images. A registry passes them on to the swarm.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from funker.announcements import announce, steps_of
 from funker.backends.base import Backend, Deployment
@@ -17,7 +17,7 @@ from funker.images.source import Source
 from funker.project.deployer import TakenBack, about_of, of_image
 from funker.project.reader import Wanted
 from funker.rpc.call_encoding import answer, request
-from funker.rpc.errors import FunctionError, FunctionNotFound, Unauthorized
+from funker.rpc.errors import FunctionError, FunctionNotFound, FunkerError, Unauthorized
 from funker.rpc.fallback import open_transport
 from funker.rpc.key_files import keys_in
 from funker.rpc.key_permissions import DEPLOY, PREVIEW
@@ -27,6 +27,16 @@ from funker.spec.version_history import NOTHING_SAID, About
 
 #: Seconds for a deploy. Nodes may have to pull an image.
 _PATIENCE_S = 600.0
+
+
+class KeyPlan(NamedTuple):
+    """A function whose image is built and pushed."""
+
+    #: The part of `funker.fleet` to call.
+    part: str
+    #: The fields of its request `deploy`.
+    fields: dict[str, Any]
+    warnings: tuple[str, ...]
 
 
 class KeyDeployer:
@@ -55,8 +65,8 @@ class KeyDeployer:
         self._is_named = is_named
         self._update = update
 
-    def deploy(self, wanted: Wanted) -> Deployment:
-        """Raises `TakenBack`, or another `FunkerError`."""
+    def plan(self, wanted: Wanted) -> KeyPlan:
+        """Build and push the function's image. Raises `FunkerError`."""
         used = {("secret", each.source) for each in wanted.config.secrets}
         used |= {("config", each.source) for each in wanted.config.configs}
         if own := used & {*wanted.contents}:
@@ -72,7 +82,6 @@ class KeyDeployer:
             config, image_name = self._of_image(wanted.config, source)
         warnings = warnings_of(wanted.config, source)
         fields = {
-            "do": "deploy",
             "config": config.model_dump(mode="json", exclude_defaults=True),
             "image_name": image_name,
             "project": wanted.project,
@@ -80,11 +89,34 @@ class KeyDeployer:
             "named": self._is_named,
             "message": self._about.message,
             "commit": about_of(source, self._about).commit,
-            "wait": True,
         }
-        announce(f"{config.name}: the controller deploys it")
-        done = self._ask(PREVIEW if is_preview(config.labels) else DEPLOY, fields)
-        return Deployment(**{**done, "warnings": (*done["warnings"], *warnings)})
+        return KeyPlan(PREVIEW if is_preview(config.labels) else DEPLOY, fields, warnings)
+
+    def begin(
+        self, plans: Sequence[KeyPlan], left_out: Collection[str], *, warn: Callable[[str], object]
+    ) -> dict[str, FunkerError]:
+        """Let the controller validate all functions of a deploy. Return the errors by function.
+
+        `left_out` are the project's other functions. Raises `FunkerError`.
+        """
+        fields = {"deploys": [plan.fields for plan in plans], "left_out": [*left_out]}
+        try:
+            errors = self._ask(plans[0].part, {"do": "begin", **fields})["errors"]
+        except DeployFailed as error:
+            if "'begin' isn't one of" not in error.message:
+                raise
+            warn("the controller is too old to validate all functions first: run `funker up` there")
+            return {}
+        return {
+            name: DeployFailed(error["message"], hint=error["hint"])
+            for name, error in errors.items()
+        }
+
+    def apply(self, plan: KeyPlan) -> Deployment:
+        """Deploy a planned function. Raises `TakenBack`, or another `FunkerError`."""
+        announce(f"{plan.fields['config']['name']}: the controller deploys it")
+        done = self._ask(plan.part, {"do": "deploy", **plan.fields, "wait": True})
+        return Deployment(**{**done, "warnings": (*done["warnings"], *plan.warnings)})
 
     def remove_preview(self, whole_name: str, keep: Sequence[str] = ()) -> dict[str, list[str]]:
         """Return the answer of `RmPreview`. Raises `FunkerError`."""

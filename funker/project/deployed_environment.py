@@ -7,6 +7,7 @@ import json
 from collections.abc import Collection, Iterable, Mapping
 
 from funker.backends.base import Backend
+from funker.project import pending_deploys
 from funker.rpc.call_encoding import invoke, request
 from funker.rpc.errors import FunctionNotFound, FunkerError
 from funker.rpc.key_permissions import JOBS
@@ -83,6 +84,7 @@ def remove(backend: Backend, functions: Functions, *, keep: Collection[str] = ()
     for name in leaving:
         with contextlib.suppress(FunctionNotFound):  # somebody else was quicker
             backend.remove(name, wait=False)
+    pending_deploys.forget(backend, {name: spec.labels for name, spec in leaving.items()})
     cancel_jobs(backend, leaving)
     if contents:
         backend.clear_contents(contents)

@@ -19,19 +19,19 @@ from funker.backends.base import (
     Permit,
     Seen,
 )
-from funker.backends.errors import NameTaken
+from funker.backends.errors import NameTaken, Unsupported
 from funker.deploy import open_source, prepared, warnings_of
-from funker.function_names import canary_of
+from funker.function_names import canary_of, function_of_canary
 from funker.images.source import Source
-from funker.project import last_deploy
-from funker.project.contents import with_contents
-from funker.project.ownership import command_by_name, require_replaceable
+from funker.project import last_deploy, pending_deploys
+from funker.project.checks import require_readable
+from funker.project.contents import ContentCache, with_contents
+from funker.project.ownership import command_by_name, owner_of, require_replaceable
 from funker.project.reader import Project, Wanted
 from funker.rpc.errors import FunctionNotFound, FunkerError
 from funker.rpc.status import RouterStatus
-from funker.spec import Config, FunctionConfig, FunctionSpec, Secret, previews
-from funker.spec.canary import as_canary
-from funker.spec.content import Kind
+from funker.spec import Config, FunctionConfig, FunctionSpec, Secret, SpecError, previews
+from funker.spec.canary import as_canary, is_canary
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_own
 from funker.spec.own_names import LABEL as OWN_NAMES
@@ -53,6 +53,21 @@ class Change(NamedTuple):
     differences: tuple[Difference, ...] = ()
     #: Why a deploy would keep the old version.
     reason: str = ""
+
+
+class Plan(NamedTuple):
+    """A function whose image is built, and whose settings are validated."""
+
+    wanted: Wanted
+    spec: FunctionSpec
+    about: About
+    warnings: tuple[str, ...]
+    #: Whether applying the plan creates or updates the function.
+    is_change: bool
+
+    @property
+    def name(self) -> str:
+        return self.spec.name
 
 
 class TakenBack(FunkerError):
@@ -84,12 +99,15 @@ class Deployer:
     before: dict[str, FunctionSpec] = field(init=False)
     _serving: Mapping[str, DeployedFunction] | None = None
     _serving_lock: threading.Lock = field(default_factory=threading.Lock)
-    _contents: dict[tuple[Kind, str], tuple[str, bool]] = field(default_factory=dict)
-    _contents_lock: threading.Lock = field(default_factory=threading.Lock)
+    _contents: ContentCache = field(init=False)
+    #: Functions with the mark of an unfinished deploy.
+    _pending: set[str] = field(init=False)
 
     def __post_init__(self) -> None:
         self.backend.ready()
         self.before = self.backend.deployed()
+        self._contents = ContentCache(self.backend.keep_content)
+        self._pending = {*self.backend.pending_deploys()}
 
     def start_listing(self) -> None:
         """Start listing the running functions while images are still being built."""
@@ -109,6 +127,58 @@ class Deployer:
             done = self.deploy_spec(spec, wanted.config.checks, about)
             return replace(done, warnings=(*done.warnings, *warnings_of(wanted.config, source)))
 
+    def plan(self, wanted: Wanted) -> Plan:
+        """Build the image and validate the function, without changing any function or secret.
+
+        Raises `FunkerError`.
+        """
+        with self._open(wanted.config) as source:
+            spec, new_contents = self._spec(wanted, source, make=False)
+            about, warnings = about_of(source, self.about), warnings_of(wanted.config, source)
+            with located(wanted):
+                is_change = self.validate(spec, wanted.config.checks, new_contents)
+        return Plan(wanted, spec, about, warnings, is_change)
+
+    def validate(
+        self, spec: FunctionSpec, checks: Sequence[str], new_contents: Collection[str] = ()
+    ) -> bool:
+        """Raise the errors of a deploy that are known beforehand. Return whether it is a change.
+
+        `new_contents` are secrets and configs that the deploy stores first.
+        """
+        before = self.before.get(spec.name)
+        self._require_names(spec, checks)
+        if before is not None and spec.labels == before.labels and is_same(spec, before):
+            return False
+        try:
+            self._check(spec, Seen(before))
+        except TakenBack:
+            return False
+        require_readable(checks)
+        self.backend.preview(_without(spec, new_contents))
+        return True
+
+    def begin(
+        self, specs: Sequence[FunctionSpec], changing: Collection[str], left_out: Collection[str]
+    ) -> None:
+        """Mark the functions that a project deploy will change. See `pending_deploys.begin`."""
+        if len(specs) == 1:  # one function can't be deployed halfway: keep only an earlier mark
+            changing, left_out = (), {*left_out, *changing}
+        if specs and (changing or self._pending):
+            owner = owner_of(specs[0].labels)
+            pending_deploys.begin(self.backend, owner, changing, left_out=left_out)
+            self._pending.update(changing)
+
+    def apply(self, plan: Plan) -> Deployment:
+        """Deploy a planned function. Raises as `deploy`."""
+        with steps_of(plan.name):
+            spec = plan.spec.changed(
+                secrets=[self._contents.stored("secret", file) for file in plan.spec.secrets],
+                configs=[self._contents.stored("config", file) for file in plan.spec.configs],
+            )
+            done = self.deploy_spec(spec, plan.wanted.config.checks, plan.about)
+        return replace(done, warnings=(*done.warnings, *plan.warnings))
+
     def spec_for(self, wanted: Wanted, source: Source | None) -> FunctionSpec:
         """Build the image and return the spec."""
         spec, _ = self._spec(wanted, source)
@@ -119,12 +189,13 @@ class Deployer:
     ) -> Deployment:
         """Deploy a spec. Raises as `deploy`."""
         seen = Seen(self.before.get(spec.name), self.is_guarded)
-        warnings = require_replaceable(seen.spec, spec, is_named=self.is_named)
-        self._require_address(spec)
-        if seen.spec is not None and (same := self._unchanged(spec, seen.spec)):
-            return same
-        self._check(spec, seen)
-        done = self._carry_out(spec, seen, checks, about or self.about)
+        warnings = self._require_names(spec, checks)
+        done = self._unchanged(spec, seen.spec) if seen.spec else None
+        if done is None:
+            self._check(spec, seen)
+            done = self._carry_out(spec, seen, checks, about or self.about)
+        if spec.name in self._pending:
+            self.backend.clear_pending_deploy(spec.name)
         return replace(done, warnings=(*warnings, *done.warnings))
 
     def _carry_out(
@@ -132,14 +203,14 @@ class Deployer:
     ) -> Deployment:
         """Replace the function, after any checks, or give a canary a share of the calls."""
         tried = canary_of(spec.name)
-        is_canary = bool(self.share) and seen.spec is not None
-        if is_tried := bool(checks) or is_canary:
+        gets_share = bool(self.share) and seen.spec is not None
+        if is_tried := bool(checks) or gets_share:
             self.backend.deploy(as_canary(spec, 0.0))
         try:
             if checks:
                 announce(f"calling the new version: {'; '.join(checks)}")
                 self.check(self.backend, spec.name, tried, checks)
-            if is_canary:
+            if gets_share:
                 return self._give_share(spec, about)
             done = self.backend.deploy(spec, about=about, seen=seen, permit=self.permit)
         except BaseException:
@@ -147,7 +218,7 @@ class Deployer:
                 with contextlib.suppress(FunctionNotFound):
                     self.backend.remove(tried, wait=False)
             raise
-        if checks or tried in self.before:  # the canary has become the function
+        if checks or self._is_canary(tried):  # the canary has become the function
             self.backend.remove(tried, wait=False)
         return done
 
@@ -197,13 +268,13 @@ class Deployer:
             spec, new = self._spec(wanted._replace(config=config), source, make=False)
         name = spec.name
         # The backend can't look up contents that don't exist yet.
-        before, after = self.backend.preview(_without(spec, new))
+        with located(wanted):
+            before, after = self.backend.preview(_without(spec, new))
         after = after.changed(
             secrets=_with_new(after.secrets, spec.secrets, new),
             configs=_with_new(after.configs, spec.configs, new),
         )
-        require_replaceable(before, spec, is_named=self.is_named)
-        self._require_address(spec)
+        self._require_names(spec, wanted.config.checks)
         if before is None:
             return Change(name, "create", compared(None, after))
         found = compared(before, after)
@@ -223,11 +294,37 @@ class Deployer:
     def orphans(self, project: Project) -> list[str]:
         """Return the deployed functions that the project no longer has."""
         wanted = {function.name for function in project.functions}
+        wanted |= {canary_of(name) for name in wanted if self._is_canary(canary_of(name))}
         return [
             name
             for name, spec in sorted(self.before.items())
             if project.has_deployed(spec) and name not in wanted
         ]
+
+    def _is_canary(self, name: str) -> bool:
+        return name in self.before and is_canary(self.before[name].labels)
+
+    def _require_names(self, spec: FunctionSpec, checks: Sequence[str]) -> tuple[str, ...]:
+        """Raise `NameTaken` unless the function may have its name, its address, and the name of
+        its canary if it needs one. Return warnings about a takeover."""
+        if self._is_canary(spec.name):
+            function = function_of_canary(spec.name)
+            raise NameTaken(
+                f"{spec.name} is the canary of {function}",
+                hint=f"Wait until it is released, or withdraw it: `funker rm {spec.name}`.",
+            )
+        before = self.before.get(spec.name)
+        warnings = require_replaceable(before, spec, is_named=self.is_named)
+        self._require_address(spec)
+        if checks or (self.share and before):
+            canary = as_canary(spec, 0.0).name  # raises if the name is too long
+            if (canary in self.before or canary in self.together) and not self._is_canary(canary):
+                raise NameTaken(
+                    f"checks and canaries of {spec.name} need the name {canary}, "
+                    "which another function has",
+                    hint=f"Rename {canary}, or deploy without `checks` and `--canary`.",
+                )
+        return warnings
 
     def _require_address(self, spec: FunctionSpec) -> None:
         """Raises `NameTaken` if the host name and path belong to another function or the page."""
@@ -269,19 +366,11 @@ class Deployer:
         config, new = with_contents(
             config,
             wanted.contents,
-            self._keep,
+            self._contents.keep,
             source,
             make=make,
         )
         return prepared(config, source, self.backend), new
-
-    def _keep(self, kind: Kind, of: str, content: bytes, *, make: bool = True) -> tuple[str, bool]:
-        """Cached for functions with the same content, because comparing hashes is slow by
-        design."""
-        with self._contents_lock:
-            if (kind, of) not in self._contents:
-                self._contents[kind, of] = self.backend.keep_content(kind, of, content, make=make)
-            return self._contents[kind, of]
 
     @contextlib.contextmanager
     def _open(
@@ -293,6 +382,19 @@ class Deployer:
                 yield opened
             else:
                 yield open_source(config, update=self.update)
+
+
+@contextlib.contextmanager
+def located(wanted: Wanted) -> Iterator[None]:
+    """Report a setting that the backend rejects at its place in the project's file."""
+    try:
+        yield
+    except Unsupported as error:
+        problem = f"the {error.backend} backend has no such thing"
+        option = error.option.replace("_", "-")
+        raise wanted.locate(SpecError(option, problem, hint=error.hint)) from None
+    except SpecError as error:
+        raise wanted.locate(error) from None
 
 
 def about_of(source: Source | None, about: About) -> About:
@@ -313,7 +415,7 @@ def of_image(spec: FunctionSpec) -> FunctionConfig:
     return FunctionConfig(**settings | {"labels": labels, "image": image})
 
 
-def _without(spec: FunctionSpec, names: set[str]) -> FunctionSpec:
+def _without(spec: FunctionSpec, names: Collection[str]) -> FunctionSpec:
     return spec.changed(
         secrets=[each for each in spec.secrets if each.source not in names],
         configs=[each for each in spec.configs if each.source not in names],

@@ -41,7 +41,7 @@ class Owner(NamedTuple):
         )
 
 
-_NOBODY = Owner("", "", "")
+NOBODY = Owner("", "", "")
 
 
 def owner_of(labels: Mapping[str, str]) -> Owner:
@@ -59,16 +59,16 @@ def require_replaceable(
     if current is None:
         return ()
     owner, claimant = owner_of(current.labels), owner_of(new.labels)
-    is_same_owner = owner != _NOBODY and owner.is_continued_by(claimant)
+    is_same_owner = owner != NOBODY and owner.is_continued_by(claimant)
     if own_names.is_preview(new.labels) and not (is_same_owner and owner.project):
         whose = current.labels.get(own_names.PROJECT_LABEL, "no project")
         hint = "Name previews by the numbers of their requests, which never collide."
         raise NameTaken(f"{new.name} belongs to {whose}", hint=hint)
-    if is_same_owner or (owner == _NOBODY and _may_adopt(current, new, claimant)):
+    if is_same_owner or (owner == NOBODY and _may_adopt(current, new, claimant)):
         return ()
     if not is_named:
         raise _refusal(new, owner, claimant)
-    if _NOBODY in (owner, claimant):
+    if NOBODY in (owner, claimant):
         return ()
     return (f"{new.name} belonged to {owner}, and now belongs to {claimant}",)
 
@@ -95,7 +95,7 @@ def _settings(spec: FunctionSpec) -> dict[str, Any]:
 
 
 def _refusal(new: FunctionSpec, owner: Owner, claimant: Owner) -> NameTaken:
-    if owner == _NOBODY:
+    if owner == NOBODY:
         problem = (
             f"{new.name} exists with other settings, and {claimant.environment} didn't deploy it"
         )

@@ -35,6 +35,7 @@ from funker.project import preview_settings
 from funker.project.contents import Content, contents_of
 from funker.project.document import Document, FileError, Path_
 from funker.project.layers import Fields, merged, parse_item
+from funker.rpc.errors import FunkerError
 from funker.spec import (
     CallPolicy,
     FunctionConfig,
@@ -114,6 +115,8 @@ class Wanted(NamedTuple):
     project: str = ""
     #: Secrets and configs with their content in the project, by kind and name.
     contents: Mapping[tuple[str, str], Content] = {}
+    #: Adds the place of the setting in the project's file to an error about that setting.
+    locate: Callable[[SpecError], FunkerError] = lambda error: error
 
     @property
     def name(self) -> str:
@@ -298,7 +301,9 @@ def read_project(
             raise _placed(error, layers, (_key(error),))
         if around.suffix:
             config = config.changed(labels=config.labels | names.label())
-        functions.append(Wanted(key, config, fields, owner_label, contents))
+        functions.append(
+            Wanted(key, config, fields, owner_label, contents, partial(_located, layers))
+        )
     return Project(
         path,
         file.name,
@@ -525,8 +530,12 @@ def _checked(name: str, fields: Fields, layers: list[_Layer]) -> FunctionConfig:
     try:
         return FunctionConfig(name=name, **settled(fields))
     except SpecError as error:
-        path = field_of(_key(error)).split(".")
-        raise _placed(error, layers, tuple(path)) from None
+        raise _located(layers, error) from None
+
+
+def _located(layers: list[_Layer], error: SpecError) -> FileError:
+    """Return the error with the place of the setting that it is about."""
+    return _placed(error, layers, tuple(field_of(_key(error)).split(".")))
 
 
 def _placed(error: SpecError, layers: list[_Layer], path: Path_) -> FileError:

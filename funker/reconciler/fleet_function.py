@@ -40,7 +40,7 @@ from funker.backends.deployment import with_replicas
 from funker.backends.errors import NoPolicy, Overtaken
 from funker.function_names import canary_of
 from funker.images.runtime import program_version
-from funker.project import deployed_environment
+from funker.project import deployed_environment, pending_deploys
 from funker.reconciler import preview_rights
 from funker.reconciler.deployers_settings import settings_said, with_operators
 from funker.reconciler.router_link import own_keys
@@ -59,6 +59,7 @@ from funker.spec.values import rfc3339
 from funker.spec.version_history import MAX_MESSAGE, About, Version, given_up, rollback_target
 
 if TYPE_CHECKING:
+    from funker.project.deployer import Deployer
     from funker.project.reader import Wanted
 
 log = logging.getLogger(__name__)
@@ -217,6 +218,12 @@ class FleetFunction:
         if (deploy := self.deploys.pop(name, None)) is not None:
             deploy.withdraw()
 
+    def spec_for(self, request: Deploy, config: FunctionConfig, deployer: Deployer) -> FunctionSpec:
+        """Prepare the image, and return the spec to deploy. Raises `FunkerError`."""
+        wanted = request.wanted(config, deployer.before.get(config.name), self._base)
+        spec = deployer.spec_for(wanted, None)
+        return spec.changed(image_name=request.image_name or config.image)
+
     def _deploy(self, deploy: BackgroundDeploy) -> None:
         # Imported here, so that a controller starts faster.
         from funker.project.checks import check, without_files
@@ -233,9 +240,7 @@ class FleetFunction:
                     permit=deploy.permit,
                     check=functools.partial(check, read=without_files),
                 )
-                runs = way.before.get(name)
-                spec = way.spec_for(deploy.request.wanted(deploy.config, runs, self._base), None)
-                spec = spec.changed(image_name=deploy.request.image_name or deploy.config.image)
+                spec = self.spec_for(deploy.request, deploy.config, way)
                 deploy.image.set_result(None)
                 with deploy.permit():  # check before the trial of the new version
                     pass
@@ -488,6 +493,60 @@ class DeployPreview(Deploy):
         )
 
 
+class Begin(FleetRequest):
+    """Validate all functions of a project deploy, before the first `deploy`.
+
+    Returns `errors` by function. Without errors, the environment counts as incomplete until the
+    functions that change are deployed.
+    """
+
+    do = "begin"
+    is_deployers = True
+    #: The request that deploys each function.
+    kind: ClassVar[type[Deploy]] = Deploy
+    #: The fields of each function's `deploy`.
+    deploys: list[dict[str, Any]] = Field(min_length=1)
+    #: The project's functions that this deploy doesn't cover.
+    left_out: tuple[str, ...] = ()
+    by: str = ""
+
+    def answer(self, fleet: FleetFunction) -> object:
+        from funker.project.deployer import Deployer
+
+        requests = [self.kind(**fields | {"by": self.by}) for fields in self.deploys]
+        deployer = Deployer(
+            fleet.backend,
+            is_named=all(request.named for request in requests),
+            is_guarded=False,
+        )
+
+        def validate(request: Deploy) -> tuple[FunctionSpec, bool]:
+            spec = fleet.spec_for(request, request.allowed(fleet), deployer)
+            return spec, deployer.validate(spec, request.config.checks)
+
+        with ThreadPoolExecutor(DEPLOYS, thread_name_prefix="funker-fleet-validate") as threads:
+            results = {each.config.name: threads.submit(validate, each) for each in requests}
+        specs, changing, errors = [], [], {}
+        for name, result in results.items():
+            try:
+                spec, is_change = result.result()
+            except FunkerError as error:
+                errors[name] = {"message": error.message, "hint": error.hint}
+                continue
+            specs.append(spec)
+            if is_change:
+                changing.append(name)
+        if not errors:
+            deployer.begin(specs, changing, self.left_out)
+        return {"errors": errors}
+
+
+class BeginPreview(Begin):
+    """Validate all functions of a preview."""
+
+    kind = DeployPreview
+
+
 class RmPreview(FleetRequest):
     """Remove a preview's functions, except those in `keep`.
 
@@ -528,6 +587,7 @@ class Rm(_OfOne):
             # The function may have been on its way only.
             with contextlib.suppress(FunctionNotFound):
                 fleet.backend.remove(each, wait=False)
+        pending_deploys.forget(fleet.backend, {name: there.get(name, {})})
         return {}
 
 
@@ -574,14 +634,14 @@ class SecretRm(FleetRequest):
 REQUESTS: Mapping[str, type[FleetRequest]] = {
     kind.do: kind
     for kind in (
-        *(Info, Ls, Inspect, Logs, Nodes, Scale, Versions, Rollback, Deploy, Rm),
+        *(Info, Ls, Inspect, Logs, Nodes, Scale, Versions, Rollback, Begin, Deploy, Rm),
         *(Secrets, SecretSet, SecretRm),
     )
 }
 #: The requests to the parts of `funker.fleet` that a key may have alone.
 PARTS: Mapping[str, Mapping[str, type[FleetRequest]]] = {
-    DEPLOY: {Deploy.do: Deploy},
-    PREVIEW: {DeployPreview.do: DeployPreview, RmPreview.do: RmPreview},
+    DEPLOY: {kind.do: kind for kind in (Begin, Deploy)},
+    PREVIEW: {kind.do: kind for kind in (BeginPreview, DeployPreview, RmPreview)},
 }
 
 

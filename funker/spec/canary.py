@@ -74,6 +74,11 @@ def as_canary(spec: FunctionSpec, share: float, about: About = NOTHING_SAID) -> 
     )
 
 
+def is_canary(labels: Mapping[str, str]) -> bool:
+    """Whether a function is a canary. Its name doesn't tell: `shop--next` is a valid name."""
+    return LABEL in labels
+
+
 def share_of(labels: Mapping[str, str]) -> float:
     """Return the share of the calls, or 0 for any other function."""
     try:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from funker.backends.errors import BackendError, NameTaken
+from funker.backends.errors import BackendError, MissingResource, NameTaken
 from funker.spec.version_history import About, rollback_target
 
 
@@ -90,3 +90,20 @@ def test_each_content_has_its_own_secret_until_no_version_uses_it(platform: Any)
     assert backend.keep_content("secret", of, b"two", make=False) == (f"{of}.2", False)
     backend.clear_contents({f"{of}.2"})
     assert backend.keep_content("secret", of, b"two", make=False) == (f"{of}.1", True)
+
+
+def test_a_new_function_s_missing_secret_is_found_before_its_deploy(platform: Any) -> None:
+    backend, function = platform.backend, platform.deployed()
+    new = backend.deployed()[function.name].changed(name=platform.name())
+    assert backend.preview(new)[0] is None
+    with pytest.raises(MissingResource, match="secret nowhere"):
+        backend.preview(new.changed(secrets=["nowhere"]))
+
+
+def test_the_mark_of_an_unfinished_deploy_is_stored_replaced_and_cleared(platform: Any) -> None:
+    backend, name = platform.backend, platform.name()
+    for note in ("first", "second"):
+        backend.mark_pending_deploy(name, note)
+        assert backend.pending_deploys()[name] == note
+    backend.clear_pending_deploy(name)
+    assert name not in backend.pending_deploys()

@@ -266,7 +266,7 @@ def test_the_key_can_do_nothing_else(shop: Shop):
     with closing(ci):
         for wanted, why in refused:
             with pytest.raises(FunkerError, match=why):
-                ci.deploy(wanted)
+                ci.apply(ci.plan(wanted))
         for whole_name in ("shop", "shop/staging", "bank/preview/1"):
             with pytest.raises(FunkerError):
                 ci.remove_preview(whole_name)

@@ -2,6 +2,7 @@
 
 functions/NAME.versions  the versions of a function: a list of JSON objects, newest first
 keys/NAME.json           a created key
+pending/NAME             marks a function that a project deploy has yet to change
 secrets/OF.NUMBER        a content of a project's secret, with a digest in `.OF.NUMBER.digest`
 configs/OF.NUMBER        a content of a project's config, likewise
 """
@@ -18,6 +19,7 @@ from funker.backends.labelled_store import (
     CONTENT_LABEL,
     DIGEST_LABEL,
     NUMBER_LABEL,
+    PENDING_LABEL,
     VERSION_LABEL,
     Item,
     item_name,
@@ -25,6 +27,8 @@ from funker.backends.labelled_store import (
 from funker.backends.local.state import StateDirectory
 from funker.spec.content import Kind
 from funker.spec.labels import KEY_LABEL
+
+_PENDING = "pending"
 
 
 class FileStore:
@@ -54,6 +58,7 @@ class FileStore:
             VERSION_LABEL: self._versions,
             KEY_LABEL: self._keys,
             CONTENT_LABEL: self._contents,
+            PENDING_LABEL: self._pending,
         }[label]
         with self._state.errors():
             return list(find(kind, value or "*"))
@@ -85,6 +90,12 @@ class FileStore:
             with contextlib.suppress(FileNotFoundError):  # just removed
                 yield Item(kind, file.stem, {KEY_LABEL: file.stem}, file.read_bytes())
 
+    def _pending(self, kind: Kind, function: str) -> Iterator[Item]:
+        for file in (self._state.root / _PENDING).glob(function):
+            with contextlib.suppress(FileNotFoundError):  # just removed
+                if not file.name.startswith("."):  # still being written
+                    yield Item(kind, file.name, {PENDING_LABEL: file.name}, file.read_bytes())
+
     def _contents(self, kind: Kind, of: str) -> Iterator[Item]:
         for file in self._state.contents(kind).glob(f"{of}.*"):
             with contextlib.suppress(FileNotFoundError):  # no digest: not a project's file
@@ -96,6 +107,8 @@ class FileStore:
     def _file(self, kind: Kind, name: str, labels: Mapping[str, str]) -> Path:
         if key := labels.get(KEY_LABEL):
             return self._state.keys / f"{key}.json"
+        if function := labels.get(PENDING_LABEL):
+            return self._state.root / _PENDING / function
         return self._state.contents(kind) / name
 
     def _write_versions(self, function: str, versions: Mapping[str, Any]) -> None:

@@ -90,6 +90,18 @@ def find_attachments(
     return Found(joining, swarm, tuple(warnings))
 
 
+def require_attachments(engine: Engine, spec: FunctionSpec, info: Mapping[str, Any]) -> None:
+    """Raise what `find_attachments` would raise for a new function, without creating anything."""
+    spec, _ = _with_image(engine, spec)
+    store = SwarmStore(engine)
+    for secret in spec.secrets:
+        _require("secret", secret.source, {item.name: item for item in store.items("secret")})
+    for config in spec.configs:
+        _require("config", config.source, {item.name: item for item in store.items("config")})
+    placement.place(spec, engine.api.nodes(), builder=str(info["Swarm"]["NodeID"]), pinned=False)
+    _own_networks(engine, spec, gone=())
+
+
 def _scattered(
     engine: Engine,
     name: str,
@@ -190,7 +202,12 @@ def _networks(
     gone: Collection[str],
 ) -> dict[str, str]:
     ours = ensure_network(engine, subnet=subnet, without=gone)
-    found = {NETWORK: ours}
+    return {NETWORK: ours, **_own_networks(engine, spec, gone=gone)}
+
+
+def _own_networks(engine: Engine, spec: FunctionSpec, *, gone: Collection[str]) -> dict[str, str]:
+    """Return the IDs of the networks that the spec names, by name."""
+    found = {}
     listed: Sequence[Network] = engine.api.networks() if spec.networks else []
     existing = [network for network in listed if network["Id"] not in gone]
     usable = {network["Name"]: network for network in existing if network["Scope"] == "swarm"}

@@ -19,7 +19,7 @@ from funker.backends.swarm.engine import Engine
 from funker.backends.swarm.health_check import check_health
 from funker.backends.swarm.network import network_names, without_gone
 from funker.backends.swarm.replica_start import has_loaded, wait_for_tasks, wait_for_update
-from funker.backends.swarm.resource_lookup import find_attachments
+from funker.backends.swarm.resource_lookup import find_attachments, require_attachments
 from funker.backends.swarm.service_reader import (
     Service,
     container_of,
@@ -74,6 +74,7 @@ class ServiceRollout:
         info = self._engine.require_manager()
         before = self._before = self._services.named(self._spec.name)
         if before is None:
+            require_attachments(self._engine, self._spec, info)
             return None, self._spec
         _require_deployable(self._spec.name, before)
         spec = with_replicas(self._spec, replicas_wanted(before["Spec"]))

@@ -17,7 +17,7 @@ from funker.cli import options, output
 from funker.cli.backend_choice import Session
 from funker.cli.canary_watch import watch
 from funker.cli.commands import build
-from funker.cli.deploy_all import deploy_all, deploy_each, done, preview
+from funker.cli.deploy_all import deploy_all, deploy_all_by_key, done, preview
 from funker.cli.examples import example, over_http
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import FunctionOptions
@@ -154,7 +154,8 @@ def deploy(
             update=update,
         )
         with contextlib.closing(by_key):
-            code = deploy_each(by_key.deploy, chosen, form)
+            left_out = _left_out(found[0], chosen) if found else []
+            code = deploy_all_by_key(by_key, chosen, form, left_out=left_out)
             if found and found[0].is_preview and not code:
                 kept = [each.name for each in found[0].functions]
                 told = by_key.remove_preview(found[0].label, kept)
@@ -177,11 +178,12 @@ def deploy(
         about = who(message, project.path)
         deployer = _deployer(backend, about, share, update=update, is_named=bool(names))
         left = deployer.orphans(project) if prune else []
-        carry_out = preview if dry_run else deploy_all
         chosen = project.chosen(names)
         deployer.together = {*left, *(function.name for function in chosen)}
-        code = carry_out(deployer, chosen, left, form)
-        if (own := project.own_names) and (own.branch or own.expires) and not (code or dry_run):
+        if dry_run:
+            raise typer.Exit(preview(deployer, chosen, left, form))
+        code = deploy_all(deployer, chosen, left, form, left_out=_left_out(project, chosen))
+        if (own := project.own_names) and (own.branch or own.expires) and not code:
             from funker.project.deployed_environment import urls
 
             _introduce_environment(project, urls(backend, project.label))
@@ -203,6 +205,12 @@ def deploy(
     if deployer.canaries:
         raise typer.Exit(watch(backend, deployer.canaries, share))
     _introduce(deployment, wanted.config, source, backend)
+
+
+def _left_out(project: Project, chosen: Sequence[Wanted]) -> list[str]:
+    """Return the names of the project's functions that aren't chosen."""
+    names = {function.name for function in chosen}
+    return [function.name for function in project.functions if function.name not in names]
 
 
 def _check_pruning(project: Project, names: Sequence[str], *, prune: bool) -> None:

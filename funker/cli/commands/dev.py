@@ -59,6 +59,7 @@ def dev(
     Functions run on this machine; with --backend swarm, as services on the swarm.
     """
     from funker.deploy import open_source
+    from funker.project.deployer import located
 
     reject_environment_as_variable(flags.bare_variables, file)
     wanted = _wanted(src, name, flags, file, environment)
@@ -76,8 +77,9 @@ def dev(
             _show_calls(function)
         for function, source in _versions(edited, first):
             was_up = function.serves
-            if not _deploy(function, source):
-                continue
+            with located(wanted[functions.index(function)]):
+                if not _deploy(function, source):
+                    continue
             if was_up:
                 output.note(f"{function.name} is up again")
             else:
@@ -169,11 +171,11 @@ def _versions(
 def _deploy(function: Foreground, source: Source) -> bool:
     """Deploy the source, and return whether the function is up. Raise errors that no edit can
     fix."""
-    from funker.backends.errors import NoController
+    from funker.backends.errors import NoController, Unsupported
 
     try:
         function.deploy(source, show=_show)
-    except NoController:
+    except (NoController, Unsupported):
         raise
     except FunkerError as error:
         mendable = error.exit_code in (exit_codes.USAGE, exit_codes.FUNCTION_FAILED)

@@ -149,7 +149,7 @@ def remove(
     yes: options.Yes = False,
 ) -> None:
     """Remove functions. Running calls may finish."""
-    from funker.project import deployed_environment
+    from funker.project import deployed_environment, pending_deploys
 
     session: Session = ctx.obj
     if key:
@@ -174,14 +174,18 @@ def remove(
     for warning in deployed_environment.clean_up(backend, leaving) if is_whole else ():
         output.warn(warning)
     found += [name for name in canaries_of(found, functions) if name not in found]
+    labels = {function.name: function.labels for function in functions}
+    removed = {}
     code = exit_codes.OK
     with output.progress():
         for name, error in side_by_side(found, backend.remove):
             if error is None:
+                removed[name] = labels[name]
                 output.data(f"{name}\n")
             else:
                 output.fail(error)
                 code = code or error.exit_code
+    pending_deploys.forget(backend, removed)
     deployed_environment.cancel_jobs(backend, leaving)
     if contents:
         backend.clear_contents(contents)

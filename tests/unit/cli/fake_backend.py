@@ -185,7 +185,7 @@ class FakeBackend(StoreBackend):
             raise NoPolicy(name)
         self.pinned.discard(name)
 
-    def remove(self, name: str) -> None:
+    def remove(self, name: str, *, wait: bool = True) -> None:
         name = self._choose(name)
         del self.specs[name]
         self._versions.forget(name)

@@ -9,6 +9,7 @@ import jsonschema_rs
 import pytest
 from ruamel.yaml import YAML
 
+from funker.backends.errors import DeployFailed
 from funker.cli.exit_codes import DIFFERS
 from funker.function_names import canary_of
 from funker.spec import FunctionSpec
@@ -138,11 +139,127 @@ def test_pruning_needs_to_know_whose_they_are(typed, shop):
     assert "there is no funker.yaml" in typed("deploy", "--image", "a", "a", "--prune")[2]
 
 
-def test_a_function_that_fails_is_named_and_the_others_are_deployed(typed, shop):
-    Path("functions/thumb/handler.py").unlink()
+@pytest.mark.parametrize(
+    ("thumb", "problem"),
+    [
+        ("source: functions", "handler"),
+        ("source: functions/thumb, secrets: [lost]", "secrets.lost.file: can't read"),
+        ("source: functions/thumb, http_host: page.test", "the page has it"),
+        ("""source: functions/thumb, checks: ["x='1"]""", "functions.thumb.checks: can't read"),
+    ],
+)
+def test_nothing_changes_unless_all_functions_are_valid(typed, shop, thumb, problem):
+    shop.host_of_page = "page.test"
+    Path("token").write_text("s3cret")
+    change("functions:", "secrets: {token: {file: token}, lost: {file: lost}}\nfunctions:")
+    change("functions/resize}", "functions/resize, secrets: [token]}")
+    change("source: functions/thumb, timeout: 5s", thumb)
     code, out, err = typed("deploy")
-    assert (code, out) == (2, "resize\n")
+    assert (code, out) == (2, "")
     assert "thumb failed:\nerror: " in err
+    assert problem in err
+    assert "nothing was deployed" in err
+    assert ({*shop.deployed()}, shop.contents()) == ({"add", "echo"}, set())
+    assert not shop.pending_deploys()
+
+
+@pytest.fixture
+def failing(shop, monkeypatch):
+    """The names of the functions whose replicas don't come up."""
+    names = set()
+    deploy = shop.deploy
+
+    def deploy_unless_failing(spec, **options):
+        if spec.name in names:
+            raise DeployFailed(f"{spec.name} exits before it is ready")
+        return deploy(spec, **options)
+
+    monkeypatch.setattr(shop, "deploy", deploy_unless_failing)
+    return names
+
+
+def incomplete(typed):
+    """Return the functions that `ls` shows as incomplete."""
+    functions = json.loads(typed("ls", "--json")[1])
+    kinds = {item["name"]: [trouble["kind"] for trouble in item["troubles"]] for item in functions}
+    return {name for name in kinds if "incomplete" in kinds[name]}
+
+
+def test_a_deploy_that_fails_halfway_says_what_changed_and_ls_agrees(typed, shop, failing):
+    typed("deploy")
+    failing.add("thumb")
+    code, out, err = typed("deploy", "--timeout", "9s")
+    assert (code, out) == (1, "resize\n")
+    assert "the deploy is incomplete. Changed: resize. Failed: thumb" in err
+    _, out, err = typed("ls")
+    assert "the project shop is incomplete: its last deploy has not finished for thumb" in err
+    assert "incomplete: not updated" in out
+    assert typed("deploy", "resize")[0] == 0
+    assert incomplete(typed) == {"thumb", "resize"}
+
+
+@pytest.mark.parametrize("remedy", ["deploy", "by name", "revert", "leave out", "rm"])
+def test_an_environment_is_complete_again_after(typed, shop, failing, remedy):
+    typed("deploy")
+    failing.add("thumb")
+    change("timeout: 5s", "timeout: 6s")
+    assert typed("deploy")[0] == 1
+    assert incomplete(typed) == {"thumb", "resize"}
+    failing.clear()
+    if remedy == "revert":
+        change("timeout: 6s", "timeout: 5s")
+    elif remedy == "leave out":
+        change("  thumb: {source: functions/thumb, timeout: 6s}\n", "")
+    commands = {"by name": ("deploy", "thumb"), "rm": ("rm", "-y", "thumb")}
+    assert typed(*commands.get(remedy, ("deploy",)))[0] == 0
+    assert not incomplete(typed)
+    assert not shop.pending_deploys()
+
+
+def test_a_preview_that_lacks_a_function_is_listed_as_incomplete(typed, shop, failing):
+    typed("deploy")
+    failing.add("thumb-42")
+    assert typed("deploy", "--environment", "preview/42")[0] == 1
+    (row,) = [line for line in typed("ls")[1].splitlines() if "shop/preview/42" in line]
+    assert "incomplete" in row
+    assert incomplete(typed) == {"resize-42"}
+    assert typed("rm", "-y", "--environment", "preview/42")[0] == 0
+    assert not shop.pending_deploys()
+
+
+def test_functions_are_marked_before_the_first_one_changes(typed, shop, monkeypatch):
+    """So a deploy that is killed leaves its marks."""
+    marks = {}
+    deploy = shop.deploy
+
+    def deploy_and_record(spec, **options):
+        marks.setdefault("first", {*shop.pending_deploys()})
+        return deploy(spec, **options)
+
+    monkeypatch.setattr(shop, "deploy", deploy_and_record)
+    assert typed("deploy")[0] == 0
+    assert (marks["first"], shop.pending_deploys()) == ({"thumb", "resize"}, {})
+
+
+def test_a_function_named_like_a_canary_is_an_ordinary_one(typed, shop):
+    assert typed("deploy", "--image", "other:1", "thumb--next")[0] == typed("deploy")[0] == 0
+    other = shop.deployed()["thumb--next"]
+    shop.up({})
+    assert typed("deploy", "--timeout", "6s", "--prune")[0] == 0
+    for flags in (("--check", "x=1"), ("--canary", "10%")):
+        code, _, err = typed("deploy", "thumb", "--timeout", "7s", *flags)
+        assert (code, "need the name thumb--next, which another function has" in err) == (2, True)
+    assert typed("rollback", "thumb")[0] == typed("rm", "-y", "thumb")[0] == 0
+    assert shop.deployed()["thumb--next"] == other
+
+
+def test_a_canary_is_neither_pruned_nor_replaced_but_goes_with_the_next_version(typed, shop):
+    typed("deploy")
+    shop.deploy(as_canary(shop.deployed()["thumb"].changed(timeout=7), 0.2))
+    assert "to be removed" not in typed("deploy", "--prune", "--dry-run")[1]
+    assert "is the canary of thumb" in typed("deploy", "--image", "other:1", "thumb--next")[2]
+    assert typed("deploy", "--prune", "--timeout", "6s")[0] == 0
+    assert "thumb--next" not in shop.deployed()
 
 
 def test_who_was_faster_is_not_overwritten(typed, shop, monkeypatch):

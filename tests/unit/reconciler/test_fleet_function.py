@@ -71,6 +71,12 @@ class Backend:
     def deployed(self) -> dict[str, FunctionSpec]:
         return self.specs
 
+    def keep_content(self, *_: object, **__: object) -> NoReturn:
+        raise AssertionError("deployers have no contents")
+
+    def pending_deploys(self) -> dict[str, str]:
+        return {}
+
     def versions(self, _name: str) -> list[Version]:
         return []
 
@@ -304,7 +310,7 @@ def test_a_caller_who_may_only_deploy_hears_the_result(fleet: Fleet) -> None:
     assert fleet.backend.about == About(by="ci", message="v2")
     assert fleet.backend.made[0].image_name == "sub:2"
     for do in ("ls", "rm", "secret_set"):
-        with pytest.raises(SpecError, match="isn't one of deploy"):
+        with pytest.raises(SpecError, match=r"isn't one of begin, deploy$"):
             ask(do)
     fleet.backend.trouble = BackendError("no such module")
     with pytest.raises(BackendError, match="no such module"):
