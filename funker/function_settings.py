@@ -103,6 +103,11 @@ _ROWS = (
         metavar="K", minimum=0, field="scale.headroom", label="funker.scale.headroom",
         deployers="set"),
 
+    Setting("watch", "duration",
+        "Roll a new version back if it crash-loops or stops loading this soon after its deploy "
+        "(default: 5m). `off` never does.",
+        label="funker.watch", deployers="set"),
+
     Setting("retries", "count",
         "Retry a call up to N times if it didn't run; with --idempotent, after any failure "
         "(default: 0).",

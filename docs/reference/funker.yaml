@@ -45,6 +45,8 @@ functions:
     description: Makes a thumbnail.   # default: the handler's docstring
     parameters: ["url: str", "width: int = 200"]   # default: those of a Python handler
 
+    watch: 5m                     # roll back a version that crash-loops this soon, or off
+
     # What may be done with its calls.
     calls:
       idempotent: false           # true: a call may run twice without harm

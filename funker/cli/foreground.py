@@ -83,7 +83,8 @@ class Foreground:
         old = next(self._idle(), set()) if self.serves else set()
         with output.progress():
             try:
-                deployment = deploy_function(self._config, source, self.backend)
+                # No rollback: what runs has to match the source.
+                deployment = deploy_function(self._config.changed(watch=0), source, self.backend)
             except DeployFailed as error:  # the command removes the previous version, too
                 error.hint = error.hint.removesuffix(retry_note(self.name)).rstrip()
                 raise

@@ -78,12 +78,17 @@ class RouterCollector(Collector):
         queued = GaugeMetricFamily(
             "funker_queue_length", "Calls waiting for a replica", labels=["function"]
         )
+        crashes = CounterMetricFamily(
+            "funker_crashes", "Crashes that no call has caused", labels=["function"]
+        )
         for function, status in self._status.functions.items():
+            crashes.add_metric([function], status.crashes)
             for state in _STATES:
                 replicas.add_metric([function, state], getattr(status, state))
             queued.add_metric([function], status.queued)
         yield replicas
         yield queued
+        yield crashes
         yield from self._controllers()
         if self._openfaas:
             yield from self._openfaas_metrics()

@@ -24,7 +24,7 @@ STOPPED_S = 30.0
 #: Seconds without calls that are worth a word, and for which calls are remembered.
 QUIET_S, KNOWN_S = 3600.0, 7 * 86_400.0
 #: Kinds of troubles in which nothing runs any more.
-STOPPED = ("start", "circle", "schedule", "due")
+STOPPED = ("start", "crash", "circle", "schedule", "due")
 #: What keeps calls waiting, by the autoscaler's `limit`.
 _LIMITS = {
     "max": "as --max is {max}",
@@ -36,8 +36,8 @@ _LIMITS = {
 class Trouble(NamedTuple):
     #: One of `LEVELS`.
     level: str
-    #: `start`, `circle`, `errors`, `schedule`, `due`, `jobs`, `waiting`, `slow`, `recovering`,
-    #: `answers`, `quiet`, or the state of a function without trouble.
+    #: `start`, `crash`, `circle`, `errors`, `schedule`, `due`, `jobs`, `waiting`, `slow`,
+    #: `recovering`, `rollback`, `answers`, `quiet`, or the state of a function without trouble.
     kind: str
     says: str
     #: The function to look at next. Empty: this one.
@@ -86,6 +86,7 @@ def troubles(
     for name, state in functions.items():
         its_pace = paces.get(name, UNKNOWN)
         about = [
+            *_about_crashes(state),
             *_about_start(state),
             *_about_circle(name, state),
             *_about_errors(name, state, its_pace, failing),
@@ -100,6 +101,8 @@ def troubles(
         ]
         about.sort(key=lambda trouble: LEVELS.index(trouble.level))
         found[name] = about or [*_about_rest(state)]
+        if state.rolled_back:
+            found[name].append(Trouble("note", "rollback", one_line(state.rolled_back)))
         if number := awaiting.get(name):
             jobs = "1 job waits" if number == 1 else f"{number} jobs wait"
             found[name].append(Trouble("note", "answers", f"{jobs} for an answer"))
@@ -119,6 +122,12 @@ def one_line(text: str) -> str:
     """Return the first line without control characters."""
     line = text.strip().partition("\n")[0]
     return " ".join("".join(one if one.isprintable() else " " for one in line).split())
+
+
+def _about_crashes(state: FunctionStatus) -> Iterator[Trouble]:
+    if state.crash_loop:  # without numbers: the sentence is a label of metrics
+        says = f"In a crash loop: the process {one_line(state.crash_loop.how)}"
+        yield Trouble("bad", "crash", says)
 
 
 def _about_start(state: FunctionStatus) -> Iterator[Trouble]:

@@ -53,6 +53,7 @@ function reasons(it, { kind, cause, since, median_ms, was_ms }) {
   }
   if (kind === "errors" && cause) return [`It calls ${cause}, and fails with it.`];
   if (kind === "errors") return [deploy, `${it.errors} of ${count(it.calls, "call")} failed in the last 5 minutes.`];
+  if (kind === "crash") return [`Its process keeps ending after it is ready, and no call is the cause. \`funker logs ${it.name}\` shows each crash.`];
   if (kind === "jobs") return ["Failed jobs are kept with their input until somebody tries them again."];
   if (kind === "circle") return ["Their calls wait for each other’s replicas. More replicas only postpone that."];
   if (kind === "schedule") return [it.is_stopped ? "It was stopped by hand. Its runs wait until it has a replica." : "`funker inspect` says more."];
@@ -64,7 +65,7 @@ function reasons(it, { kind, cause, since, median_ms, was_ms }) {
 function Next({ it, trouble: { kind, cause, since }, me, reload }) {
   if (cause) return html`<a class="button" href="#/function/${cause}">Look at ${cause}</a>`;
   const versions = it.versions ?? [];
-  const before = (since || kind === "start") && versions.slice(1).find((each) => !each.given_up && !each.repeats);
+  const before = (since || kind === "start" || kind === "crash") && versions.slice(1).find((each) => !each.given_up && !each.repeats);
   if (before) return html`<${GoBack} name=${it.name} version=${before.number} me=${me} reload=${reload} main />`;
   if (kind === "jobs") return me.may.jobs && html`<a class="button" href="#/jobs?function=${it.name}">See the jobs</a>`;
   const example = kind === "errors" ? it.failed : it.slowest;

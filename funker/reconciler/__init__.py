@@ -23,5 +23,7 @@ canary_decision
                 when a canary gets all calls, and when it is withdrawn (pure)
 canary_release  carries out the decision
 regression      whether a new version fails more often than the one before (pure)
-auto_rollback   when a stack's new version is rolled back because it can't be loaded (pure)
+deploy_watch    when a deployed version is rolled back during its watch period (pure)
+deploy_revert   carries out the decision
+auto_rollback   the same decision for functions of stack files (pure)
 """

@@ -1,16 +1,18 @@
-"""When a function is rolled back because its new version can't be loaded. Pure.
+"""When a stack's function is rolled back because its new version is broken. Pure.
 
 `funker deploy` tries a new version beside the present one. `docker stack deploy` replaces the
 present version at once, and with one-shot replicas the swarm can't tell a bad version from a good
 one. So the reconciler rolls the function back, if the version before could be loaded.
 
 Broken code is rolled back at once. Other errors may go away: the handler may wait for a database of
-the same stack, for example.
+the same stack, for example. A crash loop is rolled back during the version's watch period.
 """
 
 from __future__ import annotations
 
 import re
+
+from funker.rpc.status import CrashLoop
 
 #: Seconds after which a version counts as good, if calls were served.
 PROVEN_S = 5.0
@@ -26,7 +28,7 @@ _BROKEN = re.compile(
 class AutoRollback:
     """Follows the versions of a function."""
 
-    __slots__ = ("_back", "_good", "_has_served", "_now", "_since", "refused")
+    __slots__ = ("_back", "_good", "_has_served", "_now", "_previous", "_since", "refused")
 
     def __init__(self) -> None:
         #: Why the newest version was rolled back; empty: no rollback.
@@ -35,6 +37,8 @@ class AutoRollback:
         self._back = ""
         #: The last good version; empty once it can't be loaded any more.
         self._good = ""
+        #: The last good version before the present one.
+        self._previous = ""
         #: The present version, since when, and whether calls were served.
         self._now, self._since, self._has_served = "", 0.0, False
 
@@ -46,6 +50,7 @@ class AutoRollback:
         """
         if version != self._now:
             self._now, self._since, self._has_served = version, now, False
+            self._previous = "" if version in (self._back, self._good) else self._good
             if version != self._back:
                 self.refused = self._back = ""
         if failing:
@@ -53,9 +58,22 @@ class AutoRollback:
                 self._good = ""
             if not self._good or (now < self._since + PATIENCE_S and not _BROKEN.match(failing)):
                 return ""
-            self.refused, self._back, self._good = failing, self._good, ""
-            return self._back
+            first_line = failing.partition("\n")[0]
+            return self._go_back(self._good, "can't be loaded", first_line)
         self._has_served |= serves
         if self._has_served and now >= self._since + PROVEN_S:
             self._good = version
         return ""
+
+    def hear_crash_loop(self, loop: CrashLoop, now: float, *, watch_s: float) -> str:
+        """Return the version to roll back to, because the present one crash-loops, or nothing."""
+        if self._good == self._now:
+            self._good = self._previous  # a version that crash-loops is no target
+        if not self._previous or now >= self._since + watch_s:
+            return ""
+        return self._go_back(self._previous, "is in a crash loop", str(loop))
+
+    def _go_back(self, version: str, problem: str, details: str) -> str:
+        self.refused = f"its new version {problem}, so the previous version is back: {details}"
+        self._back, self._good, self._previous = version, "", ""
+        return version

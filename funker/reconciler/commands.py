@@ -29,10 +29,19 @@ class TellOperator:
 
 @dataclass(frozen=True, slots=True)
 class RollBack:
-    """Return a function to an earlier version."""
+    """Return a stack's function to a version that the fleet has observed."""
 
     name: str
     version: str
+
+
+@dataclass(frozen=True, slots=True)
+class RevertDeploy:
+    """Give up the deployed version with this number, as `funker rollback` does."""
+
+    name: str
+    version: int
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,4 +59,6 @@ class WithdrawCanary:
     why: str
 
 
-Command = RollBack | ReleaseCanary | Revive | SetReplicas | TellOperator | WithdrawCanary
+Command = (
+    RollBack | RevertDeploy | ReleaseCanary | Revive | SetReplicas | TellOperator | WithdrawCanary
+)

@@ -18,7 +18,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, TypeVar
@@ -26,10 +26,11 @@ from typing import Any, TypeVar
 from funker.backends import open_fleet
 from funker.backends.base import DeployedFunction, Fleet
 from funker.backends.errors import BackendError
-from funker.reconciler import canary_release, fleet_function
+from funker.reconciler import canary_release, deploy_revert, fleet_function
 from funker.reconciler.commands import (
     Command,
     ReleaseCanary,
+    RevertDeploy,
     Revive,
     RollBack,
     SetReplicas,
@@ -56,6 +57,10 @@ GAP = 0.2
 RETRY, RETRY_MAX = 0.5, 2.0
 #: Seconds in which calls of `funker.fleet` may end before the process does.
 GOODBYE_S = 1.0
+#: Seconds until a rollback that couldn't begin is tried again.
+REVERT_RETRY_S = 10.0
+#: Rollbacks that run at once. A project's functions may all crash for the same reason.
+MAX_REVERTS = 4
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 T = TypeVar("T")
@@ -65,6 +70,8 @@ JOBS_SILENT_S = 6.0
 
 #: Carries out a decision about a canary. Returns False to try again later.
 EndCanary = Callable[[ReleaseCanary | WithdrawCanary], bool]
+#: Rolls a deployed version back. Returns False to try again later.
+Revert = Callable[[RevertDeploy], bool]
 #: Returns why the jobs' process can't run, or None.
 JobsProblem = Callable[[], FunkerError | None]
 #: Returns the functions being deployed, which the fleet may not have yet.
@@ -82,7 +89,9 @@ class Reconciler:
         coming: BeingDeployed = lambda: (),
         jobs_problem: JobsProblem = lambda: None,
         on_look: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
+        revert: Revert = lambda _: True,
     ) -> None:
+        self._revert = revert
         self._on_look = on_look
         self._fleet = fleet
         self._jobs_problem = jobs_problem
@@ -97,7 +106,8 @@ class Reconciler:
         self._watch_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-watch")
         # A deploy takes time, and must not hold up the rest.
         self._canary_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-canary")
-        self._canary_tasks: set[asyncio.Task[None]] = set()
+        self._revert_threads = ThreadPoolExecutor(MAX_REVERTS, thread_name_prefix="funker-revert")
+        self._deploy_tasks: set[asyncio.Task[None]] = set()
         #: News for `_work`: whether the fleet has changed, and measurements of functions with
         #: waiting calls.
         self._changed = False
@@ -185,7 +195,7 @@ class Reconciler:
         """Tell the router what the last look showed, and act on the answer."""
         status = await self._report()
         is_news = status is not None and await self._explain_jobs(status.get("jobs_age_s"))
-        commands = [*commands, *self._planner.hear(status, time.monotonic())]
+        commands = [*commands, *self._planner.hear(status, time.monotonic(), time.time())]
         if await self._carry_out(commands) or is_news:
             await self._report()
 
@@ -224,9 +234,9 @@ class Reconciler:
                 case RollBack(name, version):
                     await self._put_back(name, version)
                 case ReleaseCanary() | WithdrawCanary():
-                    task = asyncio.create_task(self._end_canary_in_thread(command))
-                    self._canary_tasks.add(task)
-                    task.add_done_callback(self._canary_tasks.discard)
+                    self._in_background(self._end_canary_in_thread(command))
+                case RevertDeploy():
+                    self._in_background(self._revert_in_thread(command))
         if not numbers:
             return False
         refused = await self._run_in(self._fleet_thread, self._fleet.scale, numbers)
@@ -245,6 +255,15 @@ class Reconciler:
             # About this function: the next look reports trouble with the engine.
             follow = self._planner.on_not_revived(name, error.message)
         await self._carry_out(follow)
+
+    def _in_background(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        self._deploy_tasks.add(task)
+        task.add_done_callback(self._deploy_tasks.discard)
+
+    async def _revert_in_thread(self, command: RevertDeploy) -> None:
+        if not await self._run_in(self._revert_threads, self._revert, command):
+            self._planner.retry_revert(command.name, time.time() + REVERT_RETRY_S)
 
     async def _end_canary_in_thread(self, command: ReleaseCanary | WithdrawCanary) -> None:
         if not await self._run_in(self._canary_thread, self._end_canary, command):
@@ -300,6 +319,7 @@ async def _serve() -> None:
             answers.coming,
             backend.jobs_problem,
             Expiry(backend).see,
+            partial(deploy_revert.carry_out, backend),
         )
         services = fleet_function.serve(os.environ, answers)
     except FunkerError as error:

@@ -3,7 +3,7 @@
 - `autoscaler` chooses the number of replicas of functions with a policy.
 - Reviving a function starts replicas that are missing, and ends surplus replicas, where the engine
   has forgotten to. If that doesn't help, the attempts become rarer.
-- `canary_decision` and `auto_rollback` decide about new versions.
+- `canary_decision`, `deploy_watch` and `auto_rollback` decide about new versions.
 - The operator hears of each change and each problem once. A problem that comes and goes is reported
   again only after it was gone for `STEADY` seconds.
 """
@@ -21,6 +21,7 @@ from funker.reconciler.auto_rollback import AutoRollback
 from funker.reconciler.autoscaler import Autoscaler
 from funker.reconciler.canary_decision import Canaries
 from funker.reconciler.commands import Command, Revive, RollBack, TellOperator
+from funker.reconciler.deploy_watch import DeployWatch, rollback_note
 from funker.reconciler.former_keys import FormerKeys
 from funker.reconciler.regression import Regression
 from funker.rpc.errors import FunkerError
@@ -93,15 +94,20 @@ class Planner:
         self._started = True
         return commands
 
-    def hear(self, status: Mapping[str, Any] | None, now: float) -> list[Command]:
-        """Take in the router's answer to a snapshot; None: no answer came."""
+    def hear(
+        self, status: Mapping[str, Any] | None, now: float, unix: float = 0.0
+    ) -> list[Command]:
+        """Take in the router's answer to a snapshot; None: no answer came. `unix` is the wall
+        clock."""
         router = RouterStatus.from_json(status or {})
         commands = self._router(router.epoch, now)
         for name, memory in self._functions.items():
             known = router.functions.get(name, FunctionStatus())
-            commands += memory.troubled(known.failing, self._autoscaler.trouble(name), now)
+            commands += memory.troubled(known, self._autoscaler.trouble(name), now)
             if status:
                 commands += memory.check_versions(known, now)
+                if revert := memory.watch.hear(memory.seen, known, unix):
+                    commands.append(revert)
         if not status:
             return commands
         labels = {name: memory.seen.labels for name, memory in self._functions.items()}
@@ -112,6 +118,11 @@ class Planner:
     def retry_canary(self, name: str) -> None:
         """A decision about the function's canary could not be carried out."""
         self._canaries.decide_again(name)
+
+    def retry_revert(self, name: str, unix: float) -> None:
+        """The function's rollback couldn't begin. Decide again at this Unix time."""
+        if name in self._functions:
+            self._functions[name].watch.retry(unix)
 
     def on_demand(self, functions: Mapping[str, Mapping[str, Any]], now: float) -> list[Command]:
         """Take in the measurements of functions whose calls wait for more replicas."""
@@ -140,7 +151,8 @@ class Planner:
                 "wanted": self._autoscaler.number(name),
                 "problem": memory.problem or self._autoscaler.trouble(name),
                 "warned": memory.is_warned,
-                "hint": memory.rolled_back or memory.regressed or self._autoscaler.hint(name),
+                "hint": memory.versions.refused or memory.regressed or self._autoscaler.hint(name),
+                "rolled_back": rollback_note(memory.seen.labels),
                 "scaling": self._autoscaler.report(name, now, unix),
             }
             for name, memory in self._functions.items()
@@ -241,6 +253,7 @@ class _KnownFunction:
     #: Why no replica could start; empty once a replica runs.
     no_start: str = ""
     versions: AutoRollback = field(default_factory=AutoRollback)
+    watch: DeployWatch = field(default_factory=DeployWatch)
     regression: Regression = field(default_factory=Regression)
     #: How many calls had an answer at the router's last report.
     answered: int = 0
@@ -265,17 +278,19 @@ class _KnownFunction:
             changes.append("its replicas can join the router now")
         return [TellOperator(f"{function.name}: {change}", function.name) for change in changes]
 
-    def troubled(self, failing: str | None, trouble: str, now: float) -> list[Command]:
+    def troubled(self, known: FunctionStatus, trouble: str, now: float) -> list[Command]:
         """Report new problems, and the end of all problems.
 
-        `failing` is why the handler can't be loaded, `trouble` is another problem.
+        `known` is what the router knows, `trouble` is the autoscaler's problem.
         """
         function = self.seen
         troubles = [each for each in (function.problem, trouble) if each]
         if not function.routed:
             troubles.append("its replicas can't join the router: they lack its key or its network")
-        if failing:
-            troubles.append(f"its handler can't be loaded: {failing}")
+        if known.failing:
+            troubles.append(f"its handler can't be loaded: {known.failing}")
+        if known.crash_loop:
+            troubles.append(f"crash loop: the process {known.crash_loop.how}")
         if troubles:
             self.last_trouble = now
         elif self.said_troubles and now - self.last_trouble >= STEADY:
@@ -286,21 +301,26 @@ class _KnownFunction:
         return [TellOperator(f"{function.name}: {trouble}", function.name) for trouble in news]
 
     def check_versions(self, known: FunctionStatus, now: float) -> list[Command]:
-        """Roll back if the present version can't be loaded."""
+        """Roll a stack's function back if its present version is broken."""
         name, answered = self.seen.name, known.calls - known.errors
         self.regression.hear(f"{self.seen.image} {self.seen.version}", known.calls, known.faults)
         # A single one-shot replica is hardly ever seen.
         serves = known.free or known.busy or answered > self.answered
         self.answered = answered
+        if not (watch_s := self.seen.spec.watch):
+            self.versions = AutoRollback()
+            return []
         before = self.versions.hear(
             self.seen.version,
             now,
             failing=known.failing or "",
             serves=bool(serves) and not self.seen.updating,
         )
+        if not before and known.crash_loop and not self.seen.updating:
+            before = self.versions.hear_crash_loop(known.crash_loop, now, watch_s=watch_s)
         if not before:
             return []
-        return [TellOperator(f"{name}: {self.rolled_back}", name), RollBack(name, before)]
+        return [TellOperator(f"{name}: {self.versions.refused}", name), RollBack(name, before)]
 
     @property
     def problem(self) -> str:
@@ -314,15 +334,6 @@ class _KnownFunction:
         """Whether `problem` says nothing but the warnings."""
         is_seen = self.problem == self.seen.problem
         return bool(self.seen.warnings) and is_seen and self.seen.has_only_warnings
-
-    @property
-    def rolled_back(self) -> str:
-        """Explain the last automatic rollback, if any."""
-        refused = self.versions.refused.partition("\n")[0]
-        return (
-            refused
-            and f"its new version can't be loaded, so the previous version is back: {refused}"
-        )
 
     @property
     def regressed(self) -> str:
@@ -343,6 +354,7 @@ def _described(function: DeployedFunction) -> dict[str, Any]:
         "digest": function.digest,
         "created": function.created,
         "version": number_in(function.labels),
+        "updating": function.updating,
         "routed": function.routed,
         "problem": function.problem,
         "sleeps": scale is not None and not scale.min and not function.pinned,

@@ -90,6 +90,20 @@ class RecentCalls(_Part):
         )
 
 
+@dataclass(frozen=True, kw_only=True)
+class CrashLoop(_Part):
+    """A function's processes keep ending after they were ready, and no call is the cause."""
+
+    #: Crashes in a row.
+    crashes: int = 0
+    #: How the last process ended, like "exited with status 1", and for how long it was ready.
+    how: str = ""
+    uptime_s: float = 0.0
+
+    def __str__(self) -> str:
+        return f"the process {self.how} after {self.uptime_s:.0f} s, {self.crashes} times in a row"
+
+
 @dataclass(kw_only=True)
 class FunctionStatus:
     """A function as the router sees it. Times are in seconds, rates in calls per second."""
@@ -121,6 +135,9 @@ class FunctionStatus:
     last_call_s: float | None = None
     #: Why the handler can't be loaded. None: no problem is known.
     failing: str | None = None
+    #: Crashes that no call has caused, and the crash loop that lasts now, if any.
+    crashes: int = 0
+    crash_loop: CrashLoop | None = None
     #: Functions that wait for each other, so that their calls can't go on: this function and the
     #: others, by name. Stays for some minutes after the router has ended the standstill. Empty: no
     #: such functions.
@@ -146,6 +163,10 @@ class FunctionStatus:
     created: float | None = _reported(0.0)
     #: The number of the version that runs, as in `funker versions`. 0: unknown.
     version: int | None = _reported(0)
+    #: Whether a rollout is in progress, so that replicas of another version may run.
+    updating: bool | None = _reported(False)
+    #: Why the current version replaced a newer one automatically. Empty: it didn't.
+    rolled_back: str | None = _reported("")
     #: Whether the replicas can join the router.
     routed: bool | None = _reported(True)
     #: What is wrong, and how to serve the calls better. Empty: nothing.
@@ -174,6 +195,8 @@ class FunctionStatus:
         status.replicas = [ReplicaStatus.from_json(each) for each in fields.get("replicas") or ()]
         status.recent = RecentCalls.from_json(fields.get("recent") or {})
         status.circle = tuple(fields.get("circle") or ())
+        loop = fields.get("crash_loop")
+        status.crash_loop = None if loop is None else CrashLoop.from_json(loop)
         policy = fields.get("policy")
         status.policy = None if policy is None else CallPolicy.from_json(policy)
         return status
@@ -182,6 +205,8 @@ class FunctionStatus:
         fields = {k: v for k, v in vars(self).items() if v is not None or k not in _UNREPORTED}
         fields["replicas"] = [replica.to_json() for replica in self.replicas]
         fields["recent"] = self.recent.to_json()
+        if self.crash_loop is not None:
+            fields["crash_loop"] = self.crash_loop.to_json()
         if self.policy is not None:
             fields["policy"] = self.policy.to_json()
         return fields

@@ -9,7 +9,15 @@ from __future__ import annotations
 import re
 from typing import Annotated, Any, Self
 
-from pydantic import BeforeValidator, Field, PositiveInt, ValidationInfo, model_validator
+from pydantic import (
+    BeforeValidator,
+    Field,
+    PositiveInt,
+    SerializerFunctionWrapHandler,
+    ValidationInfo,
+    model_serializer,
+    model_validator,
+)
 
 from funker.function_settings import Isolation, Tool
 from funker.rpc.call_ledger import HOLD_S
@@ -42,6 +50,8 @@ GRACE = HOLD_S + 5
 DEFAULT_PIDS = 4096
 #: One day. Every update waits until old replicas have stopped.
 MAX_TIMEOUT = 86_400.0
+#: Seconds after a deploy in which a crash loop rolls the function back.
+WATCH_S = 300.0
 
 _MIN_MEMORY = 6 * 1024 * 1024  # bytes; the engine refuses less
 _RESERVED_LABELS = ("funker.", "com.docker.")
@@ -53,6 +63,13 @@ def _seconds(value: str | float, field: ValidationInfo) -> float:
 
 def _seconds_or_none(value: str | float | None, field: ValidationInfo) -> float | None:
     return None if value is None else _seconds(value, field)
+
+
+def parse_watch(value: str | float) -> float:
+    """Return the seconds of a watch period: 0 for `off`. Raises `SpecError`."""
+    if str(value).lower() in ("off", "false"):  # YAML 1.1 reads `off` as false
+        return 0.0
+    return parse_duration(value, field="watch", most=MAX_WAIT_S)
 
 
 def _bytes(value: str | int | None, field: ValidationInfo) -> int | None:
@@ -87,6 +104,8 @@ class FunctionSettings(Value):
     replicas: int = Field(default=1, ge=0, le=10_000)
     #: None: the number of replicas is fixed.
     scale: ScalePolicy | None = None
+    #: Seconds after a deploy in which a crash loop rolls the function back. 0: never.
+    watch: Annotated[float, BeforeValidator(parse_watch)] = Field(default=WATCH_S, ge=0)
     calls: CallPolicy = CallPolicy()
     triggers: Triggers = Triggers()
     #: Patterns of function names.
@@ -168,6 +187,14 @@ class FunctionSettings(Value):
     def changed(self, **fields: Any) -> Self:
         """Return a copy with other values in these fields, checked again."""
         return type(self)(**{**dict(self), **fields})
+
+    @model_serializer(mode="wrap")
+    def _without_default_watch(self, serialize: SerializerFunctionWrapHandler) -> dict[str, Any]:
+        """Leave out the default, because earlier releases refuse stored specs with this field."""
+        fields: dict[str, Any] = serialize(self)
+        if self.watch == WATCH_S:
+            fields.pop("watch", None)
+        return fields
 
     @model_validator(mode="after")
     def _fits_together(self) -> Self:

@@ -24,7 +24,7 @@ from funker.function_settings import SETTINGS
 from funker.rpc.key_permissions import ALL
 from funker.spec.attachments import Value
 from funker.spec.call_policy import CallPolicy
-from funker.spec.function import FunctionSettings
+from funker.spec.function import WATCH_S, FunctionSettings, parse_watch
 from funker.spec.http_address import parse_origins
 from funker.spec.scale_policy import ScalePolicy
 from funker.spec.trigger_settings import Triggers
@@ -45,6 +45,7 @@ PINNED_LABEL = "funker.scale.pinned"
 PORT_LABEL = SETTINGS["port"].label
 _SCALE = "funker.scale."
 _MAY_CALL = "funker.may-call"
+_WATCH = SETTINGS["watch"].label
 #: Stands for an empty list: engines drop empty labels.
 _NONE = "-"
 _HTTP = "funker.http."
@@ -66,6 +67,8 @@ class Policies:
     pinned: bool = False
     calls: CallPolicy = field(default_factory=CallPolicy)
     triggers: Triggers = field(default_factory=Triggers)
+    #: Seconds of the watch period after a deploy.
+    watch: float = WATCH_S
     #: Wrong labels, each with what to write. Their policies have defaults.
     problems: tuple[str, ...] = ()
 
@@ -135,6 +138,11 @@ def read_policies(labels: Mapping[str, str]) -> Policies:
         parse_origins(labels.get(_ORIGINS, ""))
     except SpecError as error:
         problems.append(f"label {_ORIGINS}: {error.problem}. Write it as https://example.com")
+    try:
+        watch = parse_watch(labels.get(_WATCH, WATCH_S))
+    except SpecError as error:
+        watch = WATCH_S
+        problems.append(f"label {_WATCH}: {error.problem}. Write it as 5m, or off")
     policy = _read(ScalePolicy, labels, scale, problems) if scale else None
     is_pinned = labels.get(PINNED_LABEL, "false").lower() not in ("false", "0")
     return Policies(
@@ -142,6 +150,7 @@ def read_policies(labels: Mapping[str, str]) -> Policies:
         pinned=policy is not None and is_pinned,
         calls=_read(CallPolicy, labels, calls, problems) or CallPolicy(),
         triggers=_read(Triggers, labels, triggers, problems) or Triggers(),
+        watch=watch,
         problems=tuple(problems),
     )
 

@@ -152,12 +152,18 @@ def version_in(spec: FunctionSpec, changed: float) -> Version:
 
     `changed` is the Unix time of the function's last change, for functions without such labels.
     """
-    version = Version(number=number_in(spec.labels) or 1, at=changed, spec=spec, about=_FOUND)
+    if version := described_in(spec.labels):
+        return replace(version, spec=spec)
+    return Version(number=number_in(spec.labels) or 1, at=changed, spec=spec, about=_FOUND)
+
+
+def described_in(labels: Mapping[str, str]) -> Version | None:
+    """Return the version that a deploy has described in these labels, without its spec."""
     try:
-        fields = json.loads(spec.labels[DEPLOY_LABEL])
-        return replace(Version.from_json({**fields, "number": version.number}), spec=spec)
+        fields = json.loads(labels[DEPLOY_LABEL])
+        return Version.from_json({**fields, "number": number_in(labels) or 1})
     except (KeyError, ValueError, TypeError):  # from an earlier release, or edited by hand
-        return version
+        return None
 
 
 def with_running(

@@ -164,6 +164,14 @@ class _Observation(NamedTuple):
         return self.stored is stored and self.status == status
 
 
+def _is_updating(record: Record, seen: Mapping[str, Any]) -> bool:
+    """Whether replicas of another revision still get calls."""
+    return any(
+        replica["revision"] != record.revision and replica["state"] != "stopping"
+        for replica in seen.get("replicas", ())
+    )
+
+
 def deployed_function(record: Record, status: agent_api.Status) -> DeployedFunction:
     spec = record.spec
     labels = {**spec.labels, **write_policies(spec)}
@@ -183,6 +191,7 @@ def deployed_function(record: Record, status: agent_api.Status) -> DeployedFunct
         pinned=record.pinned,
         cores=len(os.sched_getaffinity(0)),
         needs_router=True,
+        updating=_is_updating(record, seen),
         records_by_default=True,  # only this machine's user can read them
         warnings=(problem,) if problem else (),
         problem=problem,

@@ -246,6 +246,7 @@ def _settings(service: Service) -> dict[str, Any]:
         "name": service["Spec"]["Name"],
         "replicas": replicas_wanted(service["Spec"]) or 0,
         "scale": policies.scale,
+        "watch": policies.watch,
         "calls": policies.calls,
         "triggers": policies.triggers,
         "labels": {

@@ -235,6 +235,8 @@ def _merged(item: Mapping[str, object], state: Live) -> dict[str, object]:
         f"the function can't answer calls: {failing[0]}" if failing else "",
         status.problem if status.problem not in warnings else "",
         state.remedy,
+        _crash_loop(state),
+        status.rolled_back,
         _failed(state),
         state.saturated,
         _circle(state),
@@ -259,6 +261,14 @@ def _circle(state: Live) -> str:
     )
 
 
+def _crash_loop(state: Live) -> str:
+    """Describe the function's crash loop. Empty: there is none."""
+    if state.status is None or state.status.crash_loop is None:
+        return ""
+    logs = f"`funker logs {state.function.name}` shows each crash"
+    return f"crash loop: {state.status.crash_loop}; {logs}"
+
+
 def _failed(state: Live) -> str:
     """Say which calls have failed. Empty: none."""
     if not state.failed:
@@ -272,7 +282,15 @@ def _warnings(found: Sequence[Live]) -> list[str]:
     for state in found:
         name = state.function.name
         status = state.status or FunctionStatus()
-        more = (status.problem, status.hint, state.remedy, _failed(state), state.saturated)
+        more = (
+            status.problem,
+            status.hint,
+            state.remedy,
+            _crash_loop(state),
+            status.rolled_back,
+            _failed(state),
+            state.saturated,
+        )
         lines += [f"{name}: {text}" for text in (*state.function.warnings, *more) if text]
         if circle := _circle(state):
             lines.append(circle)

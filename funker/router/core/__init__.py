@@ -20,6 +20,7 @@ early_refusals     which waiting calls can't start before their deadline
 queue              the waiting calls of a function, and how much may wait
 replicas           replicas with slots, and functions with replicas
 load_failures      what happens when replicas can't load the handler
+crash_history      a function's crashes, and when they are a crash loop
 liveness           when a caller or replica counts as silent or lost
 recovery           where a call of an earlier router may be
 handouts           which replica has which call: a router's notes for the next router

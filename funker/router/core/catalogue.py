@@ -34,6 +34,7 @@ class Catalogue(NamedTuple):
     other. `changed` are the functions with a new report, apart from their scaling; an empty name
     stands for all functions. `is_recalled`: an earlier router received this catalogue.
     `jobs_problem` is the error for calls of the jobs' process, if the process can't run.
+    `redeployed` are the functions with another version, or whose rollout has just ended.
     """
 
     functions: Mapping[str, Sequence[str]]
@@ -46,6 +47,7 @@ class Catalogue(NamedTuple):
     changed: Collection[str] = ()
     is_recalled: bool = False
     jobs_problem: Error | None = None
+    redeployed: Collection[str] = ()
 
 
 class Names:
@@ -173,6 +175,11 @@ class Reports:
             environments=own_names,
             changed=changed,
             jobs_problem=jobs_problem,
+            redeployed=tuple(
+                name
+                for name in changed
+                if name in before and _is_redeployed(before[name], functions.get(name))
+            ),
         )
 
     def recall(self, body: bytes) -> Catalogue:
@@ -193,6 +200,12 @@ class Reports:
 
 def _told(fields: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
     return fields and {**fields, "scaling": None}  # its numbers are new each time
+
+
+def _is_redeployed(before: Mapping[str, Any], after: Mapping[str, Any] | None) -> bool:
+    if after is None or (before["updating"] and not after["updating"]):
+        return True
+    return any(before[field] != after[field] for field in ("version", "image", "created"))
 
 
 def _unavailable(problem: Mapping[str, Any] | None) -> Error | None:

@@ -20,6 +20,7 @@ from collections.abc import Container, Iterator, Mapping
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
+from funker.router.core.crash_history import CrashHistory
 from funker.router.core.deadlines import Deadlines
 from funker.router.core.demand import FAST_WINDOW, WINDOW, DemandMeter
 from funker.router.core.fast_codec import addressed
@@ -44,8 +45,8 @@ _DEFAULT = CallPolicy()
 
 class Replica(Peer):
     __slots__ = (
-        "accepted", "address", "calls", "free", "full_at", "function", "leaving", "orphans", "pool",
-        "ready", "rest_s", "running", "slots",
+        "accepted", "address", "calls", "free", "full_at", "function", "joined_at", "leaving",
+        "orphans", "pool", "ready", "rest_s", "running", "slots",
     )  # fmt: skip
     return_s = REJOIN_S
 
@@ -54,6 +55,7 @@ class Replica(Peer):
         self.ready = ready
         self.function = ready.function
         self.pool = pool
+        self.joined_at = now
         #: The fields of a CALL to address this replica.
         self.address = addressed(ready.function, ready.session, ready.link)
         self.leaving = False
@@ -85,6 +87,19 @@ class Replica(Peer):
         if not self.accepted:
             return "refused"
         return "leaving" if self.leaving else "free"
+
+    @property
+    def has_crashed(self) -> bool:
+        """Whether this lost replica has died by itself.
+
+        It had no calls, and its node is up: another replica has joined from there since.
+        """
+        if self.leaving or self.calls or not self.ready.node:
+            return False
+        return any(
+            other.ready.node == self.ready.node and other.joined_at > self.heard_at
+            for other in self.pool.replicas.values()
+        )
 
     def status(self, now: float) -> ReplicaStatus:
         ready = self.ready
@@ -146,6 +161,7 @@ class FunctionPool:
         self.start_s: float | None = None
         self.awake_at = -math.inf
         self.load_failures = LoadFailures()
+        self.crashes = CrashHistory()
         #: Functions that wait for each other, if this function is among them.
         self.circle: Circle | None = None
 
@@ -182,6 +198,8 @@ class FunctionPool:
             start_s=_rounded(self.start_s),
             last_call_s=None if demand.last_at is None else _rounded(now - demand.last_at),
             failing=failure.message if failure else None,
+            crashes=self.crashes.total,
+            crash_loop=self.crashes.loop(now),
             circle=self.circle.functions if self.circle else (),
         )
 

@@ -42,6 +42,7 @@ from funker.rpc.messages import (
     Bye,
     Call,
     Cancel,
+    Crashed,
     Error,
     Failed,
     Message,
@@ -58,6 +59,8 @@ from funker.rpc.status import CallRecord, FunctionStatus
 
 #: Characters of a function's name. Each call repeats the name in its header.
 MAX_NAME = 1024
+#: Characters of the description of a crash.
+_MAX_HOW = 200
 
 
 class Router:
@@ -242,6 +245,8 @@ class Router:
                 self._on_bye(peer, message, now)
             case Failed():
                 self._on_failed(peer, message, now)
+            case Crashed():
+                self._on_crashed(peer, message, now)
             case Cancel(id=id):
                 self._calls.on_cancel(peer, id, now)
             case Served(id=id, body=body):
@@ -345,6 +350,14 @@ class Router:
         self._say(peer, Ack(id=failed.session, wait_ms=round(wait_s * 1000)))
         self._calls.fail_unloadable(pool, now)
 
+    def _on_crashed(self, peer: bytes, crashed: Crashed, now: float) -> None:
+        replica = self._replicas.get(peer)
+        if replica is None or replica.leaving:
+            return
+        how, uptime_s = crashed.how[:_MAX_HOW], crashed.uptime_ms / 1000
+        replica.pool.crashes.add(how, at=now, uptime_s=uptime_s, count=crashed.count)
+        self.long_polls.changed("status", replica.function)
+
     # Callers and replicas come and go
 
     def _on_unreachable(self, peer: bytes, id: str, now: float) -> None:
@@ -358,6 +371,9 @@ class Router:
     def _on_catalogue(self, catalogue: Catalogue, now: float) -> None:
         for function in catalogue.changed:
             self.long_polls.changed("status", function)
+        for function in catalogue.redeployed:
+            if (pool := self._replicas.pools.get(function)) is not None:
+                pool.crashes.reset()
         self._names.learn(catalogue.functions, now, catalogue.environments)
         self.access.learn(catalogue.keys, catalogue.public, is_recalled=catalogue.is_recalled)
         for replica in self._replicas:
@@ -394,6 +410,10 @@ class Router:
             if replica.calls and replica.is_suspect(now):
                 replica.silent_at = now
             if replica.is_lost(now) and not self._was_cut_off(replica, now):
+                if replica.has_crashed:
+                    at = replica.heard_at
+                    how = "was killed with its replica"
+                    replica.pool.crashes.add(how, at=at, uptime_s=at - replica.joined_at)
                 self._on_lost(replica.peer, now, kept=set())
                 self._calls.fail_unloadable(replica.pool, now)
                 continue

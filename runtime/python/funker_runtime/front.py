@@ -40,6 +40,7 @@ from funker_runtime.replica_events import (
     GiveBody,
     Kill,
     Loaded,
+    Note,
     PeerDisconnected,
     Received,
     Reconnect,
@@ -232,6 +233,8 @@ class Front:
             case Reconnect() if self._router is not None:
                 self._router.redial()
                 self._happened(PeerDisconnected(ROUTER))
+            case Note(text):
+                self._log.note(f"funker: {text}\n")
             case Exit(status):
                 self._exit(status)
 

@@ -18,6 +18,8 @@ Invariants:
 - The router is a peer like any other, with three exceptions. A router's outage doesn't cancel
   calls, as the router returns. The router gets READY instead of asking with PING. And the router
   gets ACCEPT only for calls longer than `ACCEPT_S`.
+- A process that ends while it waits for a call has crashed. The replica logs the crash, and reports
+  it to the router before any BYE.
 - SIGTERM never interrupts a call: the replica is LEAVING only after all running calls and held
   outcomes. Without a router at that moment, the replica waits for the next router for a while, and
   reports its calls: all others from the last router never arrived, and haven't run.
@@ -37,6 +39,7 @@ from funker.rpc.messages import (
     Ack,
     Call,
     Cancel,
+    Crashed,
     Error,
     Message,
     More,
@@ -64,6 +67,7 @@ from funker_runtime.replica_events import (
     Kill,
     Loaded,
     LoadFailed,
+    Note,
     PeerDisconnected,
     PoolDied,
     Raised,
@@ -71,6 +75,7 @@ from funker_runtime.replica_events import (
     Reconnect,
     RouterConnected,
     Send,
+    SharedProcessCrashed,
     Terminate,
     Tick,
 )
@@ -144,7 +149,7 @@ class Replica:
         self._load_by = now + settings.load_timeout
         self._failure = LoadFailed("", "")
         self._failed_until = 0.0
-        self._steady_at = 0.0
+        self._ready_at = 0.0
         slots = settings.slots or SHARED_SLOTS
         self._slots = [Slot(number, once=self._once, now=now) for number in range(slots)]
         # The running and held calls. In a closed replica, the last call stays until the process
@@ -209,7 +214,11 @@ class Replica:
                 self._fail(event, now)
             case LoadFailed():
                 self._on_pool_died(event, now)
+            case SharedProcessCrashed(how, uptime_s, count):
+                self._report_crash(how, uptime_s, count)
             case PoolDied():
+                if event.is_crash:
+                    self._on_idle_death(event, now - self._ready_at)
                 self._on_pool_died(_death_before_call(event), now)
             case Terminate(orphaned):
                 self._leaving_s = HOLD_S if orphaned else ROUTER_S
@@ -383,12 +392,12 @@ class Replica:
         used = self._once and self._stage is not State.BOOT
         if self._stage not in (State.BOOT, State.IDLE) or used or slot.has_worker:
             return
-        slot.note_worker()
+        slot.note_worker(now)
         if self._stage is State.BOOT:
             self._stage, self._residue = State.IDLE, loaded.residue
             if loaded.slots:
                 del self._slots[loaded.slots :]
-            self._steady_at = now + STEADY_S
+            self._ready_at = now
             if self._once and now < self._load_by - self._settings.load_timeout + SLOW_S:
                 self._health_check = ""
             self._announce(now)
@@ -506,11 +515,13 @@ class Replica:
 
     def _on_death(self, slot: Slot, death: Died, now: float) -> None:
         run, unused = slot.run, slot.worker is Worker.PARKED
+        if unused and self._settings.isolation != "none":  # a shared process reports by itself
+            self._on_idle_death(death, now - slot.parked_at)
         slot.note_death(now)
         self._note(slot)
         if self._once and (self._stage is State.BOOT or (self._stage is State.IDLE and unused)):
             # Idle workers die because of a background thread, or for lack of memory.
-            accident = death.killed or self._kept or now >= self._steady_at
+            accident = death.killed or self._kept or now >= self._ready_at + STEADY_S
             if self._stage is State.IDLE and accident:
                 self._status = 1
                 self._send_bye(now)
@@ -528,6 +539,29 @@ class Replica:
         elif slot.answered is not None:
             self._send_output(slot.answered, death.output_tail)
             slot.answered = None
+
+    def _on_idle_death(self, death: Died | PoolDied, uptime_s: float) -> None:
+        """Report the death of a process that ran no call."""
+        # A call in another slot may have used up the replica's memory.
+        has_calls = any(slot.worker in (Worker.BUSY, Worker.ENDING) for slot in self._slots)
+        self._report_crash(death.how, uptime_s, 0 if death.killed and has_calls else 1)
+
+    def _report_crash(self, how: str, uptime_s: float, count: int) -> None:
+        """Log a crash, and have the router count it unless `count` is 0."""
+        if self._stage is not State.IDLE or self._closed:
+            return
+        cause = "" if count else ", perhaps because of a call"
+        text = f"crash: the function's process {how} {uptime_s:.1f} s after it was ready{cause}"
+        self._actions.append(Note(text))
+        if count and self._router.is_up:
+            crashed = Crashed(
+                function=self._identity.function,
+                replica=self._identity.replica,
+                how=how,
+                uptime_ms=round(uptime_s * 1000),
+                count=count,
+            )
+            self._send(ROUTER, crashed)
 
     def _finish(self, run: Run, outcome: Result | Error, now: float) -> None:
         if isinstance(outcome, Error):

@@ -121,11 +121,26 @@ class Died(Event):
 
 
 class PoolDied(Event):
-    """There will be no more workers: the process that starts them is dead."""
+    """There will be no more workers: the process that starts them is dead.
+
+    `is_crash`: that process has ended by itself, or was killed from outside.
+    """
 
     how: str
     output_tail: str
     killed: bool = False
+    is_crash: bool = False
+
+
+class SharedProcessCrashed(Event):
+    """The process of `isolation: none` has ended unasked, `uptime_s` after it was ready.
+
+    `count`: how many crashes the router is to count. 0: a call may be the cause.
+    """
+
+    how: str
+    uptime_s: float
+    count: int
 
 
 class Terminate(Event):
@@ -190,8 +205,16 @@ class Reconnect(Record):
     """Drop the connection to the router, and connect again."""
 
 
+class Note(Record):
+    """Write a line to the replica's log."""
+
+    text: str
+
+
 class Exit(Record):
     status: int
 
 
-Action = Send | Start | AdmitAnswer | GiveBody | EndStreams | Release | Kill | Reconnect | Exit
+Action = (
+    Send | Start | AdmitAnswer | GiveBody | EndStreams | Release | Kill | Reconnect | Note | Exit
+)

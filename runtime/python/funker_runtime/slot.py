@@ -164,13 +164,15 @@ class Run:
 class Slot:
     """Room for one call at a time, with its worker."""
 
-    __slots__ = ("answered", "end_by", "is_late", "number", "once", "refill_by", "release_at",
-                 "run", "worker")  # fmt: skip
+    __slots__ = ("answered", "end_by", "is_late", "number", "once", "parked_at", "refill_by",
+                 "release_at", "run", "worker")  # fmt: skip
 
     def __init__(self, number: int, *, once: bool, now: float) -> None:
         self.number = number
         self.once = once
         self.worker = Worker.ABSENT
+        #: Since when the worker waits.
+        self.parked_at = now
         #: When the next worker is late.
         self.refill_by = NEVER if once else now + REFILL_S
         self.is_late = False
@@ -198,9 +200,10 @@ class Slot:
         """Whether the replica can exit without waiting for this slot."""
         return self.worker is Worker.ABSENT or (self.worker is Worker.PARKED and not self.once)
 
-    def note_worker(self) -> None:
+    def note_worker(self, now: float) -> None:
         """A worker waits, new or after the last call."""
         self.worker = Worker.PARKED
+        self.parked_at = now
         self.answered = None
         self.refill_by = self.end_by = NEVER
         self.is_late = False

@@ -199,6 +199,8 @@ def test_a_snapshot_has_functions_and_keys(watched: Watched) -> None:
                 "digest": "",
                 "created": 0.0,
                 "version": 3,
+                "updating": False,
+                "rolled_back": "",
                 "routed": True,
                 "problem": "slow",
                 "http": {"host": "shop.example.com"},

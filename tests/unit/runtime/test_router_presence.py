@@ -14,6 +14,7 @@ from funker.rpc.messages import (
     Bye,
     Call,
     Cancel,
+    Crashed,
     Error,
     Failed,
     Message,
@@ -515,9 +516,16 @@ def test_a_replica_killed_while_loading_reports_the_kill_and_exits_when_the_rout
     assert life.sees(Tick()) == [Exit(1)]
 
 
-def test_a_loaded_replica_sends_only_bye_after_a_kill() -> None:
-    told = Life().sees(Died("was killed by SIGKILL", "", killed=True))
-    assert told == [bye()]
+def test_a_loaded_replica_reports_the_crash_and_says_bye_after_a_kill() -> None:
+    _, *told = Life().sees(Died("was killed by SIGKILL", "", killed=True))
+    crashed = Crashed(function="add", replica="add.1", how="was killed by SIGKILL")
+    assert told == [Send(ROUTER, crashed), bye()]
+
+
+def test_the_error_of_a_router_that_does_not_know_crashes_is_ignored() -> None:
+    life = Life()
+    assert life.hears(Error(code="protocol_error", message="unknown kind b'CRASHED'")) == []
+    assert life.replica.state is State.IDLE
 
 
 def test_a_failed_replica_waits_as_long_as_the_router_says() -> None:
@@ -536,8 +544,7 @@ def test_without_a_router_a_failed_replica_waits_its_own_time() -> None:
 
 def test_an_idle_worker_that_dies_takes_the_readiness_back_first() -> None:
     actions = Life().sees(Died("exited with status 3", "bye"))
-    assert [type(a.message) for a in actions if isinstance(a, Send)] == [Bye, Failed]
-    assert actions[0] == bye()
+    assert [type(a.message) for a in actions if isinstance(a, Send)] == [Crashed, Bye, Failed]
 
 
 def visited() -> Life:

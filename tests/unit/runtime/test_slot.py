@@ -44,6 +44,7 @@ from funker_runtime.replica_events import (
     Kill,
     Loaded,
     LoadFailed,
+    Note,
     PeerDisconnected,
     PoolDied,
     Raised,
@@ -334,7 +335,7 @@ def test_a_call_that_waits_for_its_worker_may_end_without_it(
 
 def test_an_idle_worker_that_dies_is_replaced() -> None:
     life = Life(1)
-    assert life.sees(Died("was killed by SIGKILL", "")) == []
+    assert [type(action) for action in life.sees(Died("was killed by SIGKILL", ""))] == [Note]
     life.runs(ONE)
     assert life.sees(Loaded())[0] == Start(a_call(ONE), 0)
 

@@ -18,4 +18,5 @@ concurrent_calls        runs the calls: one by one, in threads, or in an event l
 output_by_call          tells which call printed what
 shared_process_starter  starts the process, and each successor
 process_replacement     decides when a successor takes over (pure)
+crash_attribution       decides whether a call has caused a crash of the process (pure)
 """

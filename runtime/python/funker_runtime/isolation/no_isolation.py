@@ -7,7 +7,8 @@ To the replica's state machine, each slot has a worker that waits, runs a call, 
 the process dies, exactly its calls have crashed, and the starter starts another process.
 `process_replacement` decides when to replace a living process. The successor takes over with the
 handler loaded, while running calls finish in the old process. An HTTP server needs its port, so the
-old one ends before the successor starts.
+old one ends before the successor starts. `crash_attribution` decides whether a call has caused a
+crash, and may pause the calls to find out.
 
 A stopped call is over for its caller after `STOP_S`, even if the handler continues. A process that
 doesn't confirm the stop counts as hanging, and so does a server that answers no other request. Such
@@ -33,6 +34,7 @@ from funker.rpc.messages import text_of_end
 from funker_runtime import linux
 from funker_runtime.isolation import worker_link
 from funker_runtime.isolation.concurrent_calls import STOP_SIGNAL
+from funker_runtime.isolation.crash_attribution import CrashAttribution
 from funker_runtime.isolation.process_replacement import Replacement
 from funker_runtime.isolation.shared_process import NEVER, RunningCall, SharedProcess
 from funker_runtime.isolation.shared_process_starter import END_S
@@ -51,6 +53,7 @@ from funker_runtime.replica_events import (
     Event,
     Loaded,
     PoolDied,
+    SharedProcessCrashed,
 )
 from funker_runtime.worker_output import TAIL, CallOutput, Output
 
@@ -94,6 +97,8 @@ class NoIsolation:
         self._is_draining = False
         self._drain_by = NEVER
         self._replaced_at = -NEVER
+        self._crashes = CrashAttribution()
+        self._is_paused = False
         #: The slots waiting for a call, and the slots without a process, as the replica knows them.
         self._waiting: set[int] = set()
         self._empty: set[int] = set()
@@ -144,7 +149,7 @@ class NoIsolation:
             process.output.begin(call.id)  # all output belongs to this call
         if slot in self._last:
             self._last[slot].is_given_up = True  # ignore what the previous call sends
-        self._last[slot] = process.calls[slot] = RunningCall(call.id)
+        self._last[slot] = process.calls[slot] = RunningCall(call.id, time.monotonic())
         process.count += 1
         process.send({"slot": slot, "call": worker_link.call_header(call)}, body)
         if process.count == self._replacement.max_calls:
@@ -264,6 +269,7 @@ class NoIsolation:
 
     def _on_end(self, process: SharedProcess, slot: int, happened: list[Event]) -> None:
         running = process.calls.pop(slot)
+        self._crashes.on_call_ended(running.started_at, time.monotonic())
         tail = self._tail(process, running)
         if self._slots == 1:
             process.output.clear()
@@ -284,7 +290,8 @@ class NoIsolation:
     def _fill(self, slot: int, happened: list[Event]) -> None:
         """Report a waiting worker if the current process takes calls."""
         current = self._current
-        if current is None or not current.takes_calls or self._is_draining or slot in current.calls:
+        is_held_back = self._is_draining or self._is_paused
+        if current is None or not current.takes_calls or is_held_back or slot in current.calls:
             self._empty.add(slot)
             return
         self._empty.discard(slot)
@@ -322,7 +329,9 @@ class NoIsolation:
                 for slot, running in process.calls.items():
                     if not running.is_given_up:
                         happened.append(Died("was killed", self._tail(process, running), slot))
-            happened.append(PoolDied("can't be started any more", self._own_output.tail()))
+            is_idle = not any(process.calls for process in self._processes.values())
+            tail = self._own_output.tail()
+            happened.append(PoolDied("can't be started any more", tail, is_crash=is_idle))
             return
         match json.loads(data):
             case {"started": int(pid)}:
@@ -365,11 +374,30 @@ class NoIsolation:
         if not self._slots:
             self._slots = slots
             self._empty = {*range(slots)}
+        self._crashes.on_loaded(process.loaded_at)
+        self._is_paused = False
+        self._follow_pause(process.loaded_at, happened)
         self._fill_all(happened)
         if before is not None and (before.is_done or before.is_hung):
             self._end(before)
         if self._replacement.looks_at_memory:
             self._due = min(self._due, process.loaded_at + LOOK_S)
+
+    def _follow_pause(self, now: float, happened: list[Event]) -> None:
+        """Begin or end the pause that `crash_attribution` has planned."""
+        crashes = self._crashes
+        if now >= crashes.pause_until:
+            crashes.on_survived(now)
+            self._is_paused = False
+            self._fill_all(happened)
+        elif now >= crashes.pause_from and not self._is_paused:
+            self._is_paused = True
+            self._log.note(
+                f"funker: calls wait for {crashes.pause_until - now:.1f} s, to find out whether "
+                "they cause the crashes\n"
+            )
+            self._leave_slots("is paused", happened)
+        self._due = min(self._due, crashes.pause_until if self._is_paused else crashes.pause_from)
 
     def _on_failed(
         self, process: SharedProcess, failure: dict[str, str], happened: list[Event]
@@ -388,6 +416,7 @@ class NoIsolation:
     def _end(self, process: SharedProcess) -> None:
         """End a process in order, or kill it soon if stopped calls still run."""
         if process.end_by == NEVER and process.status is None:
+            process.is_dismissed = True
             process.send({"end": True})
             process.end_by = time.monotonic() + (0 if process.calls else END_S)
             self._due = min(self._due, process.end_by)
@@ -401,6 +430,9 @@ class NoIsolation:
         if was_current := process is self._current:
             self._current = None
             self._leave_slots(how, happened)
+            if not (process.is_dismissed or process.is_hung):
+                count = self._crashes.on_crash(now, has_calls=bool(process.calls))
+                happened.append(SharedProcessCrashed(how, now - process.loaded_at, count))
         for slot, running in process.calls.items():
             if not running.is_given_up:
                 last = text_of_end(running.tail) + tail
@@ -449,6 +481,8 @@ class NoIsolation:
                 self._fill_all(happened)
         dues = (one.due() for one in self._processes.values())
         self._due = min(self._drain_by, *dues, NEVER)
+        if self._current is not None and not self._current.is_gone:
+            self._follow_pause(now, happened)
         if (current := self._current) is not None and not (self._is_starting or self._is_draining):
             self._replace(current, now, happened)
 

@@ -303,7 +303,7 @@ class ProcessIsolation:
         assert seat.output is not None
         seat.output_by = _NEVER
         how, tail = seat.how or "died", seat.output.tail()
-        happened.append(Died(how, tail, seat.number, process=seat.process))
+        happened.append(Died(how, tail, seat.number, seat.killed, seat.process))
         seat.process = {}
         if self._is_loading(seat) and not self._pool_died:
             self._pool_died = True  # the next workers would fail, too
@@ -332,7 +332,7 @@ class ProcessIsolation:
             happened.append(Loaded(seat.number, self._residue))
 
     def _end_of_all(self, why: str, happened: list[Event]) -> None:
-        happened.append(PoolDied(why, self._output.tail(), self._killed))
+        happened.append(PoolDied(why, self._output.tail(), self._killed, self._ended is not None))
         self._log.note(f"funker: the process that starts workers {why}\n")
 
     def _note_endings(self, ended: list[Source], happened: list[Event]) -> None:

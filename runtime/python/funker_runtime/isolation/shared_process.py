@@ -20,11 +20,13 @@ NEVER = float("inf")
 
 class RunningCall:
     __slots__ = (
-        "id", "is_answered", "is_given_up", "is_heard", "output", "stop_by", "stopped_at", "tail",
+        "id", "is_answered", "is_given_up", "is_heard", "output", "started_at", "stop_by",
+        "stopped_at", "tail",
     )  # fmt: skip
 
-    def __init__(self, id: str) -> None:
+    def __init__(self, id: str, started_at: float) -> None:
         self.id = id
+        self.started_at = started_at
         #: The output, if the process reports output by call, and the end of the output.
         self.output: CallOutput | None = None
         self.tail = b""
@@ -58,6 +60,8 @@ class SharedProcess:
         self.status: int | None = None
         #: `is_hung`: a stop is unconfirmed. `is_gone`: the process is dead, or can't send any more.
         self.is_hung = self.is_gone = False
+        #: Whether the front has told the process to end.
+        self.is_dismissed = False
         #: The deadline for loading the handler, or for an orderly end.
         self.end_by = NEVER
         #: Until when the front waits for the last output, of the process or of the only call.

@@ -60,6 +60,8 @@ def test_a_snapshot_has_names_and_reports() -> None:
     assert reports.at == 5.0
     told = {k: v for k, v in ADD.items() if k != "calls"}
     assert repeated(reports, "shop_add") == told | {
+        "updating": False,
+        "rolled_back": "",
         "names": ("add",),
         "policy": ADD["calls"],
         "version": 0,
@@ -82,6 +84,25 @@ def test_a_new_report_counts_as_a_change_apart_from_its_scaling() -> None:
     assert changed(shop_add=ADD) == ["web"]
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "is_redeployed"),
+    [
+        ({"version": 1}, {"version": 2}, True),
+        ({"image": "add:1"}, {"image": "add:2"}, True),
+        ({"updating": True}, {}, True),
+        ({}, {"updating": True}, False),
+        ({"wanted": 1}, {"wanted": 0}, False),
+    ],
+)
+def test_a_function_is_redeployed_with_a_new_version_and_at_the_end_of_its_rollout(
+    before: dict[str, object], after: dict[str, object], is_redeployed: bool
+) -> None:
+    reports = Reports()
+    reports.learn(a_body(add={"names": [], **before}), 1.0)
+    catalogue = reports.learn(a_body(add={"names": [], **after}), 2.0)
+    assert ("add" in catalogue.redeployed) is is_redeployed
+
+
 def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
     reports = Reports()
     reports.learn(a_body(add={"names": [], "colour": "blue"}), 1.0)
@@ -90,7 +111,7 @@ def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
     expected = {"wanted": 0, "running": 0, "image": "", "routed": True, "problem": "", "hint": ""}
     expected |= {"http": {}, "triggers": {}, "created": 0.0, "version": 0, "warned": False}
     expected |= {"sleeps": False}
-    expected |= {"digest": ""}
+    expected |= {"digest": "", "updating": False, "rolled_back": ""}
     expected |= {"names": (), "policy": policy, "scaling": None}
     assert repeated(reports, "add") == expected
 

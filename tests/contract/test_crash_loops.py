@@ -1,0 +1,236 @@
+"""Crashes after readiness: logged, counted, shown as a crash loop, and rolled back."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from funker.cli import function_status
+from funker.deploy import open_source, prepared
+from funker.rpc.errors import CallError, FunctionCrashed, FunctionTimeout
+from funker.rpc.status import FunctionStatus, RouterStatus
+from funker.spec import FunctionConfig
+from funker.spec.settings_as_written import settled
+from funker.spec.version_history import NoVersion, rollback_target
+from tests.effort import in_release
+from tests.waiting import until
+
+#: With CRASH, each process exits 2 s after its start. CRASH=replica kills the whole replica.
+_TIMER = """
+import os, signal, threading, time
+
+def crash():
+    if os.environ["CRASH"] == "replica":
+        with open(f"/proc/{os.getppid()}/stat") as starter:
+            front = int(starter.read().rpartition(")")[2].split()[1])
+        os.kill(front, signal.SIGKILL)
+        time.sleep(60)
+    os._exit(7)
+
+if os.environ.get("CRASH"):
+    threading.Timer(2, crash).start()
+if os.path.exists(os.environ.get("BLOCKER", "")):
+    raise OSError("the database is gone")
+"""
+_HANDLER = """
+def handle(seconds=0, exit=None):
+    time.sleep(seconds)
+    if exit is not None:
+        os._exit(exit)
+    return "hello"
+"""
+_SERVER = """
+from wsgiref.simple_server import make_server
+
+def app(environ, start_response):
+    environ["wsgi.input"].read(int(environ["CONTENT_LENGTH"] or 0))
+    time.sleep(0.1)
+    start_response("200 OK", [("content-type", "application/json")])
+    return [b'"hello"']
+
+make_server("", int(os.environ["PORT"]), app).serve_forever()
+"""
+_JAVASCRIPT = """
+if (process.env.CRASH) setTimeout(() => process.exit(7), 2000);
+export function handle() { return "hello"; }
+"""
+#: By kind of function: its file, the file's content, and its settings.
+SOURCES: dict[str, tuple[str, str, dict[str, Any]]] = {
+    "python": ("handler.py", _TIMER + _HANDLER, {}),
+    "server": ("app.py", _TIMER + _SERVER, {"command": "python3 app.py", "port": 8000}),
+    "javascript": ("handler.mjs", _JAVASCRIPT, {}),
+}
+
+
+class App:
+    """A function that is deployed in several versions."""
+
+    def __init__(self, platform: Any, directory: Path, kind: str, **settings: Any) -> None:
+        file, code, own = SOURCES[kind]
+        (directory / file).write_text(code)
+        self.platform, self.backend, self.name = platform, platform.backend, platform.name(kind)
+        self.call = platform.function(self.name)
+        origin = {"source": str(directory), "base": os.environ.get("FUNKER_BASE")}
+        config = FunctionConfig(name=self.name, **origin, **settled(own | settings))
+        self._spec = prepared(config, open_source(config), self.backend)
+
+    def deploy(self, **env: str) -> None:
+        self.backend.deploy(self._spec.changed(env=env))
+
+    def status(self) -> FunctionStatus:
+        return RouterStatus.from_json(self.platform.controller.query("status")).functions[self.name]
+
+    def listed(self) -> str:
+        """Return the column STATUS of `funker ls`."""
+        status = RouterStatus.from_json(self.platform.controller.query("status"))
+        return function_status.of([self.backend.find(self.name)], status)[0].words()
+
+    def log(self) -> str:
+        return "\n".join(line.text for line in self.backend.logs(self.name))
+
+    def until_rolled_back(self) -> None:
+        until(lambda: "Rolled back" in self.listed(), "the rollback")
+        until(lambda: not self.backend.find(self.name).updating, "the end of the rollback")
+
+
+@pytest.fixture
+def app(platform: Any, tmp_path: Path) -> Iterator[Callable[..., App]]:
+    """Makes an `App`, and removes its function afterwards."""
+    with contextlib.ExitStack() as cleanup:
+
+        def make(kind: str, **settings: Any) -> App:
+            made = App(platform, tmp_path, kind, **settings)
+            cleanup.callback(platform.backend.remove, made.name)
+            return made
+
+        yield make
+
+
+@contextlib.contextmanager
+def steady_load(app: App, background: Callable[..., Future[Any]], callers: int) -> Iterator[None]:
+    """Keep calls running at all times, so that each crash hits one."""
+    stop = threading.Event()
+
+    def call() -> None:
+        while not stop.is_set():
+            with contextlib.suppress(CallError):
+                app.call(seconds=0.1)
+
+    calling = [background(call) for _ in range(callers)]
+    try:
+        yield
+    finally:
+        stop.set()
+        for future in calling:
+            future.result()
+
+
+@pytest.mark.parametrize(
+    ("kind", "settings", "callers"),
+    [
+        ("server", {}, 2),
+        in_release("server", {}, 0),
+        in_release("server", {"scale": {"min": 0}}, 0),
+        in_release("server", {"isolation": "container"}, 0),
+        pytest.param("python", {"isolation": "container"}, 0, marks=pytest.mark.mostly_shared),
+        in_release("python", {"isolation": "process"}, 0),
+        in_release("python", {"isolation": "process"}, 2),
+        in_release("python", {"isolation": "none"}, 0),
+        in_release("python", {"isolation": "none"}, 2),
+        in_release("javascript", {"isolation": "container"}, 0),
+        in_release("javascript", {"isolation": "process"}, 0),
+        in_release("javascript", {"isolation": "none"}, 0),
+    ],
+    ids=str,
+)
+def test_a_version_that_crash_loops_is_rolled_back(
+    app: Callable[..., App],
+    background: Callable[..., Future[Any]],
+    kind: str,
+    settings: dict[str, Any],
+    callers: int,
+) -> None:
+    function = app(kind, **settings)
+    function.deploy()
+    with steady_load(function, background, callers):
+        function.deploy(CRASH="1")
+        function.until_rolled_back()
+    assert "from version 2 to 1: crash loop: the process exited with status 7" in function.listed()
+    assert function.backend.deployed()[function.name].env == {}
+    assert function.call() == "hello"
+    assert function.status().crashes >= 3
+    with pytest.raises(NoVersion):  # the abandoned version is no target
+        rollback_target(function.name, function.backend.versions(function.name))
+
+
+@pytest.mark.mostly_shared
+def test_without_a_watch_period_the_crash_loop_shows_in_every_look(app: Callable[..., App]) -> None:
+    function = app("python", isolation="none", watch="off")
+    function.deploy()
+    function.deploy(CRASH="1")
+    crashes = until(lambda: function.status().crash_loop, "a crash loop").crashes
+
+    def has_crashed_twice_more() -> bool:
+        assert function.listed() == "In a crash loop: the process exited with status 7"
+        loop = function.status().crash_loop
+        return loop is not None and loop.crashes >= crashes + 2
+
+    until(has_crashed_twice_more)
+    assert function.log().count("crash: the function's process exited with status 7") >= 3
+    function.deploy()
+    until(lambda: function.listed() == "ok", "the end of the crash loop", within=25)
+
+
+@pytest.mark.parametrize(
+    "isolation",
+    [
+        pytest.param("none", marks=pytest.mark.mostly_shared),
+        in_release("process"),
+        in_release("container"),
+    ],
+)
+def test_crashes_that_calls_cause_do_not_count(app: Callable[..., App], isolation: str) -> None:
+    function = app("python", isolation=isolation, timeout=0.5)
+    function.deploy()
+    function.deploy(VERSION="2")
+    for status in (1, 1, 1, 0, 1):
+        assert function.call() == "hello"
+        with pytest.raises(FunctionCrashed):
+            function.call(exit=status)
+    with pytest.raises(FunctionTimeout):
+        function.call(seconds=60)
+    assert function.call() == "hello"
+    assert function.status().crashes == 0
+
+
+@pytest.mark.release
+def test_a_version_whose_whole_replica_dies_is_rolled_back(app: Callable[..., App]) -> None:
+    function = app("python", isolation="none")
+    function.deploy()
+    function.deploy(CRASH="replica")
+    function.until_rolled_back()
+    assert "crash loop: the process was killed with its replica" in function.listed()
+
+
+@pytest.mark.release
+def test_a_version_that_stops_loading_is_rolled_back(
+    platform: Any, app: Callable[..., App], tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    if platform.backend.name != "local":
+        pytest.skip("replicas don't see this machine's files")
+    blocker = tmp_path_factory.mktemp("blocker") / "file"
+    function = app("python", isolation="container", replicas=1)
+    function.deploy()
+    function.deploy(BLOCKER=str(blocker))
+    blocker.touch()
+    function.call()  # uses up the replica
+    function.until_rolled_back()
+    assert "its handler can't be loaded: OSError: the database is gone" in function.listed()
+    assert function.call() == "hello"
