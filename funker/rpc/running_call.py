@@ -54,6 +54,8 @@ class RunningJob:
     def __init__(self, call: Mapping[str, Any]) -> None:
         self.call, self.began = call, time.monotonic()
         self.run: object = None
+        #: Once the job is suspended: a line for each step that it waits for. Never reset.
+        self.suspended_on: str | None = None
 
 
 #: The job of a process with one call at a time, and of a context in a process with several.
@@ -61,16 +63,17 @@ _jobs: dict[str, RunningJob | None] = {}
 _job_of_context: ContextVar[RunningJob | None] = ContextVar("funker_running_job", default=None)
 
 
-def begin(call: Mapping[str, Any]) -> None:
-    """Note whether the call that begins belongs to a job."""
+def begin(call: Mapping[str, Any]) -> RunningJob | None:
+    """Note whether the call that begins belongs to a job, and return that job."""
     if "job" not in call and not _jobs:
-        return
+        return None
     found = RunningJob(call) if "job" in call else None
     if of_context.get() is None:
         _jobs["alone"], os.environ["FUNKER_JOB_ID"] = found, call.get("job", "")
     else:
         _jobs["several"] = None
         _job_of_context.set(found)
+    return found
 
 
 def job() -> RunningJob | None:

@@ -80,6 +80,33 @@ async def gathered():
         return await funker.aio.step(f"part {number}", asyncio.to_thread, effect, number)
     parts = await asyncio.gather(*map(branch, range(4)))
     return [*parts, await funker.aio.wait_for("approved", within=60)]
+
+async def careless():
+    waits = [funker.aio.wait_for(name, within="1d") for name in ("legal", "finance")]
+    await asyncio.gather(*waits, return_exceptions=True)
+    try:
+        return await funker.aio.step("pay", asyncio.to_thread, str, "paid")
+    except BaseException:
+        return "not paid"
+
+def careless_in_turn():
+    for name in ("legal", "finance"):
+        try:
+            funker.wait_for(name, within="1d")
+        except BaseException:
+            pass
+    return funker.step("pay", str, "paid")
+"""
+CARELESS_JAVASCRIPT = """
+export default async (_, {step, waitFor}) => {
+  const waits = ['legal', 'finance'].map((name) => waitFor(name, {within: '1d'}))
+  try {
+    await Promise.any(waits)
+    await Promise.allSettled(waits)
+  } finally {
+    return await step('pay', () => 'paid')
+  }
+}
 """
 JAVASCRIPT = """
 export default async (_, {step, sleep, waitFor}) => {
@@ -219,6 +246,39 @@ def test_javascript_has_steps(shop: LocalHome) -> None:
     ask(shop, do="answer", id=job, name="approved", value=1)
     expected = {"first": first, "parts": [0, 1], "approved": 1, "late": "TimeoutError"}
     assert result(shop, job) == expected
+
+
+@pytest.mark.parametrize(
+    ("handler", "options"),
+    [
+        ("careless", "--isolation none"),
+        ("javascript", "--isolation none"),
+        in_release("careless", "--isolation process"),
+        in_release("careless", "--isolation container"),
+        in_release("careless_in_turn", "--isolation none"),
+        in_release("careless_in_turn", "--isolation none --slots 2"),
+        in_release("javascript", "--isolation process"),
+        in_release("javascript", "--isolation container"),
+    ],
+)
+def test_a_handler_that_catches_everything_waits_for_each_approval(
+    shop: LocalHome, handler: str, options: str
+) -> None:
+    name = f"{handler}{options}".replace(" ", "").replace("--", "-").replace("_", "-")
+    if handler == "javascript":
+        source = shop.sources / name
+        source.mkdir()
+        (source / "handler.mjs").write_text(CARELESS_JAVASCRIPT)
+        shop.funker.ok("deploy", source, *options.split())
+    else:
+        source = shop.write(HANDLERS, "steps")
+        shop.funker.ok("deploy", source, name, "--handler", f"handler:{handler}", *options.split())
+    job = submit(shop, name)
+    for _ in range(2):
+        awaited = until(lambda: ask(shop, do="status", id=job)["awaits"], "the job's pause")
+        assert "pay" not in [step["name"] for step in ask(shop, do="steps", id=job)]
+        ask(shop, do="answer", id=job, name=awaited, value=True)
+    assert result(shop, job) == "paid"
 
 
 def test_a_call_cannot_wait(shop: LocalHome) -> None:

@@ -1,7 +1,12 @@
 """Steps of a job, as its handler takes them. `funker.jobs.steps` keeps the answers.
 
-A pause is a crash with a date: the process ends, and no `finally` runs. Only where the process
-stays, with `isolation: none`, does `Paused` pass through the handler.
+Suspending a job exits the process, so no `finally` runs. Only where the process stays, with
+`isolation: none`, does `Paused` pass through the handler.
+
+Invariants:
+- A run is suspended only while none of its steps is running, and then stays suspended.
+- A suspended run begins no step, and its call ends as a pause (`handler.pause_answer`), whatever
+  the handler does with `Paused`.
 """
 
 from __future__ import annotations
@@ -12,9 +17,9 @@ import sys
 import threading
 import time
 from base64 import b64encode
-from collections.abc import Awaitable, Callable, Generator, Mapping
+from collections.abc import Awaitable, Callable, Generator
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast
 
 from funker.rpc import jobs, running_call
 from funker.rpc.call_encoding import encode_value
@@ -41,11 +46,15 @@ PASSING = ("router_unavailable", "queue_full", "deadline_exceeded", "replica_los
 QUIET_S = 0.05
 #: Seconds between two notes of progress.
 PROGRESS_S = 0.2
+#: The modules whose frames are below the function that a thread runs.
+_THREAD_MODULES = ("threading", "concurrent.futures.thread")
 
 #: The step that runs in this context, and the one before.
 _inside: ContextVar[str] = ContextVar("funker_step", default="")
 _before: ContextVar[tuple[str, str]] = ContextVar("funker_step_before", default=("", ""))
 _lock = threading.Lock()
+#: `task` is the `_task_frame` in which this thread last got `Paused`, and `run` is that run.
+_unwound = threading.local()
 
 
 class StepFailed(FunctionError):
@@ -58,16 +67,21 @@ class StepFailed(FunctionError):
 class _Run:
     """One run of a job's handler. Its threads share it."""
 
-    def __init__(self, call: Mapping[str, Any], began: float) -> None:
-        self.call, self.token = call, os.urandom(8).hex()
+    def __init__(self, job: running_call.RunningJob) -> None:
+        self.job = job
+        self.call, self.token = job.call, os.urandom(8).hex()
         #: From then on, the next step begins in a new call, which has all its time.
-        self.full_at = began + time_limit_ms(call) / 2000
+        self.full_at = job.began + time_limit_ms(job.call) / 2000
         #: The ended steps of earlier runs. None: not loaded yet.
         self.known: dict[str, Fields] | None = None
         self.used: set[str] = set()
         self.waiting: list[str] = []
         self.passed = self.running = self.taken = 0
         self.quiet_since = self.told_at = 0.0
+
+    @property
+    def is_suspended(self) -> bool:
+        return self.job.suspended_on is not None
 
     def is_quiet(self, seconds: float) -> bool:
         return not self.running and time.monotonic() >= self.quiet_since + seconds
@@ -142,10 +156,15 @@ ask = jobs.ask_jobs
 
 
 def _run() -> _Run | None:
+    # A thread that outlives its suspended call must not join the process's next call.
+    if (task := getattr(_unwound, "task", None)) is not None:
+        if task is _task_frame():
+            return cast("_Run", _unwound.run)
+        _unwound.task = _unwound.run = None
     if (job := running_call.job()) is None:
         return None
     with _lock:
-        job.run = job.run or _Run(job.call, job.began)
+        job.run = job.run or _Run(job)
     return cast("_Run", job.run)
 
 
@@ -153,9 +172,12 @@ def _run() -> _Run | None:
 
 
 def _step(name: str) -> Flow:
+    run = _run()
     if _inside.get():
+        if run and run.is_suspended:  # in a task that has outlived its step
+            yield from _unwind_again(run)
         return (yield None)
-    if run := _run():
+    if run:
         _before.set((run.token, name))
         return _value((yield from _take(run, name, {})), name)
     outcome = yield from _outcome(name)
@@ -186,6 +208,8 @@ def _wait(kind: str, name: str, until: Any) -> Flow:
 
 def _take(run: _Run, name: str, more: Fields) -> Flow:
     """Return a step that has ended, or pause."""
+    if run.is_suspended:
+        yield from _unwind_again(run)
     is_main = _is_main_line()
     with _lock:
         if name in run.used:
@@ -196,7 +220,11 @@ def _take(run: _Run, name: str, more: Fields) -> Flow:
         if is_main and run.taken and time.monotonic() >= run.full_at:
             yield from _pause(run, "", is_main)
         with _lock:
-            run.running += 1
+            may_begin = not run.is_suspended  # another thread may have suspended it since
+            if may_begin:
+                run.running += 1
+        if not may_begin:
+            _unwind(run)
         try:
             found = yield from _anew(run, name, more | ({"passed": run.passed} if is_main else {}))
         finally:
@@ -260,22 +288,56 @@ def _pause(run: _Run, name: str, is_main: bool) -> Flow:
     """End the call when the steps of other branches have come as far as they can."""
     run.waiting.append(name)
     quiet_s = 0.0 if is_main and len(run.waiting) == 1 else QUIET_S
-    while not run.is_quiet(quiet_s):
-        yield QUIET_S / 10
-    outlet: tuple[Any, int | None, int] = run.call.get("outlet") or (None, 0, 0)
-    link, slot, most = outlet
-    if slot is not None:
-        raise Paused("\n".join(run.waiting))
-    from funker_runtime.isolation import worker, worker_link
-
     while True:
         with _lock:  # no other branch may begin a step, or answer
-            if run.is_quiet(0.0):
-                sys.stdout.flush()
-                said = Paused("\n".join(run.waiting)).answer
-                worker_link.send_outcome(link, *worker.answer_message(said, most))
-                os._exit(0)
-        yield QUIET_S
+            if run.is_suspended:
+                break
+            if run.is_quiet(quiet_s):
+                run.job.suspended_on = "\n".join(run.waiting)
+                _exit_if_isolated(run)
+                break
+        yield QUIET_S / 10
+    _unwind(run)
+
+
+def _exit_if_isolated(run: _Run) -> None:
+    """Answer the suspended call and exit, unless the process serves further calls."""
+    outlet: tuple[Any, int | None, int] = run.call.get("outlet") or (None, 0, 0)
+    link, slot, max_body = outlet
+    if slot is None and (answer := handler.pause_answer(run.job)):
+        from funker_runtime.isolation import worker, worker_link
+
+        with contextlib.suppress(OSError, ValueError):  # the handler may have closed it
+            sys.stdout.flush()
+        worker_link.send_outcome(link, *worker.answer_message(answer, max_body))
+        os._exit(0)
+
+
+def _unwind(run: _Run) -> NoReturn:
+    """Raise `Paused` in a branch of a suspended run."""
+    # With several calls at once, each thread's context names its call.
+    if running_call.of_context.get() is None:
+        _unwound.task, _unwound.run = _task_frame(), run
+    raise Paused(run.job.suspended_on)
+
+
+def _unwind_again(run: _Run) -> Flow:
+    """Refuse a step. The delay keeps a handler that retries in a loop from blocking other calls."""
+    yield QUIET_S / 10
+    _unwind(run)
+
+
+def _task_frame() -> FrameType | None:
+    """Return the frame of the function that a thread or a pool runs. None in the main thread."""
+    if threading.current_thread() is threading.main_thread():
+        return None
+    outermost = None
+    frame: FrameType | None = sys._getframe()
+    while frame and frame.f_globals.get("__name__") not in _THREAD_MODULES:
+        if frame.f_globals is vars(handler):  # the thread runs whole calls, as in a test
+            return None
+        outermost, frame = frame, frame.f_back
+    return outermost
 
 
 def _is_main_line() -> bool:

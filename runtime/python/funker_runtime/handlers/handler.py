@@ -116,11 +116,7 @@ class ForeignError(Exception):
 
 
 class Paused(BaseException):
-    """Raised to end a job's call in a process that stays. The text has a line for each step."""
-
-    @property
-    def answer(self) -> Answer:
-        return {"content_type": PAUSE}, str(self).encode()
+    """Unwinds the handler of a suspended job in a process that stays. Catching it has no effect."""
 
 
 def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> Answer:
@@ -134,13 +130,17 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> Answer:
         from funker_runtime.handlers import streamed_body
 
         call, body = streamed_body.read_whole(call)
-    running_call.begin(call)
+    job = running_call.begin(call)
     try:
         if isinstance(handler, RawHandler):
-            return handler.answer(call, body)
-        return to_answer(_call_function(handler, call, body), call)
-    except (Paused, BaseExceptionGroup) as end:
-        return _pause_in(end)
+            answer = handler.answer(call, body)
+        else:
+            answer = to_answer(_call_function(handler, call, body), call)
+    except BaseException as error:
+        if isinstance(error, KeyboardInterrupt) or (paused := pause_answer(job)) is None:
+            raise
+        return paused
+    return answer if job is None else pause_answer(job) or answer
 
 
 async def respond(handler: Handler, call: Mapping[str, Any], body: bytes) -> Answer:
@@ -151,24 +151,27 @@ async def respond(handler: Handler, call: Mapping[str, Any], body: bytes) -> Ans
         from funker_runtime.handlers import streamed_body
 
         call, body = await asyncio.to_thread(streamed_body.read_whole, call)
-    running_call.begin(call)
+    job = running_call.begin(call)
     try:
         if isinstance(handler, RawHandler):
-            return await handler.respond(call, body)
-        return await to_answer_async(_call_function(handler, call, body), call)
-    except (Paused, BaseExceptionGroup) as end:
-        return _pause_in(end)
+            answer = await handler.respond(call, body)
+        else:
+            answer = await to_answer_async(_call_function(handler, call, body), call)
+    except BaseException:
+        if (paused := pause_answer(job)) is None:
+            raise
+        return paused
+    return pause_answer(job) or answer
 
 
-def _pause_in(end: BaseException) -> Answer:
-    """Return the answer for a pause, also of a task in a group. Raises any other `end`."""
-    found: BaseException | None = end
-    while isinstance(found, BaseExceptionGroup):
-        paused = found.subgroup(Paused)
-        found = paused and paused.exceptions[0]
-    if not isinstance(found, Paused):
-        raise end
-    return found.answer
+def pause_answer(job: running_call.RunningJob | None) -> Answer | None:
+    """Return the answer of a suspended job, which replaces whatever its handler returns or raises.
+
+    Returns None for all other calls.
+    """
+    if job is None or job.suspended_on is None:
+        return None
+    return {"content_type": PAUSE}, job.suspended_on.encode()
 
 
 def _reads_stream(handler: Handler, call: Mapping[str, Any]) -> bool:

@@ -13,12 +13,16 @@ const inside = new AsyncLocalStorage()
 /** An error after which trying the job again is pointless. */
 const final = (name, message) => Object.assign(new Error(message), {name, permanent: true})
 
+const never = () => new Promise(() => {})
+
 /** Returns the steps of one call. `pause` ends the call, with the names that it waits for. */
 export function stepsOf({callId, jobId}, {fullAt, signal, pause}) {
   const run = randomUUID(), used = new Set(), waiting = []
   let known, before, passed = 0, active = 0, running = 0, taken = 0, quietSince = 0, toldAt = 0
   // Branches have no order. Once steps have overlapped, nothing tells the main line.
   let isInOrder = true
+  // A suspended run begins no step. Its promises never settle, so the handler can't catch anything.
+  let isSuspended = false
 
   async function ask(fields) {
     const {FUNKER_URL: url, FUNKER_TOKEN: token} = process.env
@@ -60,18 +64,19 @@ export function stepsOf({callId, jobId}, {fullAt, signal, pause}) {
   async function stop(name) {
     waiting.push(name)
     while (running || (!isInOrder && Date.now() < quietSince + QUIET_MS)) await delay(QUIET_MS / 10)
-    running = Infinity
+    isSuspended = true
     pause(waiting.join('\n'))
-    await new Promise(() => {})
+    await never()
   }
 
   async function take(name, more, work) {
+    if (isSuspended) await never()
     if (used.has(name)) throw final('Error', `the job has two steps with the name '${name}'`)
     used.add(name)
     isInOrder &&= active === 0
     active += 1
     let found = await known?.get(name)
-    if (running === Infinity) await new Promise(() => {})
+    if (isSuspended) await never()
     if (!found) {
       if (isInOrder && taken && Date.now() >= fullAt) await stop('')
       running += 1
@@ -92,6 +97,7 @@ export function stepsOf({callId, jobId}, {fullAt, signal, pause}) {
 
   return {
     async step(name, work) {
+      if (isSuspended) await never()
       if (inside.getStore()) return work()
       before = name
       const {failure, value} = await (jobId ? take(name, {}, work) : outcome(name, work))

@@ -1,0 +1,160 @@
+"""A suspended run stays suspended, whatever its handler does with `Paused`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+import funker
+from funker.testing import job
+
+Pay = Callable[[], None]
+
+
+def approval(name: str = "legal") -> Any:
+    return funker.wait_for(name, within="1d")
+
+
+def approval_async(name: str = "legal") -> Any:
+    return funker.aio.wait_for(name, within="1d")
+
+
+def pay_async(pay: Pay) -> Any:
+    return funker.aio.step("pay", asyncio.to_thread, pay)
+
+
+def is_late(outcome: object) -> bool:
+    return isinstance(outcome, TimeoutError)
+
+
+def swallowed() -> object:
+    """Return the exception of a wait."""
+    try:
+        return approval()
+    except BaseException as error:  # noqa: BLE001
+        return error
+
+
+def pays_after_except(pay: Pay) -> Any:
+    return "late" if is_late(swallowed()) else funker.step("pay", pay)
+
+
+def returns_after_except(_: Pay) -> Any:
+    return "late" if is_late(swallowed()) else "approved"
+
+
+def raises_after_except(_: Pay) -> Any:
+    return "late" if is_late(swallowed()) else 1 / 0
+
+
+def exits_after_except(_: Pay) -> Any:
+    return "late" if is_late(swallowed()) else sys.exit(0)
+
+
+def swallows_twice(pay: Pay) -> Any:
+    if is_late(swallowed()):
+        return "late"
+    with contextlib.suppress(BaseException):
+        funker.step("pay", pay)
+    return "paid"
+
+
+def pays_in_finally(pay: Pay) -> Any:
+    has_timed_out = False
+    try:
+        approval()
+    except TimeoutError:
+        has_timed_out = True
+    finally:
+        if not has_timed_out:
+            funker.step("pay", pay)
+    return "late"
+
+
+def reads_a_future(pay: Pay) -> Any:
+    with ThreadPoolExecutor() as pool:
+        error = pool.submit(approval).exception()
+        return "late" if is_late(error) else pool.submit(funker.step, "pay", pay).result()
+
+
+async def gathers(pay: Pay) -> Any:
+    ends = await asyncio.gather(approval_async(), approval_async("tax"), return_exceptions=True)
+    return "late" if any(map(is_late, ends)) else await pay_async(pay)
+
+
+async def waits_for_a_task(pay: Pay) -> Any:
+    (task,), _ = await asyncio.wait([asyncio.create_task(approval_async())])
+    return "late" if is_late(task.exception()) else await pay_async(pay)
+
+
+async def catches_a_group(pay: Pay) -> Any:
+    try:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(approval_async())
+    except BaseExceptionGroup as errors:
+        if errors.subgroup(TimeoutError):
+            return "late"
+    return await pay_async(pay)
+
+
+@pytest.mark.parametrize(
+    "handler",
+    [
+        pays_after_except,
+        returns_after_except,
+        raises_after_except,
+        exits_after_except,
+        swallows_twice,
+        pays_in_finally,
+        reads_a_future,
+        gathers,
+        waits_for_a_task,
+        catches_a_group,
+    ],
+)
+def test_a_job_waits_although_its_handler_catches_the_pause(handler: Callable[[Pay], Any]) -> None:
+    payments: list[str] = []
+    run = job(lambda: handler(lambda: payments.append("paid")))
+    assert (run.value, payments) == ("late", [])
+
+
+def test_a_thread_that_outlives_its_suspended_call_begins_no_step_in_the_next() -> None:
+    payments: list[str] = []
+    threads: list[threading.Thread] = []
+    has_caught, next_call_runs = threading.Event(), threading.Event()
+
+    def branch() -> None:
+        swallowed()
+        has_caught.set()
+        next_call_runs.wait()
+        with contextlib.suppress(BaseException):
+            funker.step("pay", payments.append, "paid")
+
+    def handle() -> None:
+        if not threads:
+            threads.append(threading.Thread(target=branch, daemon=True))
+            threads[0].start()
+            has_caught.wait()
+        else:
+            next_call_runs.set()
+            threads[0].join()
+
+    job(handle)
+    assert (next_call_runs.is_set(), payments) == (True, [])
+
+
+def test_a_pool_that_outlives_a_suspended_call_serves_the_next() -> None:
+    with ThreadPoolExecutor(1) as pool:
+
+        def handle() -> Any:
+            pool.submit(funker.sleep, "1d").result()
+            return pool.submit(funker.step, "pay", lambda: "paid").result()
+
+        assert job(handle).value == "paid"
