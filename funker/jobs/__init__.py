@@ -6,6 +6,7 @@ step_requests       its requests about steps
 steps               what a job has done: steps, sleeps and waits, with their answers
 fair_shares         lets only a few jobs of one customer run at a time
 async_functions     answers `funker.async`, which serves `/async-function/`
+anonymous_jobs      what an idempotency key proves in a request without a token
 runner              makes the calls of jobs that are due
 stopped_work        notices jobs and schedules that don't run, and a store that fails
 job_retries         decides after a call whether the job is done, retried or dead (pure)

@@ -6,7 +6,7 @@
     DELETE /ID                cancels the job
 
 Anyone may submit requests to public functions. A job submitted with a token is visible only with
-this token, other jobs to anyone who knows the id.
+this token, other jobs to anyone who knows the id. Only with a token can ID be an idempotency key.
 """
 
 from __future__ import annotations
@@ -96,8 +96,9 @@ class AsyncFunctions:
         id = await self._jobs.submit(job)
         # The caller's own name for the request, or else the job's id.
         label = request_headers.get("x-call-id", call.id)
-        headers = {"x-call-id": id if label == call.id else label}
-        return http_answer(202, b"", TEXT, location=f"/async-function/{id}", **headers)
+        headers = {"location": f"/async-function/{id}"} if id else {}
+        headers["x-call-id"] = id if id and label == call.id else label
+        return http_answer(202, b"", TEXT, **headers)
 
     async def _make_room(self, size: int) -> None:
         """Raises `QueueFull`."""

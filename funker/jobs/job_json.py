@@ -8,6 +8,7 @@ from base64 import b64encode
 from collections.abc import Container, Iterable
 from typing import Any
 
+from funker.jobs.anonymous_jobs import given_key
 from funker.jobs.store import FINAL, Ended, Job, State
 from funker.rpc.messages import JSON, Error, Result, media_type
 from funker.spec.values import date_and_time, rfc3339
@@ -34,7 +35,7 @@ def describe(job: Job, stopped: Container[str] = ()) -> dict[str, Any]:
         "started_at": time_text(job.started_at),
         "ended_at": time_text(job.ended_at),
         "error": f"{error['code']}: {error['message']}" if error else "",
-        "idempotency_key": job.idempotency_key or "",
+        "idempotency_key": given_key(job),
         "share": job.share,
         "awaits": job.awaits if job.state == State.WAITING else "",
         "progress": json.loads(job.progress) if job.progress else None,

@@ -18,7 +18,7 @@ from typing import Annotated, Any
 
 from pydantic import AwareDatetime, Base64Bytes, BeforeValidator, Field
 
-from funker.jobs import callbacks, job_json, job_retries, job_search
+from funker.jobs import anonymous_jobs, callbacks, job_json, job_retries, job_search
 from funker.jobs.call_history import CallHistory
 from funker.jobs.call_history_store import HistoryQuery
 from funker.jobs.callback_urls import MAX_URL, AllowedHosts
@@ -30,7 +30,7 @@ from funker.jobs.triggers import TriggeredJobs
 from funker.rpc.call_encoding import encode_value
 from funker.rpc.caller_settings import max_body
 from funker.rpc.errors import FunkerError, PayloadTooLarge
-from funker.rpc.key_permissions import CONTROL, FLEET, covers, is_reserved
+from funker.rpc.key_permissions import ANYBODY, CONTROL, FLEET, covers, is_reserved
 from funker.rpc.messages import JSON, Call
 from funker.rpc.status import CallRecord
 from funker.spec.request import Request, read_request
@@ -84,6 +84,7 @@ class Jobs:
     async def submit(self, job: NewJob, service: str = "") -> str:
         """Store a job and return its id, or the id of an existing identical job.
 
+        Returns "" if the existing job is another anonymous client's (see `anonymous_jobs`).
         Functions are stored by their full names. `service` is the caller's own service. Raises
         `SpecError`, `KeyReused`, `PayloadTooLarge`, or errors of the store.
         """
@@ -107,13 +108,15 @@ class Jobs:
 
         def add(store: Store) -> tuple[str, list[str]]:
             replaced = store.replaced_by(job)
-            (id,) = store.add([job], time.time())
-            if id != job.id and (known := store.get(id)) and known.body != job.body:
+            (id,) = store.add([anonymous_jobs.with_own_key(store, job)], time.time())
+            if id == job.id:
+                return id, replaced
+            if (known := store.get(id)) and known.body != job.body:
                 raise KeyReused(
                     f"the idempotency key {job.idempotency_key!r} was used for another input",
                     hint="Use a new key for a new input.",
                 )
-            return id, replaced if id == job.id else []
+            return id if not known or anonymous_jobs.may_learn_id(known, job) else "", []
 
         id, replaced = await self.store_thread.run(add)
         for each in replaced:
@@ -124,13 +127,19 @@ class Jobs:
     async def find(self, id: str, caller: str, *, or_of: str = "") -> Job:
         """Return the caller's job with this id or idempotency key, or one of the function `or_of`.
 
-        Raises `NoSuchJob`, or `SpecError` if a key fits several jobs.
+        Keys can be guessed, so anonymous callers need the id, and their jobs never hide another
+        job with the same key. Raises `NoSuchJob`, or `SpecError` if a key fits several jobs.
         """
-        found = await self.store_thread.run(
-            lambda store: [job] if (job := store.get(id)) else store.with_key(id)
-        )
-        own = [job for job in found if caller == job.caller or job.function == or_of]
-        found = found if len(own) < len(found) and await self.sees_all(caller) else own
+
+        async def visible(query: Callable[[Store], list[Job]]) -> list[Job]:
+            found = await self.store_thread.run(query)
+            own = [job for job in found if caller == job.caller or job.function == or_of]
+            return found if len(own) < len(found) and await self.sees_all(caller) else own
+
+        found = await visible(lambda store: [job] if (job := store.get(id)) else [])
+        if not found and caller != ANYBODY:
+            found = await visible(lambda store: store.with_key(id))
+            found = [job for job in found if job.caller != ANYBODY] or found
         if not found:
             raise NoSuchJob(f"there is no job {id}", hint="`funker jobs ls` lists them.")
         if len(found) > 1:
@@ -149,10 +158,10 @@ class Jobs:
             return job
         with self.runner.end_of(job.id) as end:
             # The job may have ended before `end_of` was called.
-            job = await self.find(id, caller)
+            job = await self.find(job.id, caller)
             if job.state not in FINAL:
                 await asyncio.wait([end], timeout=wait)
-                job = await self.find(id, caller)
+                job = await self.find(job.id, caller)
         return job
 
 
@@ -326,7 +335,7 @@ class Cancel(_OneJob):
                 jobs.runner.wake()
             else:
                 jobs.runner.cancel(job.id)
-            job = await jobs.ended(self.id, call.caller, CANCEL_S)
+            job = await jobs.ended(job.id, call.caller, CANCEL_S)
         return job_json.describe(job)
 
 

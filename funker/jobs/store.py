@@ -487,6 +487,11 @@ class Store(Database):
             sa.select(*_of_job).where(HAS_KEY, _c.idempotency_key == key).limit(100)
         )
 
+    def duplicate_of(self, job: NewJob) -> Job | None:
+        """Return the stored job because of which `add` would skip this one."""
+        found = self._select(_same(job).with_only_columns(*_of_job))
+        return found[0] if found else None
+
     def replaced_by(self, job: NewJob) -> list[str]:
         """Return the ids of the jobs that adding a job with `debounce` cancels."""
         if not job.debounce:

@@ -6,6 +6,7 @@ import http.client
 import json
 import queue
 import threading
+import uuid
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, NamedTuple
@@ -127,6 +128,55 @@ def test_a_key_means_one_job_for_one_input(ask: Callable[..., Answer]) -> None:
     other = ask("POST", "/async-function/order", {"n": 8}, **once)
     assert (other.status, other.json()["error"]) == (422, "key_reused")
     assert first not in str(other.json())  # or a client could guess keys and read answers
+
+
+def test_a_guessed_key_does_not_find_an_anonymous_job(ask: Callable[..., Answer]) -> None:
+    path = ask("POST", "/async-function/order", {"n": 17}, Idempotency_Key="order-17")
+    assert ask("GET", f"{path.headers['location']}/result?wait=60").status == 201
+    for method, end in (("GET", ""), ("GET", "/result"), ("GET", "/result?wait=1"), ("DELETE", "")):
+        guess = ask(method, f"/async-function/order-17{end}")
+        assert (guess.status, guess.json()["error"]) == (404, "job_not_found")
+
+
+def test_a_token_finds_its_job_by_key_whatever_strangers_submit(
+    machine: Machine, ask: Callable[..., Answer]
+) -> None:
+    token = create_key(machine.backend, "admin", call=["funker.fleet"], serve=[]).token
+    admin, key = {"Authorization": f"Bearer {token}"}, {"Idempotency_Key": "order-18"}
+    anonymous = ask("POST", "/async-function/order", {}, **key).headers["x-call-id"]
+    assert ask("GET", "/async-function/order-18", **admin).json()["id"] == anonymous
+    own = ask("POST", "/async-function/order", {}, **key, **admin).headers["x-call-id"]
+    assert ask("GET", "/async-function/order-18", **admin).json()["id"] == own != anonymous
+
+
+@pytest.mark.parametrize(
+    ("end", "headers"),
+    [
+        ("", {"X_Forwarded_For": "192.0.2.7"}),
+        ("", {"X_Api_Key": "of-eve"}),
+        ("", {"Cookie": "user=eve"}),
+        ("?user=eve", {}),
+    ],
+)
+def test_another_client_gets_the_id_only_for_a_random_key(
+    ask: Callable[..., Answer], end: str, headers: dict[str, str]
+) -> None:
+    for key, is_told in ((f"order {end} {[*headers]}", False), (str(uuid.uuid4()), True)):
+        first = ask("POST", "/async-function/order", {"n": 1}, Idempotency_Key=key)
+        other = ask("POST", f"/async-function/order{end}", {"n": 1}, Idempotency_Key=key, **headers)
+        assert other.status == 202
+        assert other.headers["location"] == (first.headers["location"] if is_told else None)
+        assert (first.headers["x-call-id"] in str(other.headers)) == is_told
+
+
+def test_a_stranger_cannot_block_a_key(ask: Callable[..., Answer]) -> None:
+    key = {"Idempotency_Key": "order-19"}
+    stranger = ask("POST", "/async-function/order", {"n": 0}, X_Forwarded_For="192.0.2.7", **key)
+    first, retry = (ask("POST", "/async-function/order", {"n": 19}, **key) for _ in range(2))
+    path = first.headers["location"]
+    assert retry.headers["location"] == path != stranger.headers["location"]
+    assert ask("GET", f"{path}/result?wait=60").json()[2] == 19
+    assert ask("GET", path).json()["idempotency_key"] == "order-19"
 
 
 def test_what_may_be_called_may_be_promised(machine: Machine, ask: Callable[..., Answer]) -> None:
