@@ -24,6 +24,7 @@ from typing import Literal
 
 from funker.images.errors import SourceError
 from funker.images.languages.programs import LANGUAGES, PROGRAM, in_other_language
+from funker.spec.python_syntax import parse_module
 
 DEFAULT_HANDLER = "handler:handle"
 
@@ -124,7 +125,7 @@ def parse_command(text: str) -> tuple[str, ...]:
 def subscriptions(text: bytes) -> list[str]:
     """Return a Python module's subscriptions to events, if written as literals."""
     try:
-        tree = ast.parse(text)
+        tree = parse_module(text)
     except (SyntaxError, ValueError):  # the build reports errors
         return []
     decorators = (

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from funker.spec.annotation_schemas import own_types
 from funker.spec.parameters import BODIES, FILES, Parameter, Signature
+from funker.spec.python_syntax import parse_module
 from funker.spec.values import SpecError
 
 if TYPE_CHECKING:
@@ -32,7 +33,7 @@ def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
         found = found._replace(types=own_types(_module(source), written))
     if config.parameters:
         try:
-            (stub,) = ast.parse(f"def handle(*, {', '.join(config.parameters)}): ...").body
+            (stub,) = parse_module(f"def handle(*, {', '.join(config.parameters)}): ...").body
         except (SyntaxError, ValueError):
             hint = "Write each as in Python: `city: str`, `days: int = 3`."
             raise SpecError("parameter", f"can't read {[*config.parameters]}", hint=hint) from None
@@ -107,9 +108,9 @@ def _handler(source: Source) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
 def _module(source: Source) -> ast.Module:
     file = next((each for each in source.files if each.path == source.handler_file), None)
     try:
-        return ast.parse(file.location.read_bytes() if file else "")
+        return parse_module(file.location.read_bytes() if file else "")
     except (SyntaxError, ValueError):  # another Python's syntax: the build reports real errors
-        return ast.parse("")
+        return parse_module("")
 
 
 def _value(default: ast.expr | None) -> Any:

@@ -6,6 +6,8 @@ import ast
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from funker.spec.python_syntax import parse_expression
+
 Schema = dict[str, Any]
 #: By name, the schemas of a module's own classes and aliases.
 Types = Mapping[str, Schema]
@@ -40,7 +42,7 @@ _DEPTH = 4
 def of_annotation(written: str, types: Types) -> Schema:
     """Return the schema for an annotation. Empty: any value will do."""
     try:
-        return _of(ast.parse(written, mode="eval").body, types)
+        return _of(parse_expression(written), types)
     except (SyntaxError, ValueError, IndexError, RecursionError):
         return {}
 
