@@ -1,6 +1,6 @@
 """Runs build tools and package managers for functions, and caches their results.
 
-The cache is $XDG_CACHE_HOME/funker/envs. People may delete it while no function is deployed. Tools
+The cache is $XDG_CACHE_HOME/funker/envs. People may delete it: `restore` installs it again. Tools
 write absolute paths, so each directory is built in place, under a lock, and marked when complete.
 """
 

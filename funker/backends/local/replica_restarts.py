@@ -104,7 +104,7 @@ class Pool:
         self._given_up = {r.id for r in self.replicas.values() if r.state == "failed"}
 
     def renew(self) -> None:
-        """Replace all replicas as in an update, because their variables have changed."""
+        """Replace all replicas as in an update, because their environment has changed."""
         self._outdated = {*self.replicas}
 
     def plan(self, now: float) -> list[Start | Stop]:

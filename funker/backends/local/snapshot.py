@@ -61,6 +61,8 @@ class Snapshot:
     packages: tuple[str, ...] = ()
     #: Whether interpreter and linked directories exist; otherwise `restore` installs them.
     is_complete: bool = True
+    #: These paths, which lead into the cache.
+    dependencies: tuple[Path, ...] = ()
 
 
 def take(state: StateDirectory, source: Source, *, environ: Mapping[str, str]) -> str:
@@ -224,6 +226,7 @@ def load(state: StateDirectory, name: str) -> Snapshot:
         node=node,
         packages=tuple(manifest["packages"]),
         is_complete=manifest.get("python") == _PYTHON and all(path.exists() for path in needed),
+        dependencies=tuple(needed),
     )
 
 

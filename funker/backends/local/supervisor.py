@@ -17,6 +17,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 from funker.backends.local import function_secrets, restore, runtime_files, snapshot
@@ -46,6 +47,8 @@ class Function:
     records: dict[str, Record] = field(default_factory=dict)
     #: The last start of a replica.
     started_at: float = 0.0
+    #: The interpreter and packages with which the last replica started.
+    dependencies: tuple[Path, ...] = ()
 
     def turn(self) -> tuple[int, float]:
         """Sort functions for the next start: first those without replicas, where calls may wait."""
@@ -113,6 +116,7 @@ class Supervisor:
         if time.monotonic() < self._next_scan and not now:
             return
         self._next_scan = time.monotonic() + SCAN_S
+        self._renew_without_dependencies()
         with self._state.errors():
             changed = self._state.functions.stat().st_mtime_ns
         if changed == self._seen and not now:
@@ -138,6 +142,17 @@ class Supervisor:
             self._used, self._next_pruning = used, time.monotonic() + snapshot.KEEP_S
             self._cleaner.do(lambda: snapshot.prune(self._state, used))
         self._generation += 1
+
+    def _renew_without_dependencies(self) -> None:
+        """Replace replicas whose packages were deleted with the cache, so that late imports work.
+
+        The start of their successors installs the packages again.
+        """
+        for function in self._functions.values():
+            # `os.path.exists` also returns False for an unreadable directory.
+            if not all(map(os.path.exists, function.dependencies)):
+                function.dependencies = ()
+                function.pool.renew()
 
     def serve_http(self, address: str) -> None:
         """Tell replicas the gateway's address, HOST:PORT or empty, by replacing them."""
@@ -182,6 +197,7 @@ class Supervisor:
         try:
             image = snapshot.load(self._state, record.snapshot)
             if image.is_complete:
+                function.dependencies = image.dependencies
                 command, given = image.command, self._environment(function.pool, record, image)
             else:
                 command = restore.command(record.snapshot)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import threading
 from pathlib import Path
@@ -10,6 +11,8 @@ from typing import Any
 import pytest
 
 from funker.backends.local.dependencies import RequirementsFailed
+from funker.rpc.errors import FunctionError
+from tests.waiting import until
 
 HANDLER = """
 import greeting, sys
@@ -160,3 +163,19 @@ def test_an_incomplete_environment_is_created_again(up: Any) -> None:
     (prefix / "bin" / "python3").unlink()
     up.deploy_source(place, "other")
     assert up.call("other", name="all")[0] == "Hello all"
+
+
+def test_a_running_replica_is_replaced_when_its_packages_are_deleted(up: Any) -> None:
+    code = "import sys\ndef handle(late=False):\n"
+    code += "    return __import__('greeting').of('you') if late else sys.prefix\n"
+    place = _source(up, "Welcome")
+    (place / "handler.py").write_text(code)
+    up.deploy_source(place, isolation="process")
+    shutil.rmtree(up.call())
+
+    def late_import_works() -> bool:
+        with contextlib.suppress(FunctionError):
+            return bool(up.call(late=True) == "Welcome you")
+        return False
+
+    until(late_import_works, "the packages", within=90)
