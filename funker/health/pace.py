@@ -28,8 +28,8 @@ SURE, VERY_SURE = 2.0, 3.5
 ERRORS, FAILING = 3, 0.01
 #: Share of the time in another function from which this function is the cause.
 BLAME = 0.6
-#: Parts of a function's time, beside the names of other functions.
-OWN, QUEUE = "", "queue"
+#: Parts of a function's time, beside the names of other functions. No function has these names.
+OWN, QUEUE = "", "+queue"
 
 
 class Counts(NamedTuple):

@@ -10,6 +10,7 @@ import { choose } from "./place.js";
 const WINDOWS = [["1h", "1 hour"], ["6h", "6 hours"], ["1d", "1 day"], ["7d", "7 days"]];
 export const MINUTES = new Map([["1h", 60], ["6h", 360], ["1d", 1440], ["7d", 10080]]);
 const START = "+start";
+const QUEUE = "+queue";
 
 export function Graphs({ it, last }) {
   const [place, setPlace] = useState(null);
@@ -57,8 +58,8 @@ function Spent({ it }) {
   const parts = Object.entries(it.spent).filter(([, ms]) => ms / all >= 0.01).sort((a, b) => b[1] - a[1]);
   if (parts.every(([name]) => name === "")) return null;
   const isBlamed = (name) => it.troubles.some((each) => each.kind === "slow" && each.cause === name);
-  const text = (name) => ({ "": "Its own work", queue: "Waiting for a replica", [START]: "Starting" })[name] ?? html`<a href="#/function/${name}">${name}</a>`;
-  const kind = (name) => (name === "" ? "own" : name === "queue" ? "queue" : name === START ? "starting" : isBlamed(name) ? "blamed" : "other");
+  const text = (name) => new Map([["", "Its own work"], [QUEUE, "Waiting for a replica"], [START, "Starting"]]).get(name) ?? html`<a href="#/function/${name}">${name}</a>`;
+  const kind = (name) => (name === "" ? "own" : name === QUEUE ? "queue" : name === START ? "starting" : isBlamed(name) ? "blamed" : "other");
   return html`
     <section class="spent">
       <h2>Where the time goes <small>last 5 minutes</small></h2>

@@ -44,7 +44,7 @@ function reasons(it, { kind, cause, since, median_ms, was_ms }) {
   const deploy = version && `Version ${since} came ${ago(version.at)}${version.message && `: “${version.message}”`}.`;
   if (kind === "slow") {
     const all = Object.values(it.spent).reduce((sum, ms) => sum + ms, 0);
-    const share = (it.spent[cause || "queue"] ?? 0) / all;
+    const share = (it.spent[cause || "+queue"] ?? 0) / all;
     return [
       median_ms != null && `A usual call takes about ${duration(median_ms)}${was_ms == null ? "" : `, up from ${duration(was_ms)}`}.`,
       deploy,

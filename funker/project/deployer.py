@@ -37,6 +37,7 @@ from funker.spec.labels import is_own
 from funker.spec.own_names import LABEL as OWN_NAMES
 from funker.spec.own_names import PROJECT_LABEL, is_preview
 from funker.spec.parameters import LABEL as SIGNATURE
+from funker.spec.reserved_names import check_function_name
 from funker.spec.settings_as_written import Difference, differences, written
 from funker.spec.version_history import NOTHING_SAID, About, find_given_up, is_same
 
@@ -305,8 +306,8 @@ class Deployer:
         return name in self.before and is_canary(self.before[name].labels)
 
     def _require_names(self, spec: FunctionSpec, checks: Sequence[str]) -> tuple[str, ...]:
-        """Raise `NameTaken` unless the function may have its name, its address, and the name of
-        its canary if it needs one. Return warnings about a takeover."""
+        """Raise `NameTaken` or `SpecError` unless the function may have its name, its address,
+        and the name of its canary if it needs one. Return warnings."""
         if self._is_canary(spec.name):
             function = function_of_canary(spec.name)
             raise NameTaken(
@@ -314,7 +315,8 @@ class Deployer:
                 hint=f"Wait until it is released, or withdraw it: `funker rm {spec.name}`.",
             )
         before = self.before.get(spec.name)
-        warnings = require_replaceable(before, spec, is_named=self.is_named)
+        warnings = check_function_name(spec.name, exists=before is not None)
+        warnings += require_replaceable(before, spec, is_named=self.is_named)
         self._require_address(spec)
         if checks or (self.share and before):
             canary = as_canary(spec, 0.0).name  # raises if the name is too long

@@ -55,6 +55,7 @@ from funker.spec.labels import write_policies
 from funker.spec.own_names import LABEL as OWN_NAMES
 from funker.spec.own_names import PROJECT_LABEL, is_preview
 from funker.spec.request import Request, read_request
+from funker.spec.reserved_names import check_function_name, check_secret_name
 from funker.spec.values import rfc3339
 from funker.spec.version_history import MAX_MESSAGE, About, Version, given_up, rollback_target
 
@@ -472,6 +473,7 @@ class Deploy(FleetRequest):
         name, config, there = self.config.name, self.allowed(fleet), fleet.backend.functions()
         require_free(config, there)  # now, since the deploy itself may fail after the answer
         created = all(each.name != name for each in there)
+        check_function_name(name, exists=not created)
         deploy = fleet.begin(self, config)
         if self.wait:
             return asdict(deploy.replicas.result())
@@ -611,6 +613,7 @@ class SecretSet(FleetRequest):
     replace: bool = False
 
     def answer(self, fleet: FleetFunction) -> object:
+        check_secret_name(self.name)
         try:
             value = base64.b64decode(self.value, validate=True)
         except ValueError:

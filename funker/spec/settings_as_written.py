@@ -14,6 +14,7 @@ from funker.function_settings import SETTINGS
 from funker.spec.attachments import Config, Mount, Network, Secret, Value
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_own
+from funker.spec.reserved_names import check_user_labels
 from funker.spec.server_defaults import with_server_defaults, without_server_defaults
 
 _UNITS = {each.field.rpartition(".")[2]: each.unit for each in SETTINGS.values()}
@@ -32,7 +33,9 @@ class Difference(NamedTuple):
 
 def settled(fields: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields for a `FunctionConfig`: without a number of replicas the function scales,
-    and a web server has the defaults of servers."""
+    and a web server has the defaults of servers. Raises `SpecError` for a reserved label."""
+    if isinstance(labels := fields.get("labels"), Mapping):
+        check_user_labels(labels)
     scale = fields.get("scale")
     if fields.get("replicas") is None:
         scale = scale or {}

@@ -108,7 +108,9 @@ def _rolled(path: Path) -> Path:
 
 
 def path_of(directory: Path, function: str) -> Path:
-    return directory / f"{function}.log"
+    # `controller.log` is the controller's own log. No function's name has a dot.
+    stem = "controller.function" if function == "controller" else function
+    return directory / f"{stem}.log"
 
 
 def read(path: Path, *, follow: bool, tail: int | None, since: float | None) -> Iterator[LogLine]:

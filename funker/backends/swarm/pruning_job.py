@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
+from collections.abc import Mapping
 from typing import Any
 
 import docker.errors
@@ -19,7 +21,7 @@ from funker.backends.swarm.service_reader import Service, constraints_of, contai
 from funker.backends.swarm.services import Services
 from funker.backends.swarm.swarm_store import SwarmStore
 from funker.backends.swarm.tasks import OVER, state_of
-from funker.backends.swarm.temporary_service import FEW_RESOURCES, once_per_node
+from funker.backends.swarm.temporary_service import FEW_RESOURCES, once_per_node, own_name
 from funker.images.unused_images import hashes
 
 #: The name of the service and of its config.
@@ -41,7 +43,8 @@ def start(engine: Engine) -> bool:
         labels = {STACK_LABEL: stack_of(reconciler)}
         config = SwarmStore(engine).put("config", NAME, needed.encode(), labels)
         if config:
-            Services(engine).create(_spec(reconciler, config))
+            spec = _spec(reconciler, config)
+            Services(engine).create({**spec, "Name": own_name(engine, spec)})
     return bool(config)
 
 
@@ -49,8 +52,7 @@ def clear(engine: Engine) -> bool:
     """Remove an ended job; return False if a job still runs."""
     services = Services(engine)
     with engine.errors():
-        service = services.named(NAME)
-        if service is not None:
+        for service in _jobs(engine):
             tasks = services.tasks(service)
             if not tasks or any(state_of(task) not in OVER for task in tasks):
                 return False
@@ -59,11 +61,24 @@ def clear(engine: Engine) -> bool:
 
 
 def remove(engine: Engine) -> None:
-    with contextlib.suppress(docker.errors.NotFound):
-        engine.api.remove_service(NAME)
+    for service in _jobs(engine):
+        with contextlib.suppress(docker.errors.NotFound):
+            engine.api.remove_service(service["ID"])
     for config in engine.api.configs(filters={"name": NAME}):
-        with contextlib.suppress(docker.errors.APIError):  # another manager has removed it
-            engine.api.remove_config(config["ID"])
+        if _is_own(config["Spec"]):
+            with contextlib.suppress(docker.errors.APIError):  # another manager has removed it
+                engine.api.remove_config(config["ID"])
+
+
+def _jobs(engine: Engine) -> list[Service]:
+    services: list[Service] = engine.api.services(filters={"name": NAME})
+    return [service for service in services if _is_own(service["Spec"])]
+
+
+def _is_own(spec: Mapping[str, Any]) -> bool:
+    """Whether a service or config is the job's. The engine's filter matches any longer name."""
+    has_name = re.fullmatch(rf"{NAME}(-\d+)?", spec["Name"]) is not None
+    return has_name and STACK_LABEL in (spec.get("Labels") or {})
 
 
 def _needed(engine: Engine) -> set[str]:

@@ -14,9 +14,10 @@ from typing import Any
 from funker.backends.swarm import logs
 from funker.backends.swarm.engine import Engine
 from funker.backends.swarm.placement import Node
-from funker.backends.swarm.service_reader import Service
+from funker.backends.swarm.service_reader import Service, labels_of, stack_of
 from funker.backends.swarm.services import Services
 from funker.backends.swarm.tasks import OVER, PATIENCE, POLL, Task, state_of
+from funker.spec.values import MAX_NAME
 
 #: For programs that run once: 256 MiB of memory.
 FEW_RESOURCES = {"Limits": {"MemoryBytes": 256 * 2**20}}
@@ -26,21 +27,36 @@ FEW_RESOURCES = {"Limits": {"MemoryBytes": 256 * 2**20}}
 def running(engine: Engine, spec: dict[str, Any], *, wait: bool = False) -> Iterator[Service]:
     """Create a service, and remove it at the end, even after an error.
 
-    Also removes the service that a killed command has left under this name. With `wait`, each
-    removal lasts until the containers have stopped.
+    Also removes the service that a killed command has left under this name. If a user's service
+    has the name, see `own_name`. With `wait`, each removal lasts until the containers have stopped.
     """
-    services, name = Services(engine), spec["Name"]
+    services, name = Services(engine), own_name(engine, spec)
 
     def remove() -> None:
         if service := services.named(name):
             services.remove(service, wait=wait, quietly=True)
 
     remove()
-    services.create(spec)
+    services.create({**spec, "Name": name})
     try:
         yield services.existing(name)
     finally:
         remove()
+
+
+def own_name(engine: Engine, spec: Mapping[str, Any]) -> str:
+    """Return the first of the spec's name, `NAME-2`, ... that no user's service has.
+
+    A leftover temporary service has the spec's labels, or the label of the controller's stack.
+    The services of users' stacks are named `STACK_SERVICE`, so they are never candidates.
+    """
+    name, number = str(spec["Name"]), 1
+    while (service := Services(engine).named(name)) is not None:
+        if stack_of(service) or (spec["Labels"] and labels_of(service) == spec["Labels"]):
+            break
+        number += 1
+        name = f"{spec['Name'][: MAX_NAME - len(str(number)) - 1]}-{number}"
+    return name
 
 
 def tasks_when(
@@ -75,7 +91,7 @@ def run_on_nodes(
     container: Mapping[str, Any],
     nodes: Sequence[Node],
     *,
-    labels: Mapping[str, str] | None = None,
+    labels: Mapping[str, str],
 ) -> dict[str, str]:
     """Run a container once on one node, or on all nodes.
 
@@ -85,7 +101,7 @@ def run_on_nodes(
     only = f"node.id=={nodes[0]['ID']}" if len(nodes) == 1 else "node.platform.os==linux"
     spec = once_per_node(
         name,
-        labels or {},
+        labels,
         ContainerSpec=container,
         Placement={"Constraints": [only]},
         Resources=FEW_RESOURCES,

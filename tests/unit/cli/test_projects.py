@@ -677,3 +677,19 @@ def test_the_threads_of_a_deploy_never_parse_python_at_the_same_time(typed, shop
         assert typed("deploy")[0] == 0
     assert len(overlaps) >= 4
     assert not any(overlaps)
+
+
+@pytest.mark.parametrize("name", ["funker", "funker-router", "funker-gateway"])
+def test_only_an_existing_function_may_have_a_name_of_the_controller(typed, shop, name):
+    code, _, err = typed("deploy", "--image", "a:1", name)
+    assert (code, f"{name} is reserved" in err, name in shop.deployed()) == (2, True, False)
+    shop.specs[name] = FunctionSpec(name=name, image=IMAGE)
+    code, _, err = typed("deploy", "--image", "a:1", name)
+    assert (code, f"warning: {name} is reserved" in err) == (0, True)
+
+
+def test_users_can_t_set_the_labels_of_owners_and_canaries(typed, shop):
+    code, _, err = typed("deploy", "--image", "a:1", "a", "--label", f"{PROJECT_LABEL}=shop")
+    assert (code, f"{PROJECT_LABEL} is reserved" in err) == (2, True)
+    change("timeout: 5s", "labels: {io.funker.canary: x}")
+    assert "functions.thumb.labels: io.funker.canary is reserved" in typed("deploy")[2]

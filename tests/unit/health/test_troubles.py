@@ -124,7 +124,7 @@ def test_functions_that_wait_for_each_other_need_no_more_replicas(
         (Pace(True), "Slow"),
         (Pace(True, slower_since=3), "Slow since version 3"),
         (
-            Pace(True, spent={"": 1, "queue": 9}),
+            Pace(True, spent={"": 1, "+queue": 9}),
             "Slow, as calls wait for a free replica",
         ),
         (Pace(True, 3, spent={"": 1, "price": 9}), "Slow since version 3"),
@@ -141,7 +141,7 @@ def test_causes_are_named_before_what_they_cause() -> None:
         "checkout": state(**recent(15, 300, f"FunctionError: {ERROR}")),
         "report": state(**recent(15, 300, "ZeroDivisionError")),
     }
-    spent = {"": 10, "queue": 0, "price": 80, "stock": 5}
+    spent = {"": 10, "+queue": 0, "price": 80, "stock": 5}
     paces = {
         "price": Pace(True, slower_since=3, median_ms=1400, was_ms=300),
         "checkout": Pace(True, spent=spent),

@@ -454,3 +454,10 @@ def test_a_project_s_deploy_replaces_another_owner_s_function_only_by_name(
     assert not fleet.backend.made
     fleet.ask("deploy", named=True, **request)
     assert fleet.backend.made[0].labels[PROJECT_LABEL] == (project or "shop")
+
+
+def test_a_deployer_can_t_take_the_controller_s_names(fleet: Fleet) -> None:
+    with pytest.raises(SpecError, match="funker is reserved"):
+        fleet.deploy(name="funker")
+    with pytest.raises(SpecError, match="funker-store is reserved"):
+        fleet.ask("secret_set", name="funker-store", value="eA==")

@@ -18,7 +18,7 @@ from unittest import mock
 import pytest
 
 from funker.backends.errors import BackendError, ControllerFailed
-from funker.backends.labelled_store import Item
+from funker.backends.labelled_store import VERSION_LABEL, Item
 from funker.backends.swarm import image_pull_check, pruning_job, replica_start, trial
 from funker.backends.swarm.control_plane import first_keys, jobs_volumes, service_writer
 from funker.backends.swarm.control_plane.components import PART_LABEL
@@ -147,6 +147,24 @@ def test_what_a_killed_deploy_has_left_is_removed(
     else:
         trial.clear_trials(swarm.engine, "add")
     assert swarm.changes == [f"removed {name}"]
+
+
+@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize("labels", [function()["Labels"], {}], ids=["function", "other service"])
+def test_a_user_s_service_with_the_same_name_stays(
+    name: str, labels: dict[str, str], swarm: PretendSwarm
+) -> None:
+    swarm.add(function() | {"Name": name, "Labels": labels})
+    CASES[name](swarm)
+    assert pruning_job.clear(swarm.engine)
+    created, removed = swarm.changes
+    assert (created["Name"], removed) == (f"{name}-2", f"removed {name}-2")
+
+
+def test_the_versions_of_a_function_named_like_the_pruning_job_stay(swarm: PretendSwarm) -> None:
+    swarm.engine.api.create_config("funker-prune-version-1", b"{}", {VERSION_LABEL: "funker-prune"})
+    assert pruning_job.clear(swarm.engine)
+    assert swarm.configs
 
 
 def test_only_one_job_removes_images(swarm: PretendSwarm) -> None:

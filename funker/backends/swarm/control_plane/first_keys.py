@@ -15,6 +15,7 @@ from funker.backends.errors import MissingResource
 from funker.backends.labelled_store import Item
 from funker.backends.swarm.engine import Engine
 from funker.backends.swarm.function_keys import ROUTER_LABEL
+from funker.backends.swarm.network import STACK, STACK_LABEL
 from funker.backends.swarm.temporary_service import run_on_nodes
 from funker.rpc.key_files import CLIENT_FILE
 
@@ -53,7 +54,10 @@ def _router_key(engine: Engine, client: Item, image: str) -> str:
         secrets=[docker.types.SecretReference(client.id, client.name, CLIENT_FILE)],
     )
     here = str(engine.api.info()["Swarm"]["NodeID"])
-    printed = run_on_nodes(engine, "funker-first-keys", container, [{"ID": here}]).get(here, "")
+    nodes, labels = [{"ID": here}], {STACK_LABEL: STACK}
+    printed = run_on_nodes(engine, "funker-first-keys", container, nodes, labels=labels).get(
+        here, ""
+    )
     field, _, public = printed.strip().partition("=")
     if field != _FIELD:
         raise MissingResource(

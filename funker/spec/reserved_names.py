@@ -1,0 +1,52 @@
+"""The few valid names that belong to the controller, and that users can't take. Pure.
+
+docs/reference/names.md lists them for users.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from funker.rpc.key_files import ROUTER_NAME
+from funker.rpc.key_permissions import CONTROL, GATEWAY
+from funker.spec.values import SpecError
+
+#: A function's name is also the name of its key and its DNS name. With one of these it would get
+#: the controller's rights, or traffic meant for the controller.
+_FUNCTIONS = {
+    CONTROL: "the name of the controller's key",
+    GATEWAY: "the gateway's host name",
+    ROUTER_NAME: "the router's host name",
+}
+#: `funker up` uses the secrets with these names if they exist.
+SECRETS = frozenset(
+    {"funker-caddy-key", "funker-client-key", "funker-gateway-key", "funker-router-key"}
+    | {"funker-store"}
+)
+#: Labels that say who owns a function, or that it is a canary.
+LABELS = frozenset({"io.funker.canary", "io.funker.environment", "io.funker.project"})
+
+
+def check_function_name(name: str, *, exists: bool) -> tuple[str, ...]:
+    """Raise `SpecError` for a reserved name, or return a warning if the function already exists."""
+    if name not in _FUNCTIONS:
+        return ()
+    problem = f"{name} is reserved: it is {_FUNCTIONS[name]}"
+    if exists:
+        return (f"{problem}. Deploy the function under another name, and remove this one",)
+    raise SpecError("name", problem, hint="Choose another name.")
+
+
+def check_secret_name(name: str) -> None:
+    """Raise `SpecError` for a secret of the controller."""
+    if name in SECRETS:
+        raise SpecError(
+            "name", f"{name} is reserved for the controller", hint="Choose another name."
+        )
+
+
+def check_user_labels(labels: Iterable[str]) -> None:
+    """Raise `SpecError` for a label that only a deploy may set."""
+    if reserved := LABELS.intersection(labels):
+        hint = "Leave it out. Funker sets it for projects, environments and canaries."
+        raise SpecError("label", f"{min(reserved)} is reserved", hint=hint)

@@ -1,0 +1,32 @@
+"""Names of users that resemble Funker's own."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from funker.backends.local import logs
+from funker.backends.local.state import StateDirectory
+from funker.backends.swarm.control_plane import secrets
+from funker.backends.swarm.service_spec import CLIENT_SECRET
+from funker.health.pace import QUEUE, Counts
+from funker.rpc.call_minutes import CallMinute
+from funker.spec import canary, own_names, reserved_names
+
+
+def test_the_controller_s_secrets_and_labels_are_the_reserved_ones() -> None:
+    own = {getattr(secrets, name) for name in dir(secrets) if name.endswith("_SECRET")}
+    assert own | {CLIENT_SECRET} == reserved_names.SECRETS
+    assert {canary.LABEL, own_names.LABEL, own_names.PROJECT_LABEL} == reserved_names.LABELS
+
+
+def test_time_in_a_function_called_queue_isn_t_time_in_the_queue() -> None:
+    minute = CallMinute(
+        "shop", 1, 0, calls=1, errors=0, queue_ms=5, run_ms=100, took={}, others={"queue": 90}
+    )
+    spent = Counts.of([minute]).spent
+    assert (spent[QUEUE], spent["queue"]) == (5, 90)
+
+
+def test_a_function_called_controller_has_a_log_of_its_own(tmp_path: Path) -> None:
+    state = StateDirectory(tmp_path)
+    assert logs.path_of(state.logs, "controller") != state.agent_log
