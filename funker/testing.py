@@ -25,6 +25,7 @@ import contextlib
 import contextvars
 import functools
 import inspect
+import math
 import os
 import tempfile
 import threading
@@ -40,7 +41,7 @@ from funker.rpc import aio, loop_transport, running_call, shared_transports
 from funker.rpc.call_encoding import decode_value, encode_value
 from funker.rpc.errors import CallError, FunctionError, FunkerError
 from funker.rpc.key_permissions import JOBS
-from funker.rpc.messages import JSON, PAUSE, Call, Error, Result
+from funker.rpc.messages import JSON, Call, Error, Result
 from funker.testing_jobs import RecordedJobs, Sent
 from funker_runtime.handlers import durable_steps
 from funker_runtime.handlers.handler import invoke
@@ -184,9 +185,10 @@ def job(
         while True:
             head, body = invoke(prepared(handler), call, encode_value(arguments)[1])
             result = Result(id=running.id, content_type=head["content_type"], body=body)
-            if result.content_type != PAUSE:
+            if not (ended := steps.after_call(store, running, result, now)).is_paused:
                 break
-            now = steps.after_call(store, running, result, now).due_at
+            now = ended.due_at
+            running = running._replace(attempt=running.attempt + 1, started_at=math.inf)
         taken = [each for each in steps.of_job(store, running.id) if each.kind]
     values = {
         each.name: decode_value(each.answer_type, each.answer) for each in taken if each.answer

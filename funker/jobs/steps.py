@@ -9,6 +9,7 @@ Invariants:
   begin a step.
 - Another run of the handler gets a begun step without an answer only if the job is idempotent.
 - In the handler's main line, no new step overtakes one that has ended.
+- A function can answer with any content type, so only the stored steps make an answer a pause.
 
 All times are the store's. Callers hold the job's row (`Store.locked`) in one transaction.
 """
@@ -24,7 +25,7 @@ from typing import Any, NamedTuple
 import sqlalchemy as sa
 
 from funker.jobs import job_json, job_retries
-from funker.jobs.job_retries import BACKOFF_S, Progress
+from funker.jobs.job_retries import BACKOFF_S, NO_STEPS, Progress
 from funker.jobs.schema import steps
 from funker.jobs.store import Ended, Job, State, Store
 from funker.rpc.errors import FunkerError
@@ -117,6 +118,8 @@ def begin(
     elif is_due:
         late = json.dumps({"message": f"nobody has answered {name!r} in time"})
         step = step._replace(state=State.DEAD, error=late, ended_at=now)
+    elif step.state == State.WAITING:  # entitles this call to pause
+        step = step._replace(attempt=job.attempt)
     return _put(store, known, step)
 
 
@@ -202,12 +205,30 @@ def _progress(store: Store, job: Job, outcome: Result | Error, now: float) -> Pr
             has_advanced=any(each.attempt == job.attempt and each.state in ENDED for each in known),
             open_step=next((each.name for each in known if each.state == State.RUNNING), ""),
         )
-    names = (outcome.body or b"").decode(errors="replace").split("\n")
-    waiting = [each for each in known if each.name in names]
+    if not (waiting := _reasons_to_pause(job, known, outcome.body or b"")):
+        return NO_STEPS
     # An answer may have come since the handler has asked.
     ends = [each.until or now if each.state == State.WAITING else now for each in waiting]
     awaited = [each.name for each in waiting if (each.kind, each.state) == ("wait", State.WAITING)]
-    return Progress(paused_until=min(ends, default=now), awaits="".join(awaited[:1]))
+    return Progress(paused_until=min(ends), awaits="".join(awaited[:1]))
+
+
+def _reasons_to_pause(job: Job, known: list[Step], body: bytes) -> list[Step]:
+    """Return the steps for which a call with the content type of a pause can have paused.
+
+    These are the steps that the body names, or else all steps of this call, because a handler also
+    pauses to get a new call with a full timeout. Empty: the content type is the function's own.
+    """
+
+    def is_of_call(step: Step) -> bool:
+        # Until 0.3: earlier releases didn't note the attempt of a step that waits.
+        has_ended_since = step.ended_at is not None and step.ended_at >= (job.started_at or 0.0)
+        return step.attempt == job.attempt or has_ended_since
+
+    names = body.decode(errors="replace").split("\n")
+    begun = [step for step in known if step.kind]
+    waiting = [step for step in begun if step.state == State.WAITING or is_of_call(step)]
+    return [step for step in waiting if step.name in names] or [*filter(is_of_call, begun)]
 
 
 def _find(store: Store, id: str, name: str) -> Step | None:

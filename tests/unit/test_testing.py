@@ -239,3 +239,11 @@ def test_a_child_process_finds_no_router(monkeypatch: pytest.MonkeyPatch) -> Non
         child = subprocess.run(program, capture_output=True, text=True, check=False)
     assert "no router at ipc:///dev/null/funker-testing" in child.stderr
     assert os.environ["FUNKER_ROUTER"] == "127.0.0.1:9"
+
+
+def test_a_job_may_answer_with_the_content_type_of_a_pause() -> None:
+    def handle():
+        funker.step("charge", int)
+        return funker.Response(b"charge", headers={"content-type": "text/vnd.funker.pause"})
+
+    assert job(handle).value == "charge"

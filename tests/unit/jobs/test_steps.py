@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from funker.jobs import steps
+from funker.jobs import schema, steps
 from funker.jobs.steps import StepRefused
 from funker.jobs.store import Job, NewJob, State, Store
 from funker.rpc.messages import JSON, PAUSE, Error, Result
@@ -107,3 +107,40 @@ def test_a_new_process_wakes_no_sleeper(store: Store, job: Job, place: str) -> N
     after.limit_retry_delays(NOW)
     assert (after.due(NOW + 3600, limit=10, busy=()), after.next_due()) == ([], NOW + 14 * 86400)
     after.close()
+
+
+@pytest.mark.parametrize("body", ["hello", "", "approved", "early", "\napproved"])
+def test_the_content_type_alone_is_no_pause(store: Store, job: Job, body: str) -> None:
+    steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="1d")
+    assert end(store, job, "approved").is_paused
+    answer(store, job, "approved")
+    answer(store, job, "early")
+    (second_call,) = begun(store, NOW + 1)
+    ended = end(store, second_call, body)
+    assert (ended.state, ended.answer, ended.answer_type) == (State.DONE, body.encode(), PAUSE)
+
+
+def test_a_call_that_has_taken_a_step_may_pause_for_a_new_call(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="charge", run="a")
+    answer(store, job, "charge")
+    paused = end(store, job, "")
+    assert (paused.state, paused.due_at) == (State.WAITING, NOW)
+
+
+def test_a_pause_with_a_wrong_name_waits_for_the_steps_of_its_call(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until=60)
+    paused = end(store, job, "approved\r\n")
+    assert (paused.due_at, paused.awaits) == (NOW + 60, "approved")
+
+
+@pytest.mark.parametrize(("is_answered", "due_at"), [(False, NOW + 60), (True, NOW)])
+def test_a_pause_counts_if_an_earlier_release_has_stored_its_wait(
+    store: Store, job: Job, is_answered: bool, due_at: float
+) -> None:
+    wait = steps.Step(job.id, "approved", kind="wait", attempt=0, until=NOW + 60, begun_at=NOW)
+    with store.transaction() as connection:
+        connection.execute(schema.steps.insert(), wait._asdict())
+    if is_answered:
+        answer(store, job, "approved")
+    paused = end(store, job, "approved")
+    assert (paused.is_paused, paused.due_at) == (True, due_at)
