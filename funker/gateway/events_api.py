@@ -28,10 +28,11 @@ from funker.rpc.messages import BYTES, media_type
 def read_events(headers: Mapping[str, str], body: bytes, *, type: str = "") -> list[dict[str, Any]]:
     """Return a request's events in the JSON format of CloudEvents.
 
-    `headers` have lower-case names. Raises `ValueError`.
+    `headers` have lower-case names. With a `type`, which is the path's, the body is the data of one
+    event of this type, whatever the headers say. Raises `ValueError`.
     """
     kind = media_type(headers.get("content-type", ""))
-    if kind.startswith("application/cloudevents"):
+    if not type and kind.startswith("application/cloudevents"):
         if not kind.endswith("+json"):
             raise ValueError(f"{kind}: only JSON is supported")
         found = json.loads(body)
@@ -39,10 +40,12 @@ def read_events(headers: Mapping[str, str], body: bytes, *, type: str = "") -> l
         if not isinstance(events, list) or not all(isinstance(each, dict) for each in events):
             raise ValueError(f"the body is not {kind}")
         return events
-    event: dict[str, Any] = {"type": type} if type else {}
+    event: dict[str, Any] = {}
     for name, value in headers.items():
         if name.startswith("ce-"):
             event[name.removeprefix("ce-")] = _attribute(value)
+    if type:
+        event["type"] = type
     if "type" not in event:
         raise ValueError("not an event: neither a ce-type header nor the content type of events")
     if body:

@@ -14,6 +14,7 @@ retention           removes old jobs
 triggers            creates jobs for schedules and events
 scheduled_runs      which runs of a schedule are due, and what happens to missed runs
 events              reads events, and finds their subscribers (pure)
+event_jobs          stores the jobs of events, without duplicates
 callbacks           creates the job that reports the end of another job (pure)
 callback_urls       which URLs a callback may call
 callback_requests   sends the callback's request

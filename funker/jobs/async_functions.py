@@ -32,6 +32,8 @@ MAX_BYTES, TRIMMED_BYTES = 1024**3, 768 * 1024**2
 COUNT_S, FULL_S = 60.0, 1.0
 #: Longest idempotency key, in characters.
 MAX_KEY = 255
+#: The header that tells an unfinished job from a function's own answer with status 202.
+STATE = "x-job-state"
 
 
 class AsyncFunctions:
@@ -124,8 +126,12 @@ class AsyncFunctions:
         finally:
             self._waiting -= 1
         if job.state not in FINAL:
-            return json_answer(202, job_json.describe(job), **{"retry-after": "1"})
+            return json_answer(
+                202, job_json.describe(job), **{"retry-after": "1", STATE: job.state}
+            )
         outcome = job_json.outcome(job, job)
         if isinstance(outcome, Error):
             raise outcome.exception()
-        return outcome
+        http = outcome.http or {"status": 200, "headers": []}
+        headers = [header for header in http["headers"] if header[0].lower() != STATE]
+        return outcome.replace(http={**http, "headers": [*headers, [STATE, job.state]]})

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Container, Iterator, Mapping
-from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from funker.jobs.job_json import time_text
@@ -63,18 +62,16 @@ def add_runs(store: Store, functions: Mapping[str, Triggers], now: float) -> Nex
         if known_schedule != triggers.schedule:  # a new schedule starts now
             last = math.floor(now)
             store.write_note(note_name(name), json.dumps([triggers.schedule, last]))
-        before = store.get(_job_id(name, last))
+        before = store.duplicate_of(_run(name, last))
         is_running = before is not None and before.state not in FINAL
         if ticks := due_runs(triggers, last=last, now=now, is_running=is_running):
             last = ticks[-1]
-            jobs = [
-                NewJob(name, source=f"schedule:{name}@{tick}", id=_job_id(name, tick))
-                for tick in ticks
-            ]
+            jobs = [_run(name, tick) for tick in ticks]
             store.add(jobs, now, notes={note_name(name): json.dumps([triggers.schedule, last])})
         following = Schedule(triggers.schedule).after(last) or math.inf
-        if following <= now and not triggers.overlap:
-            blocking.append(_job_id(name, last))
+        is_blocked = following <= now and not triggers.overlap
+        if is_blocked and (blocker := store.duplicate_of(_run(name, last))):
+            blocking.append(blocker.id)
         next_at = min(next_at, following)
     return NextCheck(next_at, blocking)
 
@@ -92,7 +89,7 @@ def missed_runs(
         known_schedule, last = _last_run(store, name)
         if known_schedule != triggers.schedule:
             continue  # `add_runs` will see the new schedule first
-        before = store.get(_job_id(name, last))
+        before = store.duplicate_of(_run(name, last))
         is_running = before is not None and before.state not in FINAL
         late = due_runs(triggers, last=last, now=now - LATE_S, is_running=is_running)
         if is_running and name in stopped:
@@ -108,7 +105,7 @@ def describe_schedules(
     for name, triggers in sorted(functions.items()):
         if triggers.schedule:
             _, last = _last_run(store, name)
-            job = store.get(_job_id(name, last))
+            job = store.duplicate_of(_run(name, last))
             found.append(
                 {
                     "function": name,
@@ -132,5 +129,6 @@ def note_name(name: str) -> str:
     return f"schedule:{name}"
 
 
-def _job_id(name: str, tick: int) -> str:
-    return blake2b(f"{name}@{tick}".encode(), digest_size=16).hexdigest()
+def _run(name: str, tick: int) -> NewJob:
+    """Return the job of a tick. Its id is random, because callers choose the ids of their jobs."""
+    return NewJob(name, source=f"schedule:{name}@{tick}")

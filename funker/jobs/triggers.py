@@ -1,7 +1,7 @@
 """Creates jobs for schedules and events: one for each run, one for each subscriber.
 
 The router lists the functions with schedules and subscriptions. The last run of a schedule is
-stored in the same transaction as its job. The id of a job follows from its source, so that a
+stored in the same transaction as its job. A function has only one job per source, so that a
 repetition after a crash creates no second job.
 """
 
@@ -18,6 +18,7 @@ from typing import Any
 
 from funker.function_names import Environment, Environments
 from funker.health.troubles import is_stopped
+from funker.jobs import event_jobs
 from funker.jobs.events import read_event, subscribers
 from funker.jobs.runner import Runner
 from funker.jobs.scheduled_runs import (
@@ -131,7 +132,7 @@ class TriggeredJobs:
             for event in read
             for function in subscribers(event.attributes["type"], hearing)
         ]
-        ids = await self._store_thread.run(lambda store: store.add(jobs, now))
+        ids = await self._store_thread.run(lambda store: event_jobs.add(store, jobs, now))
         self._runner.wake()
         ids_by_source: dict[str, dict[str, str]] = {}
         for job, id in zip(jobs, ids, strict=True):

@@ -281,6 +281,13 @@ def test_a_handler_that_catches_everything_waits_for_each_approval(
     assert result(shop, job) == "paid"
 
 
+def test_a_key_comes_before_the_first_digits_of_another_jobs_id(shop: LocalHome) -> None:
+    other = submit(shop, "shop", "order", delay="1h")
+    keyed = submit(shop, "shop", "order", delay="1h", idempotency_key=other[:8])
+    assert shop.funker.ok("jobs", "inspect", other[:8]).json["id"] == keyed
+    assert shop.funker.ok("jobs", "inspect", other[:9]).json["id"] == other
+
+
 def test_a_call_cannot_wait(shop: LocalHome) -> None:
     said = shop.funker("call", "shop", "do=order")
     assert "only a job can wait" in said.stderr

@@ -16,7 +16,7 @@ from funker.cli.commands.call import payload, transport
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, as_json, as_yaml, columns_of, render, render_one
 from funker.rpc.errors import FunctionError
-from funker.rpc.key_permissions import JOBS, is_reserved
+from funker.rpc.key_permissions import ANYBODY, JOBS, is_reserved
 from funker.rpc.messages import TEXT
 
 if TYPE_CHECKING:
@@ -312,7 +312,7 @@ def _row(job: dict[str, Any], *, now: float) -> dict[str, Any]:
 
 
 def whole_id(ctx: typer.Context, way: str | None, id: str) -> str:
-    """Complete the first digits of a recent job's id.
+    """Complete the first digits of a recent job's id, unless they are a job's idempotency key.
 
     Raises `UsageError` if they fit several jobs.
     """
@@ -320,9 +320,23 @@ def whole_id(ctx: typer.Context, way: str | None, id: str) -> str:
         return id
     latest = ask(ctx, way, {"do": "ls", "limit": 1000})
     found = [job["id"] for job in latest if job["id"].startswith(id.lower())]
+    if found and (keyed := _job_with_key(ctx, way, id)):
+        if keyed["caller"] != ANYBODY:
+            return str(keyed["id"])
+        found = [*{*found, keyed["id"]}]  # anybody can choose such a key
     if len(found) > 1:
         raise UsageError(f"{id!r} fits {len(found)} jobs", hint="Give more digits.")
     return found[0] if found else id
+
+
+def _job_with_key(ctx: typer.Context, way: str | None, key: str) -> dict[str, Any] | None:
+    """Raises `UsageError` if several jobs have the key."""
+    try:
+        return dict(ask(ctx, way, {"do": "status", "id": key}))
+    except UsageError as error:
+        if error.message.startswith("there is no job"):
+            return None
+        raise
 
 
 def _of_function(ctx: typer.Context, way: str | None, name: str, get: Callable[[str], Any]) -> Any:

@@ -107,7 +107,7 @@ def test_a_request_is_promised_and_its_answer_fetched(ask: Callable[..., Answer]
     assert (status, headers["location"], json.loads(body)) == (
         201, "/orders/7", ["POST", "/new", 7]
     )  # fmt: skip
-    assert ask("GET", path).json()["state"] == "done"
+    assert ask("GET", path).json()["state"] == headers["x-job-state"] == "done"
 
     path = ask("POST", "/async-function/order", {"n": -1}).headers["location"]
     failed = ask("GET", f"{path}/result?wait=60")
@@ -116,7 +116,8 @@ def test_a_request_is_promised_and_its_answer_fetched(ask: Callable[..., Answer]
     slow = ask("POST", "/async-function/order", {"sleep": 60}, X_Call_Id="mine")
     assert slow.headers["x-call-id"] == "mine"
     path = slow.headers["location"]
-    assert ask("GET", f"{path}/result").status == 202
+    pending = ask("GET", f"{path}/result")
+    assert (pending.status, pending.headers["x-job-state"]) == (202, pending.json()["state"])
     assert ask("DELETE", path).json()["state"] == "cancelled"
     assert ask("GET", f"{path}/result").status == 499
 

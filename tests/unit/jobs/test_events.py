@@ -124,3 +124,12 @@ def test_functions_receive_only_events_of_subscribed_types() -> None:
     assert subscribers("orders.created", functions) == ["bill", "mail"]
     assert subscribers("orders.created.eu", functions) == ["bill"]
     assert subscribers("orders", functions) == []
+
+
+@pytest.mark.parametrize(
+    "headers", [{"content-type": "application/cloudevents+json"}, {"ce-type": "orders.paid"}]
+)
+def test_no_header_overrides_the_type_in_the_path(headers: dict[str, str]) -> None:
+    body = b'{"type": "orders.paid"}'
+    (fields,) = read_events(headers, body, type="said")
+    assert (read(fields).attributes["type"], read(fields).data) == ("said", body)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from hashlib import blake2b
 from typing import Any
 
 import pytest
@@ -11,7 +12,7 @@ from funker.jobs.events import Event
 from funker.jobs.job_json import time_text
 from funker.jobs.runner import Runner
 from funker.jobs.scheduled_runs import NextCheck, add_runs, describe_schedules, missed_runs
-from funker.jobs.store import Store
+from funker.jobs.store import Ended, NewJob, State, Store
 from funker.jobs.store_thread import StoreThread
 from funker.jobs.triggers import TriggeredJobs
 from funker.rpc.key_permissions import JOBS
@@ -151,3 +152,38 @@ async def test_the_work_of_publishing_is_linear_in_the_events(
     assert answers[41] == answers[0]
     assert len({id for answer in answers for id in answer["jobs"].values()}) == 80
     assert len(keys_built) < 10 * len(events)
+
+
+def test_a_job_with_a_chosen_id_cannot_take_the_place_of_a_run(store: Store) -> None:
+    add_runs(store, MINUTELY, START)
+    predicted = blake2b(f"report@{START + 15}".encode(), digest_size=16).hexdigest()
+    store.add([NewJob("add", id=predicted)], START)
+    add_runs(store, MINUTELY, START + 15)
+    assert sources(store) == ["call", f"schedule:report@{START + 15}"]
+
+
+async def published(store: Store, *, source: str, id: str, caller: str = "shop") -> str:
+    """Publish an event, and return the id of its subscriber's job."""
+    router, store_thread = Router(), StoreThread(store)
+    router.functions.set_result({"mail": FunctionStatus(triggers={"subscribe": ["*"]})})
+    triggers = TriggeredJobs(store_thread, Runner(store_thread, router), router)  # type: ignore[arg-type]
+    call = Call(id="a", function=JOBS, caller=caller)
+    (answer,) = await triggers.publish([{"type": "paid", "source": source, "id": id}], call)
+    return answer["jobs"]["mail"]
+
+
+async def test_events_differ_although_source_and_id_join_to_the_same_text(store: Store) -> None:
+    events = [{"source": "a#b", "id": "c"}, {"source": "a", "id": "b#c"}]
+    ids = [await published(store, **event) for event in events * 2]
+    assert ids[:2] == ids[2:]
+    assert len({*ids}) == len(store.ls()) == 2
+
+
+@pytest.mark.parametrize(("code", "is_new"), [("unauthorized", True), ("function_error", False)])
+async def test_only_a_publisher_that_may_call_the_subscriber_suppresses_an_event(
+    store: Store, code: str, is_new: bool
+) -> None:
+    first = await published(store, source="shop", id="17", caller="guest")
+    (job,) = store.begin([first], START, {})
+    store.end(job, Ended(State.DEAD, error={"code": code, "message": ""}), START)
+    assert (await published(store, source="shop", id="17") != first) == is_new

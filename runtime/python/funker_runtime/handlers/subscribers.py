@@ -47,8 +47,10 @@ class EventHandler(RawHandler):
         return await respond(self._chosen(call), call, body)
 
     def _chosen(self, call: Mapping[str, Any]) -> Handler:
-        headers = (call.get("http") or {}).get("headers", ())
-        if event := next((value for name, value in headers if name == "ce-type"), ""):
+        headers = dict((call.get("http") or {}).get("headers", ()))
+        # Publishing takes a key. The gateway adds `x-start-time` to every request; events lack it.
+        is_anonymous = "x-start-time" in headers and not call.get("caller")
+        if (event := headers.get("ce-type")) and not is_anonymous:
             from fnmatch import fnmatchcase
 
             from funker_runtime.handlers.http import as_text

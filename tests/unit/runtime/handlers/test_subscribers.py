@@ -58,3 +58,14 @@ def test_a_module_may_have_subscribers_alone(in_handler: Path) -> None:
     assert answer(handler, "orders.created") == "created 1"
     with pytest.raises(TypeError, match="only for events"):
         answer(handler)
+
+
+@pytest.mark.parametrize(("caller", "expected"), [({}, b"called"), ({"caller": "a"}, b"created 1")])
+def test_a_request_reaches_a_subscriber_only_with_a_token(
+    in_handler: Path, caller: dict[str, str], expected: bytes
+) -> None:
+    in_handler.write_text(SUBSCRIBERS + "def handle(order):\n    return 'called'\n")
+    headers = [["ce-type", "orders.created"], ["x-start-time", "1"]]
+    http = {"method": "POST", "path": "/", "query": "", "headers": headers}
+    call = {"content_type": "application/json", "http": http, **caller}
+    assert invoke(load("handler:handle"), call, b'{"order": 1}')[1] == expected
