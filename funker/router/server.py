@@ -59,7 +59,18 @@ from funker.rpc import freed_memory, process_log
 from funker.rpc.errors import FunkerError, PayloadTooLarge, ProtocolError, Unauthorized
 from funker.rpc.key_files import RouterKeys
 from funker.rpc.key_permissions import ALL, CONTROL, JOBS, RESERVED, Key
-from funker.rpc.messages import Call, Demand, Error, Message, Query, Reply, Snapshot, decode, encode
+from funker.rpc.messages import (
+    Call,
+    Demand,
+    Error,
+    Message,
+    Query,
+    Ready,
+    Reply,
+    Snapshot,
+    decode,
+    encode,
+)
 from funker.rpc.status import FunctionStatus, RouterStatus
 
 log = logging.getLogger(__name__)
@@ -260,6 +271,9 @@ class RouterServer:
                 case (Query() | Snapshot()) as question:
                     self._public.send(peer, encode(self._reply(peer, question, self._public)))
                     return
+                case Ready(function=function, image=image, link=0 | 1):  # not a reconnect
+                    if self._core.access.may_serve(peer, function):
+                        self._log.on_joined(function, image)
                 case Call() as call if len(frames[1]) > MAX_CALL_HEADER:
                     self._public.send(peer, encode(_too_large(call, len(frames[1]))))
                     return

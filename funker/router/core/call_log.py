@@ -182,6 +182,11 @@ class CallLog:
         for name in self.totals:
             self._is_told(name)
 
+    def on_joined(self, function: str, image: str) -> None:
+        """Note a new replica. During a rollout, replicas of the version before start, too."""
+        if function in self.totals and not self._told.get(function, {}).get("updating"):
+            self.totals[function].on_joined(image)
+
     def _is_told(self, name: str) -> None:
         if told := self._told.get(name):
             totals = self.totals[name]

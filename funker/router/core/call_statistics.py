@@ -24,6 +24,8 @@ from funker.rpc.status import CallRecord, RecentCalls
 
 #: How many versions of a function are remembered.
 VERSIONS = 8
+#: In place of an image: the version that the reconciler has named.
+_NAMED = ""
 _NOTHING: Mapping[str, int] = {}
 #: Longest error message in characters.
 _MESSAGE = 200
@@ -44,9 +46,10 @@ class Totals:
         self.queued = Histogram()
         self.runs: defaultdict[str, Histogram] = defaultdict(Histogram)
         # The present version's calls of this minute and of the last ones; their last error, and the
-        # calls since that error.
-        self._now = Minute()
-        self._before: deque[tuple[int, Minute]] = deque(maxlen=RECENT_MIN)
+        # calls since that error. The reconciler may be late in naming a new version. So the calls
+        # of an image that isn't known to be older count here, too, under that image.
+        self._now: defaultdict[str, Minute] = defaultdict(Minute)
+        self._before: deque[tuple[int, Mapping[str, Minute]]] = deque(maxlen=RECENT_MIN)
         self._error, self._good = "", 0
         # These fields tell when the version or the function changes.
         self._image: str | None = None
@@ -58,6 +61,8 @@ class Totals:
         # The last versions by their image, and the other calls of this minute by version.
         self._versions: dict[str, int] = {}
         self._others: defaultdict[int, Minute] = defaultdict(Minute)
+        # The images of earlier versions that no replica has joined with since.
+        self._older: set[str] = set()
 
     def add(
         self,
@@ -81,14 +86,18 @@ class Totals:
         if error is not None and (outcome == "ok" or outcome in _FAULTS):
             self.faults += number
         if outcome != FunctionNotFound.code:  # the call came before the function
-            image, minute = record.image, self._now
-            if image and self._digest and image != self._digest:
+            image = record.image
+            if not image or not self._digest or image == self._digest:
+                image = _NAMED
+            if image in self._older:
                 # After a deploy, replicas of the version before still end their calls.
-                minute = self._others[self._versions.get(image, self.version)]
-            elif error is None:
-                self._good += number
+                minute = self._others[self._versions[image]]
             else:
-                self._error, self._good = error, 0
+                minute = self._now[image]
+                if error is None:
+                    self._good += number
+                else:
+                    self._error, self._good = error, 0
             minute.calls += number
             minute.errors += number if error is not None else 0
             minute.queue_ms += queue_ms * number
@@ -110,15 +119,29 @@ class Totals:
         created, version = created or self._created, version or self.version
         before = (self._image, image), (self._created, created), (self.version or None, version)
         if any(old is not None and old != new for old, new in before):
-            self._end_minute()
-            self._before.clear()
+            self._keep_only(digest or "")
         self._image, self._created, self.version = image, created, version
-        self._digest = digest or ""
         if digest:
             self._versions.pop(digest, None)
             self._versions[digest] = version
             if len(self._versions) > VERSIONS:
                 del self._versions[next(iter(self._versions))]
+        if (digest or "") != self._digest:
+            self._digest = digest or ""
+            self._older = self._versions.keys() - {digest}
+
+    def on_joined(self, image: str) -> None:
+        """A replica with this image has started, so the image may be back after a rollback."""
+        self._older.discard(image)
+
+    def _keep_only(self, digest: str) -> None:
+        """Forget the recent calls, except those of the new version from before it was named."""
+        early = self._now.pop(digest, None) if digest else None
+        self._end_minute()
+        if early is not None:
+            self._now[_NAMED] = early
+        kept = [(at, {_NAMED: old[digest]}) for at, old in self._before if digest and digest in old]
+        self._before = deque(kept, maxlen=RECENT_MIN)
 
     def is_namesake(self, created: float | None) -> bool:
         """Whether this is another function than the one counted."""
@@ -138,15 +161,17 @@ class Totals:
 
     def _end_minute(self) -> None:
         """Put the present version's calls beside those of other versions."""
-        if self._now.calls:
-            self._others[self.version].include(self._now)
-        self._now = Minute()
+        for image, counts in self._now.items():
+            self._others[self._versions.get(image, self.version)].include(counts)
+        self._now = defaultdict(Minute)
 
     def recent(self, minute: int) -> RecentCalls:
         """Sum up the present version's calls of this minute and of the `RECENT_MIN` before."""
         errors, took = 0, dict[int, int]()
-        for at, counts in (*self._before, (minute, self._now)):
-            if 0 <= minute - at <= RECENT_MIN:  # the clock may have been set back
+        for at, by_image in (*self._before, (minute, self._now)):
+            if not 0 <= minute - at <= RECENT_MIN:  # the clock may have been set back
+                continue
+            for counts in by_image.values():
                 errors += counts.errors
                 for place, number in (*counts.took.items(), *counts.unanswered.items()):
                     took[place] = took.get(place, 0) + number

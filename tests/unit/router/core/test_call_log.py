@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from funker.router.core.call_log import CallLog
 from funker.router.core.receipts import OUTPUT
 from funker.rpc.messages import Query
@@ -175,6 +177,40 @@ def told(version: int = 1, created: float = 0.0) -> dict[str, Any]:
         "created": created,
         "version": version,
     }
+
+
+def recent_errors(log: CallLog, at: float) -> tuple[int, int]:
+    status = FunctionStatus()
+    log.add_to({"add": status}, at)
+    return status.recent.errors, status.recent.calls
+
+
+@pytest.mark.parametrize("named_at", [2.0, 62.0], ids=["in the same minute", "a minute later"])
+def test_failures_of_a_version_count_before_and_after_the_reconciler_names_it(
+    named_at: float,
+) -> None:
+    log = CallLog()
+    log.learn({"add": told(1)})
+    log.add(a_record("a", image="sha256:1"), at=1.0)
+    for id in "bcd":
+        log.add(a_record(id, outcome="function_error", image="sha256:0"), at=1.0)
+    log.learn({"add": told(1)})
+    assert recent_errors(log, named_at) == (3, 4)
+    log.learn({"add": told(2)})
+    assert recent_errors(log, named_at) == (3, 3)
+
+
+@pytest.mark.parametrize(("updating", "expected"), [(False, (1, 1)), (True, (0, 0))])
+def test_an_earlier_image_is_back_when_a_replica_starts_with_it_outside_of_a_rollout(
+    updating: bool, expected: tuple[int, int]
+) -> None:
+    log = CallLog()
+    log.learn({"add": told(1)})
+    log.add(a_record("a", image="sha256:1"), at=1.0)
+    log.learn({"add": told(2) | {"updating": updating}})
+    log.on_joined("add", "sha256:1")
+    log.add(a_record("b", outcome="function_error", image="sha256:1"), at=1.0)
+    assert recent_errors(log, 2.0) == expected
 
 
 def test_each_version_answers_for_its_own_calls() -> None:
