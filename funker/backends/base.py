@@ -94,6 +94,12 @@ class Backend(Protocol):
         Raises `ImageMissing`, `Unsupported`, or another `FunkerError`.
         """
 
+    def runtime_versions(self, names: Collection[str]) -> dict[str, str]:
+        """Return the version of the runtime that these functions' next replicas get, by name.
+
+        Empty: the runtime has no version. A function is missing if its image is only elsewhere.
+        """
+
     # -- functions -----------------------------------------------------------------------------
 
     def deploy(

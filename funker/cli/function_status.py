@@ -111,7 +111,17 @@ def look(backend: Backend, functions: Sequence[DeployedFunction]) -> Seen:
     for each in found:
         since = f" (for {output.age(each.age_s)})" if each.age_s else ""
         output.warn(f"{each.says}{since}: {each.remedy}")
-    return Seen(status, found, _with_incomplete_deploys(backend, of(functions, status, said)))
+    states = of(functions, status, said, _runtimes_without_replicas(backend, functions, status))
+    return Seen(status, found, _with_incomplete_deploys(backend, states))
+
+
+def _runtimes_without_replicas(
+    backend: Backend, functions: Sequence[DeployedFunction], status: RouterStatus | None
+) -> dict[str, str]:
+    """Ask the backend for the runtime versions that no replica has told the router."""
+    known = status.functions if status else {}
+    silent = {each.name for each in functions} - {name for name in known if known[name].replicas}
+    return backend.runtime_versions(silent) if silent else {}
 
 
 def _with_incomplete_deploys(backend: Backend, states: list[Live]) -> list[Live]:
@@ -141,8 +151,12 @@ def of(
     functions: Sequence[DeployedFunction],
     status: RouterStatus | None,
     said: Mapping[str, Sequence[Trouble]] | None = None,
+    runtimes: Mapping[str, str] = {},
 ) -> list[Live]:
-    """Return the live state of each function. `said` comes from the jobs' process, if it runs."""
+    """Return the live state of each function.
+
+    `said` comes from the jobs' process, if it runs. `runtimes` has the runtime versions of images.
+    """
     from funker.images.runtime import is_outdated
 
     known = status.functions if status else {}
@@ -154,7 +168,7 @@ def of(
             function,
             state := known.get(function.name),
             said.get(function.name, ()),
-            is_outdated(state.replicas if state else ()),
+            is_outdated(state.replicas if state else (), runtimes.get(function.name, "")),
             cut_off=status is None and function.needs_router,
         )
         for function in functions

@@ -9,6 +9,7 @@ import importlib.util
 from collections.abc import Iterable, Mapping
 from functools import cache
 from pathlib import Path
+from typing import Any
 
 import funker
 from funker.images.image_plan import digest, file_digests
@@ -72,9 +73,19 @@ def current_version() -> str:
     return runtime_version(runtime_files())
 
 
-def is_outdated(replicas: Iterable[ReplicaStatus]) -> bool:
-    """Return whether any of these replicas runs another runtime than this installation's."""
-    return any(
-        replica.protocol < PROTOCOL or replica.version not in ("", current_version())
-        for replica in replicas
+def version_in_image(image: Mapping[str, Any]) -> str:
+    """Return the version of an image's runtime, or nothing. `image` is the engine's description."""
+    variables = (text.partition("=") for text in (image.get("Config") or {}).get("Env") or [])
+    return next((value for name, _, value in variables if name == VARIABLE), "")
+
+
+def is_outdated(replicas: Iterable[ReplicaStatus], image_version: str = "") -> bool:
+    """Return whether a function's image, or any of its replicas, has another runtime than this
+    installation."""
+    return _is_another(image_version) or any(
+        replica.protocol < PROTOCOL or _is_another(replica.version) for replica in replicas
     )
+
+
+def _is_another(version: str) -> bool:
+    return version not in ("", current_version())

@@ -33,7 +33,7 @@ from funker.images.image_plan import (
     repository,
 )
 from funker.images.own_dockerfile import finish_dockerfile
-from funker.images.runtime import VARIABLE, runtime_files, runtime_version
+from funker.images.runtime import runtime_files, runtime_version, version_in_image
 from funker.images.runtime_dockerfile import APART, ENTRYPOINT, plan_runtime
 
 
@@ -45,7 +45,7 @@ def renew(reference: str, *, name: str, docker: DockerClient) -> Image | None:
     with engine_errors(f"can't renew the image of {name}"):
         found = _present(docker, reference, name)
         files = runtime_files()
-        if f"{VARIABLE}={runtime_version(files)}" in (found["Config"].get("Env") or []):
+        if version_in_image(found) == runtime_version(files):
             return None
         if (found["Config"].get("Entrypoint") or [""])[0].startswith(f"{APART}/"):
             return server_image.renew(found, name, docker=docker)

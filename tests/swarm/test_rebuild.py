@@ -68,6 +68,28 @@ def test_rebuild_renews_the_runtime_and_changes_nothing_else(
     assert layers[0] == layers[1]
 
 
+def test_a_function_without_replicas_is_outdated_until_it_is_rebuilt(
+    funker: Any,
+    engine: DockerClient,
+    name: str,
+    write_function: Any,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with monkeypatch.context() as patched:
+        patched.setattr(builder, "runtime_files", lambda: _other_version("Of old."))
+        patched.setattr(builder, "_tag", lambda *_: None)
+        old = build(write_function(HANDLER, name=name), docker=engine, base=BASE)
+    funker.ok("deploy", "--image", old.tag, name, "--replicas", "0")
+
+    def is_outdated() -> bool:
+        (row,) = (row for row in funker.ok("ls", "-o", "json").json if row["name"] == name)
+        return bool(row["outdated"])
+
+    assert is_outdated()
+    assert name in funker.ok("rebuild", "--outdated").stdout.split()
+    assert not is_outdated()
+
+
 def _without_image(spec: dict[str, Any]) -> dict[str, Any]:
     of_the_version = ("funker.image", NUMBER_LABEL, DEPLOY_LABEL)
     labels = {key: value for key, value in spec["Labels"].items() if key not in of_the_version}

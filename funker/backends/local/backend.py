@@ -10,7 +10,7 @@ import contextlib
 import os
 import shutil
 import socket
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import TYPE_CHECKING, NoReturn
@@ -313,6 +313,10 @@ class Local(StoreBackend):
         if wanted.https:
             _require_caddy(wanted, self._environ)
         return control_plane.up(self._state, environ=self._environ, options=wanted)
+
+    def runtime_versions(self, names: Collection[str]) -> dict[str, str]:
+        """All functions have the controller's runtime."""
+        return dict.fromkeys(names, self._status().get("version") or "")
 
     def jobs_problem(self) -> BackendError | None:
         """Return None: the jobs' process runs whenever the controller does."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
@@ -272,6 +272,12 @@ class Swarm(StoreBackend):
         from funker.backends.swarm.control_plane import stack
 
         return stack.down(self._engine)
+
+    def runtime_versions(self, names: Collection[str]) -> dict[str, str]:
+        from funker.backends.swarm import images
+
+        services = (each for each in self._services.functions() if each["Spec"]["Name"] in names)
+        return images.runtime_versions(self._engine, services)
 
     def jobs_problem(self) -> BackendError | None:
         from funker.backends.swarm.control_plane import jobs_node

@@ -17,12 +17,24 @@ from funker.backends.swarm.service_reader import Service, container_of
 from funker.images import builder, server_image
 from funker.images.builder import Image
 from funker.images.registry import push, pushed_before
+from funker.images.runtime import version_in_image
 from funker.images.source import Source
 
 #: Digits of an ID that docker shows. Fewer digits are a name.
 _ID_DIGITS = 12
 #: The prefix of built images' names. Pushed images have other names.
 _BUILT_HERE = "funker/"
+
+
+def runtime_versions(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
+    """Return the runtime's version by function, for the images that this engine has."""
+    references = {service["Spec"]["Name"]: container_of(service)["Image"] for service in services}
+    versions = {}
+    with engine.errors():
+        for reference in set(references.values()):
+            with contextlib.suppress(docker.errors.NotFound):
+                versions[reference] = version_in_image(engine.api.inspect_image(reference))
+    return {name: versions[image] for name, image in references.items() if image in versions}
 
 
 def prepare(

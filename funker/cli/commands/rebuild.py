@@ -18,9 +18,7 @@ def rebuild(
     everything: Annotated[bool, typer.Option("--all", help="Rebuild all functions.")] = False,
     outdated: Annotated[
         bool,
-        typer.Option(
-            "--outdated", help="Rebuild the functions that `funker ls` shows as outdated."
-        ),
+        typer.Option("--outdated", help="Rebuild the functions whose image has an older runtime."),
     ] = False,
     registry: Annotated[
         str | None,
@@ -63,7 +61,10 @@ def _known(session: Session, *, only_outdated: bool) -> list[str]:
     if not only_outdated:
         return [function.name for function in functions]
     states = function_status.look(backend, functions).functions
-    found = [f.name for f, state in zip(functions, states, strict=True) if state.outdated]
+    silent = {each.function.name for each in states if not (each.status and each.status.replicas)}
+    # Without a replica and without the image here, only the rebuild's pull can tell.
+    unknown = silent - backend.runtime_versions(silent).keys()
+    found = sorted(unknown | {each.function.name for each in states if each.outdated})
     if not found:
         output.note("no function is outdated")
     return found

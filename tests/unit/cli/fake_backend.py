@@ -7,7 +7,7 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
@@ -61,6 +61,8 @@ class FakeBackend(StoreBackend):
 
     def __init__(self, handlers: Mapping[str, Callable[..., Any]] | None = None) -> None:
         """Deploy each handler under its name."""
+        #: The runtime's version in each function's image. None: the image is elsewhere.
+        self.runtimes: dict[str, str | None] = {}
         super().__init__(MemoryStore())
         self.handlers = dict(handlers or {})
         self.specs = {name: FunctionSpec(name=name, image=IMAGE) for name in self.handlers}
@@ -222,6 +224,10 @@ class FakeBackend(StoreBackend):
     def down(self) -> list[str]:
         was_up, self._is_up = self._is_up, False
         return ["the controller is down"] if was_up else []
+
+    def runtime_versions(self, names: Collection[str]) -> dict[str, str]:
+        versions = {name: self.runtimes.get(name, "") for name in names}
+        return {name: version for name, version in versions.items() if version is not None}
 
     def jobs_problem(self) -> BackendError | None:
         return self.jobs_are_away

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from funker.backends.errors import NameTaken
-from funker.cli.commands import functions
+from funker.cli.commands import functions, rebuild
 from funker.images import runtime
 from tests.unit.cli.fake_backend import BACKEND
 
@@ -158,6 +158,23 @@ def test_ls_tells_how_a_function_scales(typed, memory, tell):
     assert (item["scale"]["idle"], item["pinned"], item["isolation"]) == (300.0, True, "container")
     assert item["live"]["scaling"]["reason"] == "load 2.1"
     assert f"warning: add: {told}" in err
+
+
+def test_the_image_decides_whether_a_function_without_replicas_is_outdated(typed, tell, memory):
+    memory.runtimes = {"add": "old", "echo": runtime.current_version()}
+    tell({"add": {"wanted": 0}, "echo": {"wanted": 0}})
+    assert [item["outdated"] for item in json.loads(typed("ls", "--json")[1])] == [True, False]
+
+
+@pytest.mark.parametrize("version", ["old", None], ids=["outdated", "image elsewhere"])
+def test_rebuild_outdated_includes_functions_without_replicas(
+    typed, tell, memory, monkeypatch, version
+):
+    renewed = []
+    monkeypatch.setattr(rebuild, "renew_runtime", lambda _, name, **__: renewed.append(name))
+    memory.runtimes = {"add": version, "echo": runtime.current_version()}
+    tell({"add": {"wanted": 0}, "echo": {"wanted": 0}})
+    assert (typed("rebuild", "--outdated")[0], renewed) == (0, ["add"])
 
 
 def test_ls_tells_which_functions_have_an_outdated_runtime(typed, tell, monkeypatch):
