@@ -38,6 +38,12 @@ class User:
 
     def __init_subclass__(cls) -> None:
         cls.name = "-".join(re.findall("[A-Z][a-z]*", cls.__name__)).lower()
+        for other in User.__subclasses__():
+            if other is not cls and other.name == cls.name:
+                raise TypeError(
+                    f"{other.__module__} and {cls.__module__} both have a user called {cls.name}, "
+                    "and only one would take part: rename a class"
+                )
 
     def __init__(self, day: Day) -> None:
         self.day = day

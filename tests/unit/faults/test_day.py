@@ -2,9 +2,23 @@
 
 from __future__ import annotations
 
+import importlib
+import pkgutil
+
+import pytest
+
 from tests.faults.ledger import Started
+from tests.journeys.day import users
 from tests.journeys.day.judge import judge, judge_said
 from tests.journeys.day.ledger import Fault, Promise, Said, Trouble
+from tests.journeys.day.user import User
+
+
+def test_each_user_has_a_name_of_its_own() -> None:
+    for module in pkgutil.iter_modules(users.__path__):
+        importlib.import_module(f"{users.__name__}.{module.name}")
+    with pytest.raises(TypeError, match="both have a user called buyer"):
+        type("Buyer", (User,), {})
 
 
 def test_each_promise_has_to_be_kept_once() -> None:

@@ -137,7 +137,7 @@ class Publisher(User):
             assert {*told[0]["jobs"]} == {"packer", "greeter"}, told
 
 
-class Buyer(User):
+class Approver(User):
     """Orders, and approves each order some minutes later, whatever has happened meanwhile."""
 
     every = 30.0

@@ -1,0 +1,53 @@
+"""A developer whose releases crash soon after their start."""
+
+from __future__ import annotations
+
+import time
+
+from tests.journeys.day.user import User
+
+#: Seconds until the previous version has to be back: three crashes, and the rollback.
+ROLLBACK_S = 120.0
+STABLE = "def handle(): return {answer!r}"
+CRASHING = """
+import os, threading
+
+threading.Timer(5, os._exit, [1]).start()
+
+def handle(): return "crashing"
+"""
+ISOLATIONS = ("none", "process", "container")
+
+
+class Crasher(User):
+    """Releases a version that crashes 5 s after its start, and expects the previous one back."""
+
+    every = 50.0
+
+    def arrive(self) -> None:
+        self._turns = 0
+
+    def turn(self) -> None:
+        options = ("--isolation", ISOLATIONS[self._turns % len(ISOLATIONS)])
+        self._turns += 1
+        answer = f"stable {self._turns}"
+        with self.promise(runs=None) as release:
+            self.deploy("kiosk", STABLE.format(answer=answer), *options)
+        if release.error:
+            return
+        with self.trouble("crash loop", "kiosk"), self.promise(runs=None):
+            self.deploy("kiosk", CRASHING, *options)
+            give_up_at = time.monotonic() + ROLLBACK_S
+            while "crash loop" not in (note := self._rollback_note()):
+                if self.day.interrupted.is_set():
+                    return
+                assert time.monotonic() < give_up_at, f"no rollback in {ROLLBACK_S:g} s: {note!r}"
+                self.pause(3)
+            self.pause(5)  # the abandoned replicas stop
+            assert self.call("kiosk") == answer
+
+    def _rollback_note(self) -> str:
+        """Return what `funker ls` says about an automatic rollback, or nothing."""
+        functions = self.day.place.funker.ok("ls", "-o", "json").json
+        (troubles,) = (each["troubles"] for each in functions if each["name"] == "kiosk")
+        return "".join(each["says"] for each in troubles if each["kind"] == "rollback")
