@@ -40,7 +40,9 @@ if os.path.exists(os.environ.get("BLOCKER", "")):
     raise OSError("the database is gone")
 """
 _HANDLER = """
-def handle(seconds=0, exit=None):
+def handle(seconds=0, exit=None, finish=False):
+    if finish:
+        threading.Timer(1, os._exit, [0]).start()
     time.sleep(seconds)
     if exit is not None:
         os._exit(exit)
@@ -206,6 +208,16 @@ def test_crashes_that_calls_cause_do_not_count(app: Callable[..., App], isolatio
             function.call(exit=status)
     with pytest.raises(FunctionTimeout):
         function.call(seconds=60)
+    assert function.call() == "hello"
+    assert function.status().crashes == 0
+
+
+@pytest.mark.mostly_shared
+def test_a_normal_exit_after_a_call_does_not_count(app: Callable[..., App]) -> None:
+    function = app("python", isolation="none")
+    function.deploy()
+    assert function.call(finish=True) == "hello"
+    until(lambda: "exited with status 0" in function.log(), "the exit")
     assert function.call() == "hello"
     assert function.status().crashes == 0
 

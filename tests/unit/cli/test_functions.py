@@ -160,6 +160,15 @@ def test_ls_tells_how_a_function_scales(typed, memory, tell):
     assert f"warning: add: {told}" in err
 
 
+@pytest.mark.parametrize("words", [["ls"], ["inspect", "add"]])
+def test_ls_and_inspect_tell_of_a_crash_loop_and_of_a_rollback(typed, tell, words):
+    loop = {"crashes": 3, "how": "was killed by SIGSEGV", "uptime_s": 5.0}
+    tell({"add": {"crash_loop": loop, "rolled_back": "Rolled back from version 2 to 1: why"}})
+    _, _, err = typed(*words)
+    assert "add: crash loop: the process was killed by SIGSEGV after 5 s, 3 times in a row" in err
+    assert "add: Rolled back from version 2 to 1: why" in err
+
+
 def test_the_image_decides_whether_a_function_without_replicas_is_outdated(typed, tell, memory):
     memory.runtimes = {"add": "old", "echo": runtime.current_version()}
     tell({"add": {"wanted": 0}, "echo": {"wanted": 0}})

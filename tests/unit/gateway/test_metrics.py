@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from funker.gateway.metrics import RouterCollector
-from funker.rpc.status import BUCKETS_S, Fact, FunctionStatus, RouterStatus
+from funker.rpc.status import BUCKETS_S, CrashLoop, Fact, FunctionStatus, RouterStatus
 
 ROOT = Path(__file__).parents[3]
 #: Two short calls, and one longer than the longest bucket.
@@ -27,7 +27,10 @@ FIGURES: dict[str, Any] = {
     }
 }
 STATUS = RouterStatus(
-    functions={"add": FunctionStatus(free=2, queued=3, wanted=4)},
+    functions={
+        "add": FunctionStatus(free=2, queued=3, wanted=4),
+        "web": FunctionStatus(crashes=7, crash_loop=CrashLoop(crashes=3, how="exited")),
+    },
     refused=5,
     uptime_s=60.0,
     snapshot_age_s=1.0,
@@ -65,6 +68,12 @@ def test_metrics_include_calls_times_and_replicas() -> None:
     stopped = "Can't run its schedule: add is stopped"
     assert told["funker_problem", stopped, "add", "schedule"] == 1
     assert not any(name.startswith("gateway_") for name, *_ in told)
+
+
+def test_crashes_are_counted_and_a_crash_loop_is_a_problem() -> None:
+    told = samples()
+    assert (told["funker_crashes_total", "add"], told["funker_crashes_total", "web"]) == (0, 7)
+    assert told["funker_problem", "In a crash loop: the process exited", "crash", "web"] == 1
 
 
 def test_metrics_for_openfaas_are_optional() -> None:

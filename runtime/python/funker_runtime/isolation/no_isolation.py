@@ -431,7 +431,9 @@ class NoIsolation:
             self._current = None
             self._leave_slots(how, happened)
             if not (process.is_dismissed or process.is_hung):
-                count = self._crashes.on_crash(now, has_calls=bool(process.calls))
+                # Some servers exit normally after a number of requests.
+                is_finished = status == 0 and process.count > 0 and not self._is_paused
+                count = self._crashes.on_crash(now, has_calls=bool(process.calls) or is_finished)
                 happened.append(SharedProcessCrashed(how, now - process.loaded_at, count))
         for slot, running in process.calls.items():
             if not running.is_given_up:
