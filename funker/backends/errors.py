@@ -6,6 +6,11 @@ from collections.abc import Mapping
 
 from funker.rpc.errors import FunkerError
 
+LOGIN_HINT = (
+    "A private registry needs `docker login`. Deploys with a key use the controller's login "
+    "instead: an operator stores or renews it with `funker up --with-registry-auth HOST`."
+)
+
 
 class BackendError(FunkerError):
     """The base class of all errors of backends."""

@@ -11,7 +11,7 @@ import docker.errors
 
 from funker.announcements import announce
 from funker.backends.base import Prepared
-from funker.backends.errors import BackendError, ImageMissing
+from funker.backends.errors import LOGIN_HINT, BackendError, ImageMissing
 from funker.backends.swarm.engine import Engine
 from funker.backends.swarm.service_reader import Service, container_of
 from funker.images import builder, server_image
@@ -231,7 +231,7 @@ def _pull(engine: Engine, reference: str) -> Image:
     except BackendError as error:
         raise ImageMissing(
             f"no image {reference} in the engine, nor from its registry: {error.message}",
-            hint="Check the name; for a private registry: docker login.",
+            hint=f"Check the name. {LOGIN_HINT}",
         ) from error
     return _as_image(image.attrs, reference)
 

@@ -13,7 +13,7 @@ from collections.abc import Container, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from funker.backends.errors import DeployFailed, ImageMissing, NoNodeFits
+from funker.backends.errors import LOGIN_HINT, DeployFailed, ImageMissing, NoNodeFits
 from funker.backends.swarm.placement import REGISTRY_HINT
 from funker.backends.swarm.service_reader import replicas_wanted, unix_time
 from funker.backends.swarm.service_spec import same
@@ -247,7 +247,7 @@ class TaskWatch:
 def _no_image(name: str, problem: str, *, is_of_registry: bool) -> ImageMissing:
     hint = REGISTRY_HINT
     if is_of_registry:
-        hint = "Is it in its registry? Do nodes reach and trust that, and did you `docker login`?"
+        hint = f"Check that the registry has the image, and nodes reach and trust it. {LOGIN_HINT}"
     return ImageMissing(f"a node has no image for {name}: {problem}", hint=hint)
 
 

@@ -6,6 +6,7 @@ components        finds the controller's services
 current_settings  reads from the services how the controller was brought up
 service_writer    creates and updates the services, and tries their ports
 own_registry      a registry for swarms that have none
+registry_auth     the reconciler's login for private registries
 jobs_node         chooses the node that runs the jobs' process
 jobs_volumes      reads the jobs' volumes on all nodes
 memory            settings that outlive the services

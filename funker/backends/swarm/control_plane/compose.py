@@ -164,17 +164,26 @@ def _container(
         "CapabilityDrop": list(service["cap_drop"]),
         "CapabilityAdd": list(service.get("cap_add") or []),
         "StopGracePeriod": _nanoseconds(service["stop_grace_period"]),
-        "Secrets": [
-            {
-                "SecretID": secrets[name],
-                "SecretName": name,
-                "File": {"Name": name, "UID": "0", "GID": "0", "Mode": 0o444},
-            }
-            for name in sorted(service.get("secrets") or [])
-        ],
+        "Secrets": _secrets(service.get("secrets") or [], secrets),
         "Mounts": [_mount(mount, stack, volumes) for mount in service.get("volumes") or []],
     }
     return {key: value for key, value in container.items() if value}
+
+
+def _secrets(entries: Sequence[str | File], ids: Mapping[str, str]) -> list[dict[str, Any]]:
+    """Each entry is the name of a secret, or has its `source` and `target`."""
+    files = [
+        (entry, entry) if isinstance(entry, str) else (entry["source"], entry["target"])
+        for entry in entries
+    ]
+    return [
+        {
+            "SecretID": ids[name],
+            "SecretName": name,
+            "File": {"Name": target, "UID": "0", "GID": "0", "Mode": 0o444},
+        }
+        for name, target in sorted(files)
+    ]
 
 
 def _mount(mount: File, stack: str, volumes: Mapping[str, File]) -> dict[str, Any]:

@@ -28,6 +28,7 @@ from funker.backends.swarm.control_plane import (
     memory,
     own_registry,
     readiness,
+    registry_auth,
     secrets,
 )
 from funker.backends.swarm.control_plane.service_writer import check_owners, check_port, write
@@ -74,6 +75,7 @@ def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
     if words := [row.typed(settings[row.variable]) for row in rows]:
         announce(f"as before: {' '.join(words)}")
     # For this `up` alone.
+    auth_hosts = settings.pop("FUNKER_REGISTRY_AUTH", "")
     image = settings.pop("FUNKER_IMAGE", "")
     new_jobs = bool(settings.pop("FUNKER_NEW_JOBS", ""))
     wish = jobs_node.Wish(node=settings.pop("FUNKER_JOBS_ON", ""), new=new_jobs)
@@ -83,7 +85,7 @@ def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
             lines = own_registry.up(engine, settings.get("FUNKER_BASE", ""), before)
         settings["FUNKER_REGISTRY"] = components.OWN_REGISTRY
     image = image or _image(engine, settings)
-    with engine.errors():
+    with engine.errors(), registry_auth.updated(engine, auth_hosts, reset=reset) as auth:
         image = for_nodes(engine, image, before)
         where = _placement(engine, image, info, before)
         store = secrets.store(engine, os.environ.get("FUNKER_STORE", ""))
@@ -92,12 +94,12 @@ def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
         if "FUNKER_HTTPS" in settings:
             caddy = variables.get("FUNKER_CADDY_IMAGE", _CADDY)
             variables["FUNKER_CADDY_IMAGE"] = for_nodes(engine, caddy, before)
-        stack = _stack(variables, has_store=bool(store))
+        stack = auth.added_to(_stack(variables, has_store=bool(store)))
         parts = _parts(stack)
         _try_ports(engine, before, parts)
         lines += jobs_node.label_node(engine, parts, wish)
         subnet = given.get("FUNKER_SUBNET", "")
-        changes, restarting = _make(engine, stack, subnet, store)
+        changes, restarting = _make(engine, stack, subnet, {**store, **auth.secrets})
         lines += changes
         lines += _remove_caddy(engine, before, parts)
         now = current_settings.read_settings(components.services(engine))
@@ -107,6 +109,7 @@ def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
         if not readiness.jobs_answer(engine, _BRIEFLY_S if jobs_wait else _JOBS_S):
             raise jobs_node.problem(engine) or readiness.silent_jobs(engine)
         readiness.all_gateways(engine)
+    lines += auth.changes
     if lines and (address := components.address(engine, "gateway")):
         lines.append(f"functions have URLs: http://{address}/function/NAME")
     if lines and (address := components.address(engine, "caddy")):
