@@ -1,4 +1,4 @@
-"""Creates and removes keys for people and for programs outside of functions.
+"""Creates, replaces and removes keys for people and for programs outside of functions.
 
 Only the creator sees the secret half and the HTTP token. Funker stores neither.
 """
@@ -9,10 +9,13 @@ import difflib
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from funker.backends.base import Backend
 from funker.backends.errors import ControllerFailed, MissingResource, NameTaken, NoController
+from funker.rpc.call_encoding import answer
 from funker.rpc.http_tokens import credential, http_token
+from funker.rpc.jobs import question
 from funker.rpc.key_files import make_client_key, parse
 from funker.rpc.key_permissions import Key
 from funker.spec.values import SpecError, check_name, parse_patterns
@@ -42,6 +45,67 @@ def create_key(
     The key expires after `lasts` seconds, or never with 0. Raises `SpecError`, `NameTaken`,
     `NoController` or another `BackendError`.
     """
+    made = _new_key(backend, name, call, serve, expires=time.time() + lasts if lasts else 0.0)
+    if _stored(backend, name) is not None:
+        raise NameTaken(
+            f"a key {name} already exists",
+            hint=f"Choose another name, or replace it: `funker keys create {name} --replace`.",
+        )
+    backend.add_key(made.key)
+    try:
+        _wait(backend, made.key, is_known=True)
+    except BaseException:  # its secret is lost
+        backend.remove_key(name)
+        raise
+    return made
+
+
+def replace_key(
+    backend: Backend,
+    name: str,
+    *,
+    call: Sequence[str] | None = None,
+    serve: Sequence[str] | None = None,
+    lasts: float | None = None,
+) -> NewKey:
+    """Create a key in place of the one with this name, and return when the router refuses that.
+
+    Jobs hold the name, so they go on with the new key. None keeps the old key's rights or expiry
+    date. A missing key is created. Raises like `create_key`; the old key then stays valid.
+    """
+    if (old := _stored(backend, name)) is None:
+        return create_key(backend, name, call=call or (), serve=serve or (), lasts=lasts or 0.0)
+    if lasts is not None:
+        expires = time.time() + lasts if lasts else 0.0
+    elif old.is_expired(time.time()):
+        hint = "Say how long the new key lasts: `--expires 90d`, or `--expires 0` for ever."
+        raise SpecError("expires", f"the key {name} has expired", hint=hint)
+    else:
+        expires = old.expires
+    call, serve = old.call if call is None else call, old.serve if serve is None else serve
+    made = _new_key(backend, name, call, serve, expires=expires)
+    with backend.controller():  # raises before anything changes
+        pass
+    try:
+        backend.replace_key(made.key)
+        _wait(backend, made.key, is_known=True)
+        _wait(backend, old, is_known=False)
+    except BaseException:  # the new secret is lost
+        if _stored(backend, name) == made.key:  # and wasn't removed or replaced meanwhile
+            backend.replace_key(old)
+        raise
+    return made
+
+
+def _stored(backend: Backend, name: str) -> Key | None:
+    known = backend.keys()
+    return next((key for key in known if key.name == name), None)
+
+
+def _new_key(
+    backend: Backend, name: str, call: Sequence[str], serve: Sequence[str], *, expires: float
+) -> NewKey:
+    """Generate a key without storing it. Raises `SpecError`, `NoController`."""
     _check_ours(name)
     may_call, may_serve = parse_patterns(call, field="call"), parse_patterns(serve, field="serve")
     if not may_call and not may_serve:
@@ -51,12 +115,6 @@ def create_key(
             hint="Add `--call 'shop_*'` or `--serve add`.",
         )
     shared = parse(backend.client_key())
-    known = backend.keys()
-    if any(key.name == name for key in known):
-        raise NameTaken(
-            f"a key {name} already exists",
-            hint=f"Choose another name, or remove it first: `funker keys rm {name}`.",
-        )
     file = make_client_key(
         shared["ROUTER_PUBLIC"],
         address=shared.get("ROUTER_ADDRESS", ""),
@@ -70,14 +128,8 @@ def create_key(
         call=may_call,
         serve=may_serve,
         token=credential(token),
-        expires=time.time() + lasts if lasts else 0.0,
+        expires=expires,
     )
-    backend.add_key(key)
-    try:
-        _wait(backend, key, is_known=True)
-    except BaseException:  # its secret is lost
-        backend.remove_key(name)
-        raise
     return NewKey(key=key, file=file, token=token)
 
 
@@ -98,6 +150,16 @@ def remove_key(backend: Backend, name: str) -> None:
         _wait(backend, key, is_known=False)
     except NoController:
         return  # without a router, the key is useless
+
+
+def dependent_jobs(backend: Backend, name: str) -> tuple[int, list[dict[str, Any]]]:
+    """Return how many jobs need a key to finish, and the oldest of them. Raises `FunkerError`."""
+    if problem := backend.jobs_problem():
+        raise problem
+    call = question({"do": "dependents", "key": name}, deadline=_PATIENCE_S)
+    with backend.controller() as controller:  # FUNKER_KEY_FILE may name the key in question
+        found = answer(controller.run(call))
+    return found["count"], found["jobs"]
 
 
 def rotate_key(backend: Backend, name: str) -> None:

@@ -285,6 +285,9 @@ class Backend(Protocol):
     def add_key(self, key: Key) -> None:
         """Store a key. The reconciler sends it to the router. Raises `NameTaken`."""
 
+    def replace_key(self, key: Key) -> None:
+        """Store a key in place of the one with its name. The name is never without a key."""
+
     def remove_key(self, name: str) -> None:
         """Remove a key if it exists."""
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import json
+import secrets
 import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
@@ -55,7 +56,13 @@ class LabelledStore(Protocol):
         """Store an item and return its ID, or an empty string if the name is taken."""
 
     def items(self, kind: Kind, label: str, value: str = "") -> Sequence[Item]:
-        """Return the items with this label and, unless `value` is empty, this value."""
+        """Return the items with this label and, unless `value` is empty, this value.
+
+        Of the keys with one name, the newest comes first.
+        """
+
+    def replace(self, kind: Kind, name: str, content: bytes, label: str, value: str) -> None:
+        """Store an item under an unused name, and then remove the others with this label."""
 
     def remove(self, item: Item) -> None:
         """Remove an item if it exists."""
@@ -130,9 +137,12 @@ class KeyStore:
         self._store = store
 
     def all(self) -> list[Key]:
-        """Return the keys sorted by name. Ignores keys of a later format."""
-        found = []
+        """Return the keys sorted by name. Ignores keys of a later format, and replaced ones."""
+        newest: dict[str, Item] = {}
         for item in self._store.items("config", KEY_LABEL):
+            newest.setdefault(item.labels[KEY_LABEL], item)
+        found = []
+        for item in newest.values():
             with contextlib.suppress(ValueError, TypeError, AttributeError):  # edited by hand
                 fields = json.loads(item.content)
                 if fields.get("format", 1) == _KEY_FORMAT:
@@ -141,14 +151,25 @@ class KeyStore:
 
     def add(self, key: Key) -> None:
         """Raises `NameTaken`."""
-        fields = {"format": _KEY_FORMAT, "funker": __version__, **key.to_json()}
-        name, text = item_name(key.name, "-funker-key"), json.dumps(fields)
-        if not self._store.put("config", name, text.encode(), {KEY_LABEL: key.name}):
+        name, labels = item_name(key.name, "-funker-key"), {KEY_LABEL: key.name}
+        # The item of a replaced key has another name.
+        if self._store.items("config", KEY_LABEL, key.name) or not self._store.put(
+            "config", name, _encoded(key), labels
+        ):
             raise NameTaken(f"there is a key {key.name} already")
 
+    def replace(self, key: Key) -> None:
+        name = item_name(key.name, f"-funker-key-{secrets.token_hex(4)}")
+        self._store.replace("config", name, _encoded(key), KEY_LABEL, key.name)
+
     def remove(self, name: str) -> None:
-        for item in self._store.items("config", KEY_LABEL, name):
+        # The oldest first, or a replaced key would be valid for a moment.
+        for item in reversed(self._store.items("config", KEY_LABEL, name)):
             self._store.remove(item)
+
+
+def _encoded(key: Key) -> bytes:
+    return json.dumps({"format": _KEY_FORMAT, "funker": __version__, **key.to_json()}).encode()
 
 
 class StoreBackend:
@@ -211,6 +232,9 @@ class StoreBackend:
 
     def add_key(self, key: Key) -> None:
         self._keys.add(key)
+
+    def replace_key(self, key: Key) -> None:
+        self._keys.replace(key)
 
     def remove_key(self, name: str) -> None:
         self._keys.remove(name)

@@ -26,6 +26,7 @@ function_states     how all functions are: figures, and what is wrong and why
 page_function       answers `funker.page`, for the page and `funker ls`, and `funker.sign-in`
 http_answers        results with a status and headers for HTTP
 sign_in_codes       codes that give the token of a key once
+job_owners          finds the jobs of a key, and transfers them to another
 job_search          finds jobs by words in their input or error
 job_json            jobs and their results as JSON (pure)
 store               all queries for jobs

@@ -14,11 +14,11 @@ import json
 import time
 from base64 import b64encode
 from collections.abc import Callable, Sequence
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeVar
 
 from pydantic import AwareDatetime, Base64Bytes, BeforeValidator, Field
 
-from funker.jobs import anonymous_jobs, callbacks, job_json, job_retries, job_search
+from funker.jobs import anonymous_jobs, callbacks, job_json, job_owners, job_retries, job_search
 from funker.jobs.call_history import CallHistory
 from funker.jobs.call_history_store import HistoryQuery
 from funker.jobs.callback_urls import MAX_URL, AllowedHosts
@@ -30,11 +30,13 @@ from funker.jobs.triggers import TriggeredJobs
 from funker.rpc.call_encoding import encode_value
 from funker.rpc.caller_settings import max_body
 from funker.rpc.errors import FunkerError, PayloadTooLarge
-from funker.rpc.key_permissions import ANYBODY, CONTROL, FLEET, covers, is_reserved
+from funker.rpc.key_permissions import ANYBODY, CALLBACK, CONTROL, FLEET, covers, is_reserved
 from funker.rpc.messages import JSON, Call
 from funker.rpc.status import CallRecord
 from funker.spec.request import Request, read_request
 from funker.spec.values import MAX_LIFE_S, MAX_WAIT_S, SpecError, parse_duration
+
+T = TypeVar("T")
 
 #: Maximum seconds to wait for the end of a job.
 WAIT_S = 60.0
@@ -48,6 +50,10 @@ MAX_FAILURES = 1000
 SEARCHED_CALLS = 20
 #: Seconds in which the record of a call reaches the history.
 RECORD_S = 5.0
+#: Seconds from the removal of a key to the question for its jobs, at most. Jobs fail meanwhile.
+REVOCATION_S = 30.0
+#: Jobs of a key to list.
+MAX_DEPENDENTS = 20
 
 
 class NoSuchJob(FunkerError):
@@ -357,6 +363,22 @@ class CancelWaiting(JobsRequest):
         return {"cancelled": len(cancelled)}
 
 
+async def _named(jobs: Jobs, ids: Sequence[str], caller: str) -> list[Job]:
+    """Return the jobs with these ids or idempotency keys, without their bodies and answers."""
+    return [(await jobs.find(id, caller))._replace(body=b"", answer=None) for id in ids]
+
+
+async def _in_batches(
+    jobs: Jobs, ids: Sequence[str], work: Callable[[Store, Sequence[str]], T]
+) -> list[T]:
+    """Run a query for each batch of jobs, and return the results."""
+    results: list[T] = []
+    for start in range(0, len(ids), BATCH):
+        batch = ids[start : start + BATCH]
+        results.append(await jobs.store_thread.run(lambda store, batch=batch: work(store, batch)))  # type: ignore[misc]
+    return results
+
+
 class _ManyJobs(JobsRequest):
     """Jobs by their `ids`, or all jobs of a `function` in a `state`."""
 
@@ -364,19 +386,9 @@ class _ManyJobs(JobsRequest):
     function: str = ""
     state: State = State.DEAD
 
-    async def change(
-        self, jobs: Jobs, call: Call, work: Callable[[Store, Sequence[str]], int]
-    ) -> int:
-        """Change the jobs in batches, and return how many have changed."""
-        ids, changed = await self._chosen(jobs, call), 0
-        for start in range(0, len(ids), BATCH):
-            batch = ids[start : start + BATCH]
-            changed += await jobs.store_thread.run(lambda store, batch=batch: work(store, batch))  # type: ignore[misc]
-        return changed
-
     async def _chosen(self, jobs: Jobs, call: Call) -> list[str]:
         if self.ids:
-            return [(await jobs.find(id, call.caller)).id for id in self.ids]
+            return [job.id for job in await _named(jobs, self.ids, call.caller)]
         if not self.function:
             raise SpecError("ids", "no job is named", hint="Give `ids`, or a `function`.")
         caller = None if await jobs.sees_all(call.caller) else call.caller
@@ -386,14 +398,101 @@ class _ManyJobs(JobsRequest):
 
 
 class Retry(_ManyJobs):
-    """Run finished jobs again."""
+    """Run finished jobs again.
+
+    A job that `ids` names and whose key no longer exists becomes the caller's. If there are such
+    jobs, `taken_over` has their number.
+    """
 
     do = "retry"
 
     async def answer(self, jobs: Jobs, call: Call) -> object:
-        done = await self.change(jobs, call, lambda store, ids: store.restart(ids, time.time()))
+        # Not for a whole `function`: that would also run what a revoked key has submitted.
+        named = await _named(jobs, self.ids, call.caller)
+        owners = {job.caller for job in named} - {call.caller, ""}
+        gone = {owner for owner in owners if not await jobs.history.grants(owner)}
+        orphans = [job.id for job in named if job.caller in gone and job.state in FINAL]
+
+        def restart(store: Store, ids: Sequence[str]) -> int:
+            job_owners.transfer(store, [*{*ids}.intersection(orphans)], call.caller)
+            return store.restart(ids, time.time())
+
+        chosen = [job.id for job in named] or await self._chosen(jobs, call)
+        done = await _in_batches(jobs, chosen, restart)
         jobs.runner.wake()
-        return {"retried": done}
+        return {"retried": sum(done)} | ({"taken_over": len(orphans)} if orphans else {})
+
+
+class Transfer(JobsRequest):
+    """Give jobs to another key: those with these `ids`, or all of the key `from_key`.
+
+    The jobs then run with the rights of `to_key`, and only its owner sees them. The default is the
+    caller's key. Only for callers that see all jobs. Returns how many jobs were `transferred`.
+    """
+
+    do = "transfer"
+    ids: tuple[str, ...] = ()
+    from_key: str = ""
+    to_key: str = ""
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        if not await jobs.sees_all(call.caller):
+            hint = f"Use the command line, or a key with `--call funker.jobs,{FLEET}`."
+            raise FunkerError(f"the key {call.caller} may not transfer jobs", hint=hint)
+        ids = await self._chosen(jobs, call)
+        owner = self.to_key or call.caller
+        await self._check_rights(jobs, ids, owner, call)
+        done = await _in_batches(
+            jobs, ids, lambda store, batch: job_owners.transfer(store, batch, owner)
+        )
+        return {"transferred": sum(done)}
+
+    async def _chosen(self, jobs: Jobs, call: Call) -> list[str]:
+        if bool(self.ids) == bool(self.from_key):
+            raise SpecError("ids", "name either jobs or a key", hint="Give `ids`, or `from_key`.")
+        named = await _named(jobs, self.ids, call.caller)
+        if ANYBODY in (self.from_key, *(job.caller for job in named)):
+            raise SpecError("ids", "a job that was submitted without a token has no key to change")
+        return [job.id for job in named] or await jobs.store_thread.run(
+            lambda store: job_owners.ids_of(store, self.from_key)
+        )
+
+    async def _check_rights(self, jobs: Jobs, ids: list[str], owner: str, call: Call) -> None:
+        """Raise `SpecError` unless the new owner exists and may call the jobs' functions."""
+        if owner == call.caller and owner in ("", CONTROL):
+            return
+        grants = () if owner.startswith(CONTROL) else await jobs.history.grants(owner)
+        if not grants:
+            hint = "`funker keys ls` lists all keys."
+            raise SpecError("to_key", f"there is no key {owner} that may call functions", hint=hint)
+        functions = set().union(*await _in_batches(jobs, ids, job_owners.functions_to_call))
+        if refused := sorted(name for name in functions - {CALLBACK} if not covers(grants, name)):
+            raise SpecError(
+                "to_key",
+                f"the key {owner} may not call {', '.join(refused)}",
+                hint="Choose another key. No job was transferred.",
+            )
+
+
+class Dependents(JobsRequest):
+    """Return the `count` of the jobs that need a key to finish, and the oldest `jobs` of them.
+
+    Jobs that have just failed for lack of the key count, too.
+    """
+
+    do = "dependents"
+    key: str = Field(min_length=1)
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        if self.key != call.caller and not await jobs.sees_all(call.caller):
+            raise FunkerError(f"the key {call.caller} may not see the jobs of {self.key}")
+
+        def find(store: Store) -> dict[str, Any]:
+            ids = job_owners.dependents(store, self.key, refused_since=time.time() - REVOCATION_S)
+            oldest = filter(None, map(store.get, ids[:MAX_DEPENDENTS]))
+            return {"count": len(ids), "jobs": [job_json.describe(job) for job in oldest]}
+
+        return await jobs.store_thread.run(find)
 
 
 class Rm(_ManyJobs):
@@ -402,7 +501,9 @@ class Rm(_ManyJobs):
     do = "rm"
 
     async def answer(self, jobs: Jobs, call: Call) -> object:
-        return {"removed": await self.change(jobs, call, Store.remove)}
+        return {
+            "removed": sum(await _in_batches(jobs, await self._chosen(jobs, call), Store.remove))
+        }
 
 
 class Publish(JobsRequest):

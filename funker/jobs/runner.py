@@ -239,7 +239,10 @@ class Runner:
 
         def end(store: Store) -> tuple[State, bool]:
             ended = steps.after_call(store, job, outcome, now)
-            callback = callbacks.create(job, ended, now, max_body=max_body())
+            # The job may have been transferred to another key during its call.
+            stored = store.locked(job.id) if job.callback else None
+            owned = job._replace(caller=stored.caller) if stored else job
+            callback = callbacks.create(owned, ended, now, max_body=max_body())
             return ended.state, store.end(job, ended, now, callback)
 
         state, is_stored = await self._query(end)

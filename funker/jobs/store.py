@@ -174,6 +174,8 @@ class Ended(NamedTuple):
 
 
 _c = jobs.c
+#: The job's key wasn't allowed to call the function.
+IS_UNAUTHORIZED = _c.error.contains(f'"code": "{Unauthorized.code}"', autoescape=True)
 _of_job = [_c[name] for name in Job._fields]
 _without_bodies = [
     sa.null().label(column.name) if column.name in ("body", "answer") else column
@@ -552,8 +554,7 @@ class Store(Database):
         `created` has the time since when the function exists. Earlier jobs are of another one.
         """
         # A job without the right to call the function says nothing about the function.
-        its_own = ~_c.error.contains(f'"code": "{Unauthorized.code}"', autoescape=True)
-        last = sa.select(_c.function, _c.ended_at).where(IS_DEAD, its_own)
+        last = sa.select(_c.function, _c.ended_at).where(IS_DEAD, ~IS_UNAUTHORIZED)
         last = last.order_by(_c.ended_at.desc())
         with self.transaction() as connection:
             rows = connection.execute(last.limit(SIZE_BATCH))

@@ -114,6 +114,9 @@ def test_a_created_key_opens_what_it_says_until_it_is_removed(
     assert call(mine, add) == "3"
     assert f"the key {other} may not call {add}" in call(theirs, add)
     assert {row["name"] for row in funker.ok("keys", "ls", "--json").json} >= {key, other}
+    replaced, mine = mine, funker.ok("keys", "create", key, "--replace").stdout
+    assert call(mine, add) == "3"
+    assert call(replaced, add).startswith("unauthorized")
     started = time.monotonic()
     funker.ok("keys", "rm", key, other)
     assert time.monotonic() < started + 10

@@ -344,6 +344,10 @@ class Local(StoreBackend):
         super().add_key(key)
         notify_agent(self._state)
 
+    def replace_key(self, key: Key) -> None:
+        super().replace_key(key)
+        notify_agent(self._state)
+
     def remove_key(self, name: str) -> None:
         super().remove_key(name)
         notify_agent(self._state)

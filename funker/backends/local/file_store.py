@@ -63,6 +63,12 @@ class FileStore:
         with self._state.errors():
             return list(find(kind, value or "*"))
 
+    def replace(self, kind: Kind, name: str, content: bytes, label: str, value: str) -> None:
+        """Overwrite the one file that items with this label share."""
+        self._state.create()
+        with self._state.changing():
+            self._state.write(self._file(kind, name, {label: value}), content)
+
     def remove(self, item: Item) -> None:
         with self._state.changing(), self._state.errors():
             if function := item.labels.get(VERSION_LABEL):

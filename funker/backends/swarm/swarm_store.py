@@ -9,6 +9,7 @@ from typing import Any
 
 import docker.errors
 
+from funker.backends.errors import NameTaken
 from funker.backends.labelled_store import Item
 from funker.backends.swarm.engine import Engine
 from funker.backends.swarm.service_reader import container_of, unix_time
@@ -41,6 +42,13 @@ class SwarmStore:
             found = list_all(filters={"label": wanted} if wanted else None)
         found.sort(key=lambda each: int(each["Version"]["Index"]), reverse=True)
         return [_item(kind, each) for each in found]
+
+    def replace(self, kind: Kind, name: str, content: bytes, label: str, value: str) -> None:
+        replaced = self.items(kind, label, value)
+        if not self.put(kind, name, content, {label: value}):
+            raise NameTaken(f"there is a {kind} {name} already")
+        for item in replaced:
+            self.remove(item)
 
     def remove(self, item: Item) -> None:
         """Raises `BackendError` if a service holds the item."""

@@ -271,8 +271,33 @@ def cancel(
 def retry(
     ctx: typer.Context, ids: Ids = None, function: OfFunction = "", way: options.Router = None
 ) -> None:
-    """Run ended jobs again. Prints how many."""
+    """Run ended jobs again. Prints how many.
+
+    A job that you name by its id becomes yours if its key no longer exists.
+    """
     _change(ctx, way, "retry", ids or [], function, answer_key="retried")
+
+
+@app.command()
+def transfer(
+    ctx: typer.Context,
+    ids: Ids = None,
+    from_key: Annotated[
+        str, typer.Option("--from", metavar="KEY", help="Choose all jobs of this key instead.")
+    ] = "",
+    to_key: Annotated[
+        str, typer.Option("--to", metavar="KEY", help="The new owner (default: you).")
+    ] = "",
+    way: options.Router = None,
+) -> None:
+    """Hand jobs over to another key, with whose rights they go on. Prints how many."""
+    if bool(ids) == bool(from_key):
+        raise UsageError("name either jobs or a key", hint="Give ids, or `--from KEY`.")
+    chosen = {"ids": [whole_id(ctx, way, id) for id in ids or []], "from_key": from_key}
+    done = ask(ctx, way, {"do": "transfer", **chosen, "to_key": to_key})["transferred"]
+    if from_key and not done:
+        output.warn(f"the key {from_key} has no jobs to transfer")
+    output.data(f"{done}\n")
 
 
 @app.command("rm")
@@ -289,12 +314,14 @@ def _change(
     if not ids and not function:
         raise UsageError("the job's id is missing", hint="Give ids, or `--function NAME`.")
     ids = [whole_id(ctx, way, id) for id in ids]
-    done = _of_function(
-        ctx,
-        way,
-        function,
-        lambda full: ask(ctx, way, {"do": do, "ids": ids, "function": full})[answer_key],
-    )
+
+    def change(full_name: str) -> Any:
+        changed = ask(ctx, way, {"do": do, "ids": ids, "function": full_name})
+        if taken_over := changed.get("taken_over"):
+            output.note(f"Jobs whose key no longer exists now run with your rights: {taken_over}.")
+        return changed[answer_key]
+
+    done = _of_function(ctx, way, function, change)
     if done < len(set(ids)):
         output.warn("jobs that are waiting or running stay; `funker jobs cancel` cancels them")
     output.data(f"{done}\n")

@@ -17,6 +17,7 @@ from funker.rpc.errors import FunkerError
 from funker.rpc.key_permissions import PREVIEW
 
 if TYPE_CHECKING:
+    from funker.backends.base import Backend
     from funker.rpc.key_permissions import Key
 
 app = typer.Typer(
@@ -79,6 +80,13 @@ def create(
         str | None,
         typer.Option(metavar="DURATION", help="Let the key expire after this long: 30d, 12h."),
     ] = None,
+    replace: Annotated[
+        bool,
+        typer.Option(
+            "--replace",
+            help="Revoke the key with this name. Its jobs and unchanged options carry over.",
+        ),
+    ] = False,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
@@ -87,13 +95,17 @@ def create(
     The file on stdout is for FUNKER_KEY_FILE, the token for HTTP.
     """
     form = options.chosen(format, json, default=Format.TABLE)
-    from funker.keys import create_key
+    from funker.keys import create_key, replace_key
     from funker.spec.values import MAX_LIFE_S, parse_duration
 
-    lasts = parse_duration(expires, field="expires", most=MAX_LIFE_S) if expires else 0.0
-    made = create_key(
-        backend_of(ctx), name, call=_for_this_project(call or []), serve=serve or [], lasts=lasts
-    )
+    lasts = parse_duration(expires, field="expires", most=MAX_LIFE_S) if expires else None
+    backend = backend_of(ctx)
+    call = call and _for_this_project(call)
+    if replace:
+        made = replace_key(backend, name, call=call, serve=serve, lasts=lasts)
+    else:
+        made = create_key(backend, name, call=call or [], serve=serve or [], lasts=lasts or 0.0)
+    _warn_of_function(backend, made.key)
     if text := as_data({**_fields(made.key), "file": made.file, "token": made.token}, form):
         output.data(text)
         return
@@ -102,6 +114,19 @@ def create(
         f"The key {name} works now. Save its file for FUNKER_KEY_FILE: it is shown only once."
     )
     output.note(f"Its token for HTTP: {made.token}")
+
+
+def _warn_of_function(backend: Backend, key: Key) -> None:
+    """Warn if a key has a function's name, under which jobs know the function's own key."""
+    try:
+        is_function = backend.find(key.name).name == key.name
+    except FunkerError:  # the secret must still be printed
+        return
+    if is_function and not key.may_serve(key.name):
+        output.warn(
+            f"{key.name} is also a function. The key shares that function's jobs, which may call "
+            "only what both may call. Prefer another name"
+        )
 
 
 def _for_this_project(call: list[str]) -> list[str]:
@@ -138,12 +163,40 @@ def remove(
         list[str], typer.Argument(metavar="NAME", help="The keys.", autocompletion=_names)
     ],
 ) -> None:
-    """Remove keys. The controller refuses them from now on."""
+    """Remove keys. The controller refuses them from now on.
+
+    Lists the unfinished jobs of each key, which fail without it.
+    """
     from funker.keys import remove_key
 
-    for name in names:
-        remove_key(backend_of(ctx), name)
-        output.data(f"{name}\n")
+    backend, removed = backend_of(ctx), []
+    try:
+        for name in names:
+            remove_key(backend, name)
+            removed.append(name)
+            output.data(f"{name}\n")
+    finally:  # only now: a slow jobs' process must not delay a revocation
+        for name in removed:
+            _warn_of_jobs(backend, name)
+
+
+def _warn_of_jobs(backend: Backend, name: str) -> None:
+    from funker.keys import dependent_jobs
+
+    rescue = f"`funker jobs transfer --from {name} --to KEY`"
+    try:
+        count, oldest = dependent_jobs(backend, name)
+    except FunkerError as error:
+        output.warn(f"can't list the jobs of {name}: {error.message}. {rescue} saves them")
+        return
+    if not count:
+        return
+    lines = [f"  {job['id']}  {job['function']}  {job['says'] or job['state']}" for job in oldest]
+    if count > len(oldest):
+        lines.append(f"  and {count - len(oldest)} more")
+    subject = "1 job depends" if count == 1 else f"{count} jobs depend"
+    output.warn("\n".join([f"{subject} on the key {name}, and will fail without it:", *lines]))
+    output.note(f"To finish them, run {rescue}, and `funker jobs retry` for those that are dead.")
 
 
 @app.command()

@@ -255,6 +255,11 @@ class MemoryStore:
         item = Item(kind, name, labels, content, time.time(), name)
         return name if self._items.setdefault((kind, name), item) is item else ""
 
+    def replace(self, kind: Kind, name: str, content: bytes, label: str, value: str) -> None:
+        for item in self.items(kind, label, value):
+            self.remove(item)
+        self.put(kind, name, content, {label: value})
+
     def items(self, kind: Kind, label: str, value: str = "") -> list[Item]:
         present = [*self._items.values()]  # other threads may add items
         labelled = [item for item in present if label in item.labels]
@@ -309,6 +314,8 @@ class NothingStored:
 
     def run(self, call: Call) -> Result:
         told: dict[str, Any] = {"gaps": [], "calls": []}
+        if b'"dependents"' in (call.body or b""):
+            told = {"count": 0, "jobs": []}
         if call.function == PAGE:
             functions = RouterStatus.from_json(self.query("status")).functions
             states = States(functions=functions, troubles=troubles(functions))

@@ -7,10 +7,13 @@ import json
 
 import pytest
 
+from funker.backends.errors import ControllerFailed
 from funker.cli import main
 from funker.cli.exit_codes import OK
+from funker.rpc.errors import RouterUnavailable
 from funker.rpc.http_tokens import http_token
 from funker.rpc.key_files import make_keys, parse
+from funker.rpc.key_permissions import Key
 from tests.unit.cli.fake_backend import FakeBackend
 
 SHARED = make_keys(address="10.0.0.1:5571")[1]
@@ -61,6 +64,65 @@ def test_a_key_is_removed_by_its_name(
     assert main.run(["keys", "create", "shop", "--call", "*"]) == OK
     assert main.run(["keys", "rm", "shop"]) == OK
     assert memory.keys() == []
+
+
+@pytest.mark.parametrize(
+    ("words", "call", "serve", "keeps_expiry"),
+    [
+        ([], ("add",), ("mail",), True),
+        (["--call", "*"], ("*",), ("mail",), True),
+        (["--serve", "", "--expires", "0"], ("add",), (), False),
+    ],
+)
+def test_a_replaced_key_keeps_the_options_that_are_not_given(
+    memory: FakeBackend,
+    words: list[str],
+    call: tuple[str, ...],
+    serve: tuple[str, ...],
+    keeps_expiry: bool,
+) -> None:
+    first = ["--call", "add", "--serve", "mail", "--expires", "30d"]
+    assert main.run(["keys", "create", "shop", "--replace", *first]) == OK
+    (old,) = memory.keys()
+    assert main.run(["keys", "create", "shop", "--replace", *words]) == OK
+    (new,) = memory.keys()
+    assert (new.call, new.serve, new.expires) == (call, serve, old.expires if keeps_expiry else 0)
+    assert not {new.public, new.token} & {old.public, old.token}
+
+
+def test_an_expired_key_is_replaced_only_with_a_new_expiry(
+    memory: FakeBackend, capsys: pytest.CaptureFixture[str]
+) -> None:
+    memory.add_key(Key("shop", "public", call=("add",), expires=1.0))
+    assert main.run(["keys", "create", "shop", "--replace"]) != OK
+    assert "--expires 90d" in capsys.readouterr().err
+    assert main.run(["keys", "create", "shop", "--replace", "--expires", "1d"]) == OK
+
+
+@pytest.mark.parametrize("is_removed_meanwhile", [False, True])
+def test_a_failed_replacement_restores_the_old_key_unless_it_was_removed(
+    memory: FakeBackend, monkeypatch: pytest.MonkeyPatch, is_removed_meanwhile: bool
+) -> None:
+    def lose_router(*_: object, **__: object) -> None:
+        if is_removed_meanwhile:
+            memory.remove_key("shop")
+        raise RouterUnavailable("the router is gone")
+
+    assert main.run(["keys", "create", "shop", "--call", "add"]) == OK
+    before = memory.keys()
+    monkeypatch.setattr(memory.router, "query", lose_router)
+    assert main.run(["keys", "create", "shop", "--replace"]) != OK
+    assert memory.keys() == ([] if is_removed_meanwhile else before)
+
+
+def test_a_key_is_removed_although_its_jobs_cannot_be_listed(
+    memory: FakeBackend, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main.run(["keys", "create", "shop", "--call", "*"]) == OK
+    memory.jobs_are_away = ControllerFailed("the jobs' node is down")
+    assert main.run(["keys", "rm", "shop"]) == OK
+    assert memory.keys() == []
+    assert "can't list the jobs of shop: the jobs' node is down" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(

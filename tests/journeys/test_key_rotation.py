@@ -1,0 +1,103 @@
+"""Orders wait for an approval while the key that has submitted them is replaced or removed."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from tests.journeys.conftest import Home
+from tests.journeys.test_steps import ask, result, until_job
+from tests.waiting import until
+
+ORDER = """
+import os, funker
+
+def handle(request, **_):
+    payment = funker.step("charge", lambda: os.urandom(8).hex())
+    funker.wait_for("approved", within="14d")
+    return payment
+"""
+
+
+@pytest.fixture(scope="module")
+def shop(home: Home) -> Iterator[Home]:
+    home.funker.ok("deploy", home.write(ORDER, "order"), "--isolation", "process")
+    notify = home.write("def handle(state, **_): return state", "notify")
+    home.funker.ok("deploy", notify, "--isolation", "process")
+    yield home
+    for key in home.backend.keys():  # noqa: SIM118 - no dict
+        if not key.name.startswith("funker"):
+            home.backend.remove_key(key.name)
+
+
+def token_of(home: Home, name: str, *options: str) -> str:
+    options = options or ("--call", "order,notify,funker.jobs")
+    return home.funker.ok("keys", "create", name, *options, "--json").json["token"]
+
+
+def ask_as(home: Home, token: str, **fields: Any) -> tuple[int, Any]:
+    body = json.dumps(fields)
+    status, text = home.ask("/function/funker.jobs", body, "application/json", token=token)
+    return status, json.loads(text)
+
+
+def waiting_order(home: Home, token: str, **options: Any) -> str:
+    job = ask_as(home, token, do="submit", function="order", **options)[1]["id"]
+    until_job(home, job, awaits="approved")
+    return job
+
+
+def approve(home: Home, job: str) -> str:
+    """Approve an order, and return the payment from before."""
+    ask(home, do="answer", id=job, name="approved", value=True)
+    return ask(home, do="steps", id=job)[0]["value"]
+
+
+@pytest.mark.mostly_shared
+def test_jobs_go_on_with_the_key_that_replaces_theirs(shop: Home) -> None:
+    old = token_of(shop, "till")
+    job = waiting_order(shop, old, idempotency_key="order-17", callback="notify")
+    between, new = (token_of(shop, "till", "--replace") for _ in range(2))
+    assert [ask_as(shop, token, do="ls")[0] for token in (old, between, new)] == [403, 403, 200]
+    assert [key["name"] for key in shop.funker.ok("keys", "ls", "--json").json].count("till") == 1
+    assert "already exists" in shop.funker("keys", "create", "till", "--call", "*").stderr
+
+    again = ask_as(shop, new, do="submit", function="order", idempotency_key="order-17")
+    assert again == (200, {"id": job})
+    assert approve(shop, job) == result(shop, job)
+    (callback,) = until(lambda: ask_as(shop, new, do="ls", function="notify")[1], "the callback")
+    assert result(shop, callback["id"]) == "done"
+
+    assert shop.funker.ok("keys", "rm", "till").stderr == ""
+    assert [ask_as(shop, token, do="ls")[0] for token in (old, new)] == [403, 403]
+
+
+@pytest.mark.mostly_shared
+def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Home) -> None:
+    removed, heir = token_of(shop, "kiosk"), token_of(shop, "kiosk-2")
+    retried, handed_over = (waiting_order(shop, removed) for _ in range(2))
+    warning = shop.funker.ok("keys", "rm", "kiosk").stderr
+    assert "2 jobs depend on the key kiosk" in warning
+    assert all(f"{job}  order  waits for approved" in warning for job in (retried, handed_over))
+    assert ask_as(shop, removed, do="ls")[0] == 403
+
+    payment = approve(shop, retried)
+    assert until_job(shop, retried, state="dead")["error"].startswith("unauthorized")
+    shop.funker.ok("jobs", "retry", "--function", "order")
+    assert until_job(shop, retried, state="dead")["caller"] == "kiosk"
+    assert "your rights" in shop.funker.ok("jobs", "retry", retried).stderr
+    assert result(shop, retried) == payment
+
+    assert "may not transfer" in str(ask_as(shop, heir, do="transfer", from_key="kiosk"))
+    assert "may not see" in str(ask_as(shop, heir, do="dependents", key="kiosk"))
+    warned = shop.funker.ok("keys", "create", "notify", "--call", "notify").stderr
+    assert "notify is also a function" in warned
+    token_of(shop, "mailer", "--call", "notify")
+    for to, says in (("mailer", "may not call order"), ("nobody", "there is no key nobody")):
+        assert says in shop.funker("jobs", "transfer", handed_over, "--to", to).stderr
+    assert shop.funker.ok("jobs", "transfer", "--from", "kiosk", "--to", "kiosk-2").stdout == "1\n"
+    assert approve(shop, handed_over) == result(shop, handed_over)
+    assert ask_as(shop, heir, do="status", id=handed_over)[1]["state"] == "done"
