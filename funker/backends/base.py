@@ -113,8 +113,8 @@ class Backend(Protocol):
         """Create or update a function, and return when its replicas are up.
 
         After a failed update the old version serves. `about` is stored with the new version.
-        Raises `DeployFailed`, or `Overtaken` if the function has changed since the caller has
-        `seen` it.
+        Raises `DeployFailed`, `Unverified`, or `Overtaken` if the function has changed since the
+        caller has `seen` it.
         """
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
@@ -198,9 +198,18 @@ class Backend(Protocol):
         """Return the names of the secrets of `set_secret`, sorted: all, or the deployers'."""
 
     def set_secret(
-        self, name: str, value: bytes, *, replace: bool = False, of_deployers: bool = False
+        self,
+        name: str,
+        value: bytes,
+        *,
+        replace: bool = False,
+        force: bool = False,
+        of_deployers: bool = False,
     ) -> None:
         """Store a secret for functions. Raises `NameTaken` unless `replace` allows a new value.
+
+        Functions get a new value in new replicas, once each function has passed a trial with it.
+        Otherwise the old value stays, and this raises as `deploy`. `force` skips the trials.
 
         `of_deployers`: the value comes from a key for `funker.fleet`, so such keys may give the
         secret to any function.
@@ -294,8 +303,8 @@ class Backend(Protocol):
     def rotate_key(self, name: str) -> str:
         """Replace a function's key, and with it the replicas, as a deploy does.
 
-        Returns the public half of the old key, which the router is about to refuse. If this fails,
-        both keys stay valid until another rotation succeeds.
+        Returns the public half of the old key, which the router is about to refuse. If the new
+        replicas fail, the old ones go on, and the old key stays valid.
         """
 
 

@@ -2,6 +2,10 @@
 
 `Rollout.write` -> `Rollout.wait` -> a `Deployment`
                    on a failure: `Rollout.put_back`
+
+A version is verified once one of its replicas has loaded the handler, in a trial or in service. It
+has failed if its replicas can't, and is unknown if they can't be asked. Only a verified version
+replaces another one, or is stored for rollbacks.
 """
 
 from __future__ import annotations
@@ -16,13 +20,13 @@ from funker.backends.base import Deployment, Outcome, Seen
 from funker.backends.errors import (
     BackendError,
     DeployFailed,
-    ImageMissing,
-    NoNodeFits,
     Overtaken,
     Removed,
+    Unverified,
 )
 from funker.backends.labelled_store import VersionStore
 from funker.spec import FunctionSpec, remedies
+from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.function import FunctionSettings
 from funker.spec.version_history import (
     NOTHING_SAID,
@@ -45,6 +49,8 @@ class Written:
     replicas: int
     #: Whether the backend replaces replicas.
     restarted: bool
+    #: Whether the version has passed a trial.
+    is_verified: bool = False
     #: Whether a person had pinned the number of replicas.
     was_pinned: bool = False
     warnings: tuple[str, ...] = ()
@@ -57,7 +63,7 @@ class Running:
     spec: FunctionSpec
     #: The Unix time of the last change.
     changed: float
-    #: Whether replicas have loaded the handler. May ask them.
+    #: Whether the version is verified. May ask the replicas, or run a trial if there are none.
     works: Callable[[], bool]
 
 
@@ -80,10 +86,11 @@ class Rollout(Protocol):
         a function that no longer exists.
         """
 
-    def wait(self) -> list[str]:
-        """Return warnings when the replicas are up.
+    def wait(self) -> None:
+        """Return when the replicas are up, and one of them has loaded its handler.
 
-        Raises `DeployFailed`, `NoNodeFits` or `ImageMissing` if the replicas don't come up.
+        Raises `DeployFailed`, `NoNodeFits` or `ImageMissing` if the replicas don't come up, and
+        `Unverified` or another `BackendError` if that is unknown.
         """
 
     def put_back(self) -> bool:
@@ -141,17 +148,20 @@ def deploy(
     _require_unchanged(spec.name, rollout, seen)
     with _with_remedies(spec):
         written = rollout.write()
-    warnings = [*written.warnings]
+    warnings, is_verified = [*written.warnings], written.is_verified
     if written.replicas:
         try:
             with _with_remedies(spec):
-                warnings += rollout.wait()
+                rollout.wait()
+            is_verified = True
         except Overtaken:
             raise
-        except (DeployFailed, NoNodeFits, ImageMissing) as error:
-            undone = _undo(rollout, spec.name, written, error, versions)
-            error.hint = f"{error.hint} {undone}".strip()
-            raise
+        except BackendError as error:
+            if not (isinstance(error, Unverified) and _may_stay_unverified(spec, written)):
+                undone = _undo(rollout, spec, written, error, versions)
+                error.hint = f"{error.hint} {undone}".strip()
+                raise
+            warnings.append(error.message)
     else:
         warnings.append(f"{spec.name} has no replicas, so its calls get no answer")
     if written.was_pinned and spec.scale:
@@ -162,7 +172,8 @@ def deploy(
     if is_kept and is_same(rollout.old_spec(), rollout.new_spec()):
         outcome = "unchanged"  # only labels of Funker's own have changed
     try:
-        versions.add(spec.name, version_in(rollout.new_spec(), time.time()))
+        if is_verified:  # else the next deploy stores the version, if it works by then
+            versions.add(spec.name, version_in(rollout.new_spec(), time.time()))
     except BackendError as error:
         warnings.append(f"{spec.name} can't go back to this version: {error.message}")
     return Deployment(
@@ -196,6 +207,18 @@ def old_version_note(name: str, versions_of: Callable[[str], Sequence[Version]])
     return f"The version of {name} that was deployed before still serves."
 
 
+@contextlib.contextmanager
+def old_version_serves(name: str, versions: VersionStore) -> Iterator[None]:
+    """Add to the error of a failed trial that the function hasn't changed."""
+    try:
+        yield
+    except Overtaken:
+        raise
+    except BackendError as error:
+        error.hint = f"{error.hint} {old_version_note(name, versions.of)}".strip()
+        raise
+
+
 def retry_note(name: str) -> str:
     """Return a sentence for the error of a new function with a broken handler."""
     return f"It stays and tries again; `funker rm {name}` removes it."
@@ -206,6 +229,8 @@ def _with_remedies(spec: FunctionSpec) -> Iterator[None]:
     """Add the options to try to the error of replicas that don't come up."""
     try:
         yield
+    except Unverified:
+        raise
     except DeployFailed as error:
         error.hint = f"{remedies.hint(spec.labels)} {error.hint}".strip()
         raise
@@ -225,16 +250,34 @@ def _require_unchanged(name: str, rollout: Rollout, seen: Seen | None) -> None:
         )
 
 
+def _may_stay_unverified(spec: FunctionSpec, written: Written) -> bool:
+    """Whether the function may stay although its replicas can't be asked.
+
+    It may if it has passed a trial, or takes no calls away from a version that works.
+    """
+    is_new = written.outcome == "created" and CANARY_LABEL not in spec.labels
+    return written.is_verified or is_new or not written.restarted
+
+
 def _undo(
-    rollout: Rollout, name: str, written: Written, error: BackendError, versions: VersionStore
+    rollout: Rollout,
+    spec: FunctionSpec,
+    written: Written,
+    error: BackendError,
+    versions: VersionStore,
 ) -> str:
     """Put the old version back, and return a sentence about the result."""
+    name, is_canary = spec.name, CANARY_LABEL in spec.labels
     if written.outcome == "unchanged":
         return "Nothing was changed."
-    if written.outcome == "created" and isinstance(error, DeployFailed) and error.traceback:
+    has_traceback = isinstance(error, DeployFailed) and error.traceback
+    if written.outcome == "created" and has_traceback and not is_canary:
         return retry_note(name)
-    if not rollout.put_back():
-        return ""
+    try:
+        if not rollout.put_back():
+            return ""
+    except BackendError as failure:
+        return f"{name} couldn't be restored ({failure.message}): see `funker versions {name}`."
     if written.outcome != "updated":
         return f"{name} was removed again."
     return old_version_note(name, versions.of)

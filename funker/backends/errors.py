@@ -128,6 +128,15 @@ class DeployFailed(BackendError):
         self.output_tail = output_tail
 
 
+class Unverified(DeployFailed):
+    """Raised when Funker can't find out whether a new version works. The old version stays."""
+
+    exit_code = 125
+
+    def __init__(self, name: str, cause: str, *, hint: str = "Try again.") -> None:
+        super().__init__(f"can't verify that {name} loads its handler: {cause}", hint=hint)
+
+
 class Overtaken(DeployFailed):
     """Raised when another user changes the function during a deploy. The other change stays."""
 

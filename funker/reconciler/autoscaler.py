@@ -11,7 +11,6 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from operator import attrgetter
 from typing import Any
 
 from funker.backends.base import DeployedFunction
@@ -19,6 +18,7 @@ from funker.reconciler.commands import Command, SetReplicas, TellOperator
 from funker.reconciler.scale_decision import CHURN, ScaleDecision, ScaleHistory, Stats, decide
 from funker.rpc.status import FunctionStatus
 from funker.spec.scale_policy import STARTS_PER_CORE
+from funker.spec.version_history import number_in
 
 #: Seconds between two messages about a number that changes in the same direction.
 SAY_GAP = 10.0
@@ -31,8 +31,8 @@ SAY_LIMIT = 600.0
 FAILING = 5.0
 #: Seconds until the autoscaler tries again to set a number: the first time, and at most.
 RETRY, RETRY_MAX = 1.0, 60.0
-#: Returns what only a deploy, or a person, changes.
-_DEPLOYED = attrgetter("image", "spec.scale", "pinned", "updating")
+#: The most seconds that a rollout may wait for its first replica. A deploy gives up by then.
+FIRST_REPLICA_S = 300.0
 
 
 class Autoscaler:
@@ -139,6 +139,8 @@ class _ScaleState:
     #: When a replica last worked, and when the router last reported.
     served_at: float = 0.0
     heard_at: float = 0.0
+    #: Until when a rollout waits for its first replica, unless one works or fails before.
+    awaits_replica_until: float = 0.0
     #: Why the number can't be set, how long to wait, and until when.
     trouble: str = ""
     delay: float = 0.0
@@ -154,6 +156,7 @@ class _ScaleState:
     def __post_init__(self) -> None:
         self.accept(self.seen, self.history.since)
         self.changed_at = self.served_at = self.history.since
+        self.awaits_replica_until = self.history.since + FIRST_REPLICA_S
 
     @property
     def is_scaled(self) -> bool:
@@ -170,8 +173,9 @@ class _ScaleState:
     def see(self, function: DeployedFunction, now: float) -> list[Command]:
         before, self.seen = self.seen, function
         was_scaled = before.spec.scale is not None and not before.pinned
-        if deployed := _DEPLOYED(function) != _DEPLOYED(before):
+        if deployed := _deployed(function) != _deployed(before):
             self.history.since = self.served_at = now
+            self.awaits_replica_until = now + FIRST_REPLICA_S
             self.history.forgive()
         if function.wanted == self.number:
             return []
@@ -201,8 +205,10 @@ class _ScaleState:
     def hear(self, status: FunctionStatus, now: float) -> None:
         # While no replica can load the handler, calls end with this error.
         has_ended_some = status.calls != self.status.calls and not status.failing
-        if status.free or status.busy or status.inflight or has_ended_some:
+        if serves := status.free or status.busy or status.inflight or has_ended_some:
             self.served_at = now
+        if serves or status.failing or self.seen.failing or not self.number:
+            self.awaits_replica_until = 0.0
         self.status, self.heard_at = status, now
 
     def stats(self, room: int = 0) -> Stats:
@@ -225,7 +231,7 @@ class _ScaleState:
             calls=seen.spec.calls,
             failing=fails and bool(status.failing or seen.failing),
             ending=fails and bool(seen.failing) and not status.failing,
-            updating=seen.updating,
+            updating=seen.updating or self.heard_at < self.awaits_replica_until,
             cores=max(1, seen.cores),
             cores_each=status.recent.cores or 0.0,
             missing=self._missing(),
@@ -364,3 +370,9 @@ def churn_hint(stats: Stats) -> str:
         f"{stats.arrivals:.2g} calls a second need nearly all replicas that can start; "
         "`funker deploy --isolation process` starts only a process for each call"
     )
+
+
+def _deployed(function: DeployedFunction) -> tuple[object, ...]:
+    """Return what only a deploy, or a person, changes."""
+    version = number_in(function.labels)
+    return function.image, version, function.spec.scale, function.pinned, function.updating

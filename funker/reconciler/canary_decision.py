@@ -77,7 +77,13 @@ class Canaries:
             for counted, each in ((trial.new, canary), (trial.old, name)):
                 status = functions.get(each, FunctionStatus())
                 counted.hear(status.calls, status.faults)
-            if not trial.is_decided and (command := trial.decide(name, now)) is not None:
+            loop = functions.get(canary, FunctionStatus()).crash_loop
+            if trial.is_decided:
+                continue
+            command = (
+                WithdrawCanary(name, f"crash loop: {loop}") if loop else trial.decide(name, now)
+            )
+            if command is not None:
                 trial.is_decided = True
                 decided.append(command)
         return decided

@@ -1,7 +1,8 @@
 """Decides when a deployed version is rolled back during its watch period. Pure.
 
 A version is rolled back if it crash-loops, or if its handler stops loading. The deploy time and the
-earlier versions are stored, so a restart of the reconciler loses nothing. A rollback is never
+earlier versions are stored, so a restart of the reconciler loses nothing. If a person's
+rollback fails in this way, the version that it gave up returns. An automatic rollback is never
 watched, and neither is a rollout in progress: the deploy itself decides about that.
 
 Functions of stack files have no stored versions. `auto_rollback` decides about them.
@@ -67,7 +68,9 @@ class DeployWatch:
         if not (status.crash_loop or is_failing or function.updating) or not period_s:
             return None
         version = described_in(function.labels)
-        if version is None or version.repeats or function.stack or CANARY_LABEL in function.labels:
+        if version is None or function.stack or CANARY_LABEL in function.labels:
+            return None
+        if _is_automatic(version):
             return None
         is_newest = number == self._number
         ends_at = max(version.at, self._rolled_out_at if is_newest else 0.0) + period_s
@@ -99,6 +102,9 @@ def revert_target(name: str, versions: Sequence[Version], now: float) -> Version
     proven, and the cause lies elsewhere.
     """
     current = versions[0].spec
+    # The record of a withdrawn canary also gives up a version, but was never deployed.
+    if versions[0].gives_up and current and number_in(current.labels) == versions[0].number:
+        return rollback_target(name, versions, versions[0].gives_up)
     while True:
         target = rollback_target(name, versions)
         assert target.spec is not None
@@ -113,11 +119,15 @@ def revert_target(name: str, versions: Sequence[Version], now: float) -> Version
 def rollback_note(labels: Mapping[str, str]) -> str:
     """Describe the automatic rollback that made the current version. Empty: there was none."""
     version = described_in(labels)
-    if version is None or not version.repeats or version.about.by != AUTHOR:
+    if version is None or not _is_automatic(version):
         return ""
     return (
         f"Rolled back from version {version.gives_up} to {version.repeats}: {version.about.message}"
     )
+
+
+def _is_automatic(version: Version) -> bool:
+    return bool(version.repeats) and version.about.by == AUTHOR
 
 
 def _has_same_replicas(one: FunctionSpec, other: FunctionSpec) -> bool:

@@ -81,7 +81,7 @@ class Stats:
     #: Whether the replicas can't serve, and whether the replicas exit without being told to.
     failing: bool = False
     ending: bool = False
-    #: Whether an update is replacing the replicas.
+    #: Whether a rollout is replacing the replicas, or waits for the first one.
     updating: bool = False
     #: Cores for the function's replicas, and cores that a running call keeps busy on average.
     cores: int = 1
@@ -165,6 +165,8 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
     """Return how many replicas the function should have from now on. `now` never goes back."""
     if stats.waiting or stats.inflight:
         history.used_at = now
+    if stats.updating:  # the idle time begins after the rollout
+        history.since = now
     if not history.targets:
         history.targets.append((now, stats.wanted))
     uncapped, cause, reason = _target(stats, policy)
@@ -194,13 +196,14 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
         if now < history.again_at:
             cause, reason = "failing", f"it failed until a moment ago; {reason}"
     elif target < stats.wanted and cause != "idle":
-        # During an update only the old replicas may work.
-        kept = stats.wanted if stats.updating else max(min(highest, stats.wanted), target)
-        wanted = min(kept, policy.max)
+        wanted = min(max(min(highest, stats.wanted), target), policy.max)
         if wanted > target:
             cause, reason = "held", f"{target} would do for now: {reason}"
     else:
         wanted = target
+    if stats.updating and wanted < (present := min(stats.wanted, policy.max)):
+        # Only the old replicas may work, and only a new replica can verify the new version.
+        wanted, cause, reason = present, "held", "a rollout is in progress"
     if wanted == policy.max < uncapped and cause != "failing":
         cause, reason = "max", f"its maximum is {policy.max}; {reason}"
     limit = _limit(stats, policy, wanted, target, history, now)
@@ -255,9 +258,7 @@ def _held_back(stats: Stats, policy: ScalePolicy, history: ScaleHistory) -> tupl
         )
     if history.trying:
         return 1, "one replica tries the handler"
-    # Replicas of the old version may work until the update is over.
-    at_most = stats.wanted if stats.updating else math.ceil(stats.inflight / stats.slots)
-    at_most = min(max(1, policy.min, at_most), policy.max)
+    at_most = min(max(1, policy.min, math.ceil(stats.inflight / stats.slots)), policy.max)
     return min(max(1, stats.wanted), at_most), "its replicas can't serve"
 
 

@@ -40,6 +40,7 @@ from funker.rpc.messages import (
     More,
     Part,
     Ping,
+    Pong,
     Query,
     Reply,
     Result,
@@ -270,7 +271,10 @@ class Relay:
         self._write(reply)
 
     def _probe(self, ping: Ping) -> None:
-        pong = self._direct.probe(ping.function, patience=PROBE_S)
+        try:
+            pong = self._direct.probe(ping.function, patience=PROBE_S)
+        except (FunkerError, OSError, zmq.ZMQError) as error:  # silence would cost the caller 30 s
+            pong = Pong(number=0, function=ping.function, state="absent", message=str(error))
         self._write(pong.replace(number=ping.number))
 
     def _write(self, message: Message) -> None:

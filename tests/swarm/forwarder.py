@@ -16,8 +16,10 @@ PATIENCE = 30.0
 class Forwarder:
     """A Unix socket that forwards to another socket between `start` and `stop`."""
 
-    def __init__(self, path: Path, target: str) -> None:
+    def __init__(self, path: Path, target: str, drops: tuple[bytes, ...] = ()) -> None:
+        """`drops`: closes connections whose request line contains one of these."""
         self.path = path
+        self._drops = drops
         self._target = target
         self._sockets: list[socket.socket] = []
         self._threads: list[threading.Thread] = []
@@ -63,14 +65,16 @@ class Forwarder:
         with contextlib.suppress(OSError):
             while data := source.recv(1 << 16):
                 self._requests += data[:200]
+                if any(word in data[:200] for word in self._drops):
+                    break
                 target.sendall(data)
             target.shutdown(socket.SHUT_WR)
 
 
 @contextlib.contextmanager
-def forwarding(target: str) -> Iterator[Forwarder]:
+def forwarding(target: str, *, drops: tuple[bytes, ...] = ()) -> Iterator[Forwarder]:
     with tempfile.TemporaryDirectory(dir="/tmp") as directory:
-        forwarder = Forwarder(Path(directory) / "docker.sock", target)
+        forwarder = Forwarder(Path(directory) / "docker.sock", target, drops)
         forwarder.start()
         try:
             yield forwarder

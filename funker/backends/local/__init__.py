@@ -18,6 +18,8 @@ temporary          a controller for one command
 state, paths       the state directory: functions' desired state, and everything else on disk
 file_store         versions, contents of projects and created keys in that directory
 function_secrets   secrets that people make for functions
+secret_replacement gives functions a new value of a secret
+trial              tries a change in a replica that gets no calls
 leftovers          processes and files of a killed agent
 snapshot           copies of functions' files
 restore            installs missing interpreters and packages of a snapshot

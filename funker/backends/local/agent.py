@@ -21,9 +21,10 @@ import selectors
 import signal
 import sys
 import time
+from collections.abc import Callable
 
 from funker.backends.local import leftovers
-from funker.backends.local.agent_api import Server, Status
+from funker.backends.local.agent_api import Request, Server, Status
 from funker.backends.local.caddy_process import CaddyProcess
 from funker.backends.local.controller_keys import ensure_keys
 from funker.backends.local.controller_process import GatewayProcess, controller_processes
@@ -34,6 +35,7 @@ from funker.backends.local.supervisor import Supervisor
 from funker.images.runtime import program_version
 from funker.rpc import process_log
 from funker.rpc.errors import FunkerError
+from funker.spec import FunctionSpec, SpecError
 
 log = logging.getLogger("funker.backends.local.agent")  # this module runs as `__main__`
 
@@ -58,9 +60,13 @@ class Agent:
             self._selector.register(
                 parent, selectors.EVENT_READ, lambda _: self._on_orphaned(parent)
             )
-        self._server = Server(
-            state, self._selector, look=self._look, listen=self._listen, answer=self._status
-        )
+        actions: dict[str, Callable[[Request], None]] = {
+            "look": self._look,
+            "http": lambda request: self._listen(str(request["address"])),
+            "try": self._begin_trial,
+            "end_trial": lambda request: self._supervisor.end_trial(str(request["id"])),
+        }
+        self._server = Server(state, self._selector, actions=actions, answer=self._status)
         self._supervisor = Supervisor(state, self._selector)
         self._supervisor.serve_http(http)
         self._leftovers = LeftoverProcesses(state)
@@ -142,10 +148,15 @@ class Agent:
         self.orphaned = True
         self._leave()
 
-    def _look(self, retry: str) -> None:
+    def _look(self, request: Request) -> None:
         self._supervisor.scan(now=True)
-        self._supervisor.retry(retry)
+        self._supervisor.retry(str(request["retry"]))
         self._supervisor.carry_out()
+
+    def _begin_trial(self, request: Request) -> None:
+        with contextlib.suppress(SpecError):  # from a later release: the status lacks the trial
+            spec, variables = FunctionSpec(**request["spec"]), dict(request["variables"])
+            self._supervisor.begin_trial(str(request["id"]), spec, variables, int(request["pid"]))
 
     def _listen(self, address: str) -> None:
         if not self._leaving:
@@ -171,6 +182,7 @@ class Agent:
             },
             "https": self._caddy and self._caddy.status(),
             "functions": self._supervisor.status(),
+            "trials": self._supervisor.trials(),
             **self._supervisor.news(),
         }
 

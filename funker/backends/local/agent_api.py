@@ -4,15 +4,19 @@
     {"do": "look", "retry": NAME}           read the functions' files first; restart failed replicas
                                             of the function NAME (may be empty) without delay
     {"do": "http", "address": HOST:PORT}    have the gateway listen there first; empty: nowhere
+    {"do": "try", "id": ID, "pid": PID, "spec": {…}, "variables": {…}}
+                                            start a trial: a replica that gets no calls, and runs
+                                            at most as long as the process PID
+    {"do": "end_trial", "id": ID}           stop the trial's replica
     {"do": "wait", "of": "generation", "since": n, "seconds": s}
                                             return the status once its `generation` is above n, or
                                             after s seconds
 
 Fields of the status: `pid`; `started`, a Unix time; `version` of the replicas' runtime and
-`program` of the whole of Funker; `functions` by name (see `Supervisor.status`); `children`, the
-process IDs of the controller; `http` with the gateway's `address`, and why the last other address
-was `refused`; `https` with Caddy's `port`, whether Caddy is `running`, and why not (`refused`), or
-null without HTTPS.
+`program` of the whole of Funker; `functions` by name and `trials` by ID (see `Supervisor.status`);
+`children`, the process IDs of the controller; `http` with the gateway's `address`, and why the last
+other address was `refused`; `https` with Caddy's `port`, whether Caddy is `running`, and why not
+(`refused`), or null without HTTPS.
 
 `generation` grows with each event, `edition` only when functions or their health change, or after a
 request to `look`.
@@ -26,20 +30,23 @@ import os
 import selectors
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from funker.backends.errors import NoController
 from funker.backends.local.state import StateDirectory
 
-#: Bytes.
-_MAX_REQUEST = 4096
+#: Bytes. The longest request has a function's spec, with all its variables.
+_MAX_REQUEST = 4 * 1024 * 1024
+#: Bytes of one read.
+_CHUNK = 65536
 #: Seconds for an answer.
 _PATIENCE_S = 10.0
 
 #: Counters for `wait`. An unknown name is a `KeyError`, which ends the connection.
 _NUMBERS = {"generation": "generation", "edition": "edition"}
 
+Request = dict[str, Any]
 Status = dict[str, Any]
 
 
@@ -70,14 +77,13 @@ class Server:
         state: StateDirectory,
         selector: selectors.BaseSelector,
         *,
-        look: Callable[[str], None],
-        listen: Callable[[str], None],
+        actions: Mapping[str, Callable[[Request], None]],
         answer: Callable[[], Status],
     ) -> None:
+        """`actions` has what to do for a request before the answer, by the request's `do`."""
         self._path = state.agent_socket
         self._selector = selector
-        self._look = look
-        self._listen = listen
+        self._actions = actions
         self._answer = answer
         self._connections: dict[int, _Connection] = {}
         with contextlib.suppress(FileNotFoundError):
@@ -130,7 +136,7 @@ class Server:
             self._drop(connection)  # disconnected, or an invalid request
 
     def _hear(self, connection: _Connection) -> None:
-        data = connection.sock.recv(_MAX_REQUEST)
+        data = connection.sock.recv(_CHUNK)
         connection.heard += data
         line, newline, connection.heard = connection.heard.partition(b"\n")
         if not data or len(line) > _MAX_REQUEST:
@@ -144,10 +150,8 @@ class Server:
                 connection.since = int(request["since"])
                 connection.until = time.monotonic() + float(request["seconds"])
             else:
-                if request["do"] == "look":
-                    self._look(str(request["retry"]))
-                elif request["do"] == "http":
-                    self._listen(str(request["address"]))
+                if action := self._actions.get(request["do"]):
+                    action(request)
                 self._reply(connection)
 
     def _reply(self, connection: _Connection) -> None:

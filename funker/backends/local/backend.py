@@ -36,6 +36,7 @@ from funker.backends.local import (
     control_plane,
     function_secrets,
     logs,
+    secret_replacement,
     snapshot,
     up_options,
 )
@@ -48,6 +49,7 @@ from funker.backends.local.rollout import (
     wait_for_replicas,
 )
 from funker.backends.local.state import Record, StateDirectory
+from funker.backends.local.trial import try_out
 from funker.backends.local.up_options import UpOptions
 from funker.function_names import choose
 from funker.function_settings import SETTINGS
@@ -247,11 +249,18 @@ class Local(StoreBackend):
         return function_secrets.made(self._state, of_deployers=of_deployers)
 
     def set_secret(
-        self, name: str, value: bytes, *, replace: bool = False, of_deployers: bool = False
+        self,
+        name: str,
+        value: bytes,
+        *,
+        replace: bool = False,
+        force: bool = False,
+        of_deployers: bool = False,
     ) -> None:
-        """Store a secret. Running replicas read the new value from the same file."""
         self._state.create()
-        function_secrets.put(self._state, name, value, replace=replace, of_deployers=of_deployers)
+        secret_replacement.set_secret(
+            self._state, name, value, replace=replace, force=force, of_deployers=of_deployers
+        )
 
     def remove_secret(self, name: str) -> None:
         function_secrets.remove(self._state, name)
@@ -362,7 +371,13 @@ class Local(StoreBackend):
 
         def works() -> bool:
             seen = self._status()["functions"].get(name, {})
-            return bool(seen) and not seen["failure"] and seen["settled"] >= min(1, seen["wanted"])
+            if record.spec.replicas:
+                return bool(seen) and not seen["failure"] and seen["settled"] > 0
+            try:
+                try_out(self._state, record.spec)
+            except BackendError:
+                return False
+            return True
 
         return deployment.Running(record.spec, record.updated, works)
 

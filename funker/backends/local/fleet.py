@@ -92,6 +92,9 @@ class LocalFleet:
         for name, replicas in numbers.items():
 
             def choose(record: Record, replicas: int = replicas) -> Record:
+                seen = self._seen.get(record.spec.name, record)
+                if seen.revision != record.revision and replicas < record.spec.replicas:
+                    return record  # deployed since the autoscaler has decided
                 return record.scaled(replicas) if record.autoscaled else record
 
             try:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from funker.backends.errors import MissingResource, NameTaken
-from funker.backends.local.state import StateDirectory
+from funker.backends.local.state import Record, StateDirectory
 from funker.spec import Config, FunctionSpec, Secret, SpecError
 from funker.spec.content import Kind
 
@@ -49,6 +49,20 @@ def made(state: StateDirectory, *, of_deployers: bool = False) -> list[str]:
     )
 
 
+def read(state: StateDirectory, name: str) -> bytes | None:
+    """Return the value of a secret that a person has made, or None if there is none."""
+    if name not in made(state):
+        return None
+    with state.errors():
+        return (state.contents("secret") / name).read_bytes()
+
+
+def holders(state: StateDirectory, name: str) -> list[Record]:
+    """Return the functions that have the secret."""
+    records = state.records().values()
+    return [each for each in records if any(secret.source == name for secret in each.spec.secrets)]
+
+
 def put(
     state: StateDirectory, name: str, value: bytes, *, replace: bool, of_deployers: bool = False
 ) -> None:
@@ -70,9 +84,8 @@ def remove(state: StateDirectory, name: str) -> None:
     """Raises `MissingResource`, or `NameTaken` if a function has the secret."""
     if name not in made(state):
         raise MissingResource(f"there is no secret {name}")
-    for record in state.records().values():
-        if any(secret.source == name for secret in record.spec.secrets):
-            raise NameTaken(f"{record.spec.name} has the secret {name}", hint="Deploy it without.")
+    if records := holders(state, name):
+        raise NameTaken(f"{records[0].spec.name} has the secret {name}", hint="Deploy it without.")
     with state.errors():
         for file in (_mark(state, name), state.contents("secret") / name):
             file.unlink(missing_ok=True)

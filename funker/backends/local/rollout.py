@@ -6,19 +6,23 @@ The agent starts the new version beside the old one (see `replica_restarts`).
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import nullcontext
 from dataclasses import replace
 
 from funker.announcements import announce
+from funker.backends import restarts
 from funker.backends.base import Permit
-from funker.backends.deployment import Written, with_replicas
-from funker.backends.errors import DeployFailed, Overtaken, Removed
+from funker.backends.deployment import Written, old_version_serves, with_replicas
+from funker.backends.errors import BackendError, DeployFailed, Overtaken, Removed, Unverified
+from funker.backends.labelled_store import VersionStore
 from funker.backends.local import agent_api, logs, snapshot
 from funker.backends.local.control_plane import wait_for_replica
 from funker.backends.local.controller_keys import make_function_key, public_half
+from funker.backends.local.file_store import FileStore
 from funker.backends.local.fleet import notify_agent
 from funker.backends.local.state import Record, StateDirectory
+from funker.backends.local.trial import try_out
 from funker.spec import FunctionSpec
 
 #: Seconds for which the agent may hold a request for news.
@@ -64,6 +68,7 @@ class LocalRollout:
         """
         agent_api.ask(self._state, "status")
         code = snapshot.load(self._state, self._spec.image.rpartition("sha256:")[2])
+        is_verified = self._verify_without_replicas()
         before, after = self._put()
         notify_agent(self._state, retry=self._spec.name)
         missing = ", ".join(code.packages)
@@ -71,13 +76,14 @@ class LocalRollout:
             outcome="created" if not before else "unchanged" if before is after else "updated",
             replicas=after.spec.replicas,
             restarted=before is None or before.revision != after.revision,
+            is_verified=is_verified,
             was_pinned=before is not None and before.pinned,
             warnings=(f"packages.txt: nobody installs {missing} here; have them already",)
             if missing
             else (),
         )
 
-    def wait(self) -> list[str]:
+    def wait(self) -> None:
         assert self._after is not None
         try:
             wait_for_replicas(self._state, self._after)
@@ -85,7 +91,6 @@ class LocalRollout:
             if self._after != self._before and not self._at_once:  # a new version may not work
                 self.put_back()
             raise
-        return []
 
     def put_back(self) -> bool:
         """Write the previous file, but keep the autoscaler's number of replicas."""
@@ -102,6 +107,17 @@ class LocalRollout:
             else:
                 self._state.put(self._before)
         notify_agent(self._state)
+        return True
+
+    def _verify_without_replicas(self) -> bool:
+        """Run a trial if no replica will start to verify the update. Return whether one has run."""
+        before, spec = self._state.record(self._spec.name), self._spec
+        if before is None or with_replicas(spec, None).replicas:
+            return False
+        if replace(before, spec=spec).revision == before.revision:
+            return False
+        with old_version_serves(spec.name, VersionStore(FileStore(self._state))):
+            try_out(self._state, spec)
         return True
 
     def _put(self) -> tuple[Record | None, Record]:
@@ -122,12 +138,51 @@ class LocalRollout:
         return before, self._after
 
 
+class LocalRestart:
+    """`restarts.Restart` for a function's file in the state directory."""
+
+    def __init__(
+        self, state: StateDirectory, record: Record, variables: Mapping[str, str] | None = None
+    ) -> None:
+        """`variables` override those of the function in the trial."""
+        self._state = state
+        self._before = self.after = record
+        self._variables = variables
+
+    @property
+    def name(self) -> str:
+        return self._before.spec.name
+
+    def verify(self, *, stable_s: float) -> None:
+        try_out(self._state, self._before.spec, variables=self._variables, stable_s=stable_s)
+
+    def write(self) -> None:
+        with self._state.changing():
+            if (record := self._state.record(self.name)) is None:
+                raise Removed(self.name)
+            self._before, self.after = record, replace(record, rotated=time.time())
+            self._state.put(self.after)
+        notify_agent(self._state, retry=self.name)
+
+    def wait(self) -> None:
+        wait_for_replicas(self._state, self.after)
+
+    def put_back(self) -> bool:
+        with self._state.changing():
+            now = self._state.record(self.name)
+            if now is None or not now.continues(self.after):
+                return False
+            self._state.put(replace(now, rotated=self._before.rotated))
+        notify_agent(self._state)
+        return True
+
+
 def wait_for_replicas(state: StateDirectory, record: Record) -> None:
     """Return when all replicas of this version have been ready, and others get no more calls.
 
-    Raises `DeployFailed` with the replicas' output, `Overtaken` or `NoController`.
+    Raises `DeployFailed` with the replicas' output, `Unverified`, `Overtaken` or `NoController`.
     """
-    name, said = record.spec.name, -1
+    name, said, was_ready = record.spec.name, -1, False
     for status in _news(state):
         now = _still(state, record)
         seen = status["functions"].get(name)
@@ -141,6 +196,9 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
             )
         # The autoscaler may have reduced the number meanwhile.
         wanted = min(record.spec.replicas, now.spec.replicas)
+        was_ready = was_ready or seen["settled"] > 0
+        if record.spec.replicas and not wanted and not was_ready:
+            raise Unverified(name, "it was scaled to zero meanwhile")
         if seen["settled"] != said:
             said = seen["settled"]
             announce(f"{name}: {said} of {wanted} replicas up")
@@ -155,21 +213,24 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
 def rotate_key(state: StateDirectory, name: str) -> str:
     """Replace the replicas of a function by replicas with a new key.
 
-    Returns the public half of the old key once no replica has the old key. Raises as
-    `wait_for_replicas`: both keys then stay valid.
+    Returns the public half of the old key once no replica has the old key. Raises as `try_out`, or
+    as `wait_for_replicas`: both keys then stay valid.
     """
     agent_api.ask(state, "status")
-    with state.changing():
-        record = state.existing(name)
-        old = public_half(state.function_key(name))
-        # In this order every replica has a valid key, even if this process is killed midway.
-        record = replace(record, retired=(*record.retired, old))
-        state.put(record)
-        make_function_key(state, name)
-        record = replace(record, rotated=time.time())
-        state.put(record)
-    notify_agent(state, retry=name)
-    wait_for_replicas(state, record)
+    restart = LocalRestart(state, state.existing(name))
+    try:
+        restarts.verify_all([restart])
+        with state.changing():
+            record = state.existing(name)
+            old = public_half(state.function_key(name))
+            # In this order every replica has a valid key, even if this process is killed midway.
+            state.put(replace(record, retired=(*record.retired, old)))
+            make_function_key(state, name)
+        restarts.apply_all([restart])
+    except BackendError as error:
+        error.hint = f"{error.hint} {name} keeps its old key.".strip()
+        raise
+    record = restart.after
     for status in _news(state):
         _still(state, record)
         replicas = status["functions"].get(name, {}).get("replicas", [])

@@ -87,7 +87,8 @@ class Record:
     updated: float
     #: Whether `funker scale` has suspended the function's scaling policy.
     pinned: bool = False
-    #: The Unix time of the last key rotation, and the old keys that replicas may still have.
+    #: The Unix time of the last key rotation or new secret value, both of which replace the
+    #: replicas, and the old keys that replicas may still have.
     rotated: float = 0.0
     retired: tuple[str, ...] = ()
     #: The revision that a rollback has given up: its replicas must not take another call.

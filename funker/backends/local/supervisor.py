@@ -27,6 +27,7 @@ from funker.backends.local.process import ReplicaProcess
 from funker.backends.local.replica_restarts import Failure, Pool, Start, Stop
 from funker.backends.local.state import Record, StateDirectory
 from funker.rpc.errors import FunkerError
+from funker.spec import FunctionSpec
 from funker.spec.replica_variables import IMAGE_VARIABLE, environment
 from funker.spec.scale_policy import STARTS_PER_CORE
 
@@ -50,9 +51,25 @@ class Function:
     #: The interpreter and packages with which the last replica started.
     dependencies: tuple[Path, ...] = ()
 
+    @property
+    def is_gone(self) -> bool:
+        return not self.pool.replicas and not self.pool.target
+
     def turn(self) -> tuple[int, float]:
         """Sort functions for the next start: first those without replicas, where calls may wait."""
         return len(self.pool.replicas), self.started_at
+
+
+@dataclass(slots=True, kw_only=True)
+class Trial(Function):
+    """One replica that shows whether a change works. It doesn't join the router."""
+
+    #: Override the function's variables.
+    variables: dict[str, str]
+    #: The process that waits for the result.
+    owner: int
+    #: How the process ended after the replica was ready. Empty: it hasn't.
+    crash: str = ""
 
 
 class Supervisor:
@@ -65,7 +82,10 @@ class Supervisor:
         self._node = socket.gethostname()
         self._url = ""
         self._functions: dict[str, Function] = {}
+        self._trials: dict[str, Trial] = {}
         self._processes: dict[str, ReplicaProcess] = {}
+        #: The function or trial of each process.
+        self._function_of: dict[str, Function] = {}
         self._health: dict[str, tuple[int, Failure | None]] = {}
         self._generation = self._edition = 0
         self._seen = -1  # the directory's modification time
@@ -103,7 +123,7 @@ class Supervisor:
         now = time.monotonic()
         dues = [self._next_scan, *(process.kill_at for process in self._processes.values())]
         if len(starting := self._starting()) < self._limit:
-            dues += [function.pool.wakeup(now) for function in self._functions.values()]
+            dues += [function.pool.wakeup(now) for function in self._all()]
         return min([*dues, *starting])
 
     # Desired state
@@ -117,6 +137,9 @@ class Supervisor:
             return
         self._next_scan = time.monotonic() + SCAN_S
         self._renew_without_dependencies()
+        for id, trial in self._trials.items():
+            if self._leaving or not _is_alive(trial.owner):
+                self.end_trial(id)
         with self._state.errors():
             changed = self._state.functions.stat().st_mtime_ns
         if changed == self._seen and not now:
@@ -137,7 +160,7 @@ class Supervisor:
         for name, function in self._functions.items():
             if name not in stored:
                 function.pool.want("", 0)
-        used = {r.snapshot for f in self._functions.values() for r in f.records.values()}
+        used = {r.snapshot for f in self._all() for r in f.records.values()}
         if used != self._used or time.monotonic() >= self._next_pruning:
             self._used, self._next_pruning = used, time.monotonic() + snapshot.KEEP_S
             self._cleaner.do(lambda: snapshot.prune(self._state, used))
@@ -168,23 +191,43 @@ class Supervisor:
         if name in self._functions:
             self._functions[name].pool.retry()
 
+    def begin_trial(
+        self, id: str, spec: FunctionSpec, variables: dict[str, str], owner: int
+    ) -> None:
+        if self._leaving:
+            return
+        record = Record(spec=spec, created=0.0, updated=0.0)
+        records, variables = {record.revision: record}, {**variables, "FUNKER_TRIAL": "1"}
+        trial = Trial(spec.name, records=records, variables=variables, owner=owner)
+        trial.pool.want(record.revision, 1)
+        self._trials[id] = trial
+
+    def end_trial(self, id: str) -> None:
+        if id in self._trials:
+            self._trials[id].pool.want("", 0)
+
     def carry_out(self) -> None:
-        for function in sorted(self._functions.values(), key=Function.turn):
+        for function in sorted(self._all(), key=Function.turn):
             for step in function.pool.plan(time.monotonic()):
                 match step:
                     case Start() if len(self._starting()) < self._limit:
                         self._start(function, step)
                     case Stop():
                         self._stop(function, step)
-            if not function.pool.replicas and not function.pool.target and not self._leaving:
-                del self._functions[function.name]
-                self._journal.forget(function.name)
+        self._trials = {id: trial for id, trial in self._trials.items() if not trial.is_gone}
+        if not self._leaving:
+            for name in [name for name, each in self._functions.items() if each.is_gone]:
+                del self._functions[name]
+                self._journal.forget(name)
                 self._generation += 1
+
+    def _all(self) -> list[Function]:
+        return [*self._functions.values(), *self._trials.values()]
 
     def _starting(self) -> list[float]:
         """Return, for each starting replica, until when the start holds back others."""
         now = time.monotonic()
-        pools = (function.pool for function in self._functions.values())
+        pools = (function.pool for function in self._all())
         replicas = (r for pool in pools for r in pool.replicas.values() if r.state == "starting")
         untils = (self._processes[replica.id].started_at + _START_S for replica in replicas)
         return [until for until in untils if until > now]
@@ -199,6 +242,7 @@ class Supervisor:
             if image.is_complete:
                 function.dependencies = image.dependencies
                 command, given = image.command, self._environment(function.pool, record, image)
+                given |= function.variables if isinstance(function, Trial) else {}
             else:
                 command = restore.command(record.snapshot)
                 given = restore.environment(os.environ)
@@ -216,6 +260,7 @@ class Supervisor:
             function.pool.start_failed(start.slot, f"can't be started: {error}", time.monotonic())
             return
         self._processes[id] = process
+        self._function_of[id] = function
         _log_change(process, "started", start.reason)
         function.started_at = time.monotonic()
         self._journal.begin(function.name)
@@ -274,6 +319,8 @@ class Supervisor:
                         function.pool.ready(process.id, time.monotonic())
                     case {"state": "failed", **failure}:
                         function.pool.failed(process.id, **failure)
+                    case {"crash": how} if isinstance(function, Trial):
+                        function.crash = how
                 self._generation += 1
             if process.is_disconnected:
                 self._selector.unregister(process.link)
@@ -299,7 +346,10 @@ class Supervisor:
                 with contextlib.suppress(KeyError):  # already unregistered
                     self._selector.unregister(descriptor)
             self._cleaner.do(process.clean_up(self._journal).clear)
-            self._functions[process.function].pool.exited(process.id, how, now)
+            function = self._function_of.pop(process.id)
+            if isinstance(function, Trial) and function.pool.settled:
+                function.crash = function.crash or how or "exited"
+            function.pool.exited(process.id, how, now)
             self._generation += 1
 
     # Status
@@ -313,6 +363,10 @@ class Supervisor:
 
     def status(self) -> dict[str, Any]:
         return {name: self._described(f.pool) for name, f in self._functions.items()}
+
+    def trials(self) -> dict[str, Any]:
+        trials = self._trials.items()
+        return {id: self._described(trial.pool) | {"crash": trial.crash} for id, trial in trials}
 
     def _described(self, pool: Pool) -> dict[str, Any]:
         failure = pool.failure
@@ -332,6 +386,14 @@ class Supervisor:
                 for replica in sorted(pool.replicas.values(), key=lambda r: (r.slot, r.id))
             ],
         }
+
+
+def _is_alive(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except OSError:
+        return False
+    return True
 
 
 def _log_change(process: ReplicaProcess, change: str, reason: str) -> None:

@@ -8,7 +8,9 @@ service_status, lint             the state of functions, and advice for their se
 services                         lists, creates, updates and removes services
 resource_lookup                  finds the image, networks, secrets and configs that a spec names
 network, placement               the network `funker`; the nodes that a function can run on
-rollout, trial, replica_start    deploys a new version, tries it, waits for its replicas
+rollout                          turns a deploy or a rollback into a change of a service
+service_change                   the one path for changes: trial, update, wait, undo
+trial, replica_start             tries a new version; waits until its replicas have loaded
 update_config                    how many replicas an update replaces at a time
 temporary_service                runs a service for a moment: trials, checks, programs on each node
 health_check                     the health check that replicas recommend

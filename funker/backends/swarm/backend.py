@@ -229,10 +229,17 @@ class Swarm(StoreBackend):
         return function_secrets.names(self._engine, of_deployers=of_deployers)
 
     def set_secret(
-        self, name: str, value: bytes, *, replace: bool = False, of_deployers: bool = False
+        self,
+        name: str,
+        value: bytes,
+        *,
+        replace: bool = False,
+        force: bool = False,
+        of_deployers: bool = False,
     ) -> None:
-        """With `replace`, functions get new replicas with the new value."""
-        function_secrets.put(self._engine, name, value, replace=replace, of_deployers=of_deployers)
+        function_secrets.put(
+            self._engine, name, value, replace=replace, force=force, of_deployers=of_deployers
+        )
 
     def remove_secret(self, name: str) -> None:
         """Raises `BackendError` if a service holds the secret."""

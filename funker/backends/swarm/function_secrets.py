@@ -1,21 +1,23 @@
 """Creates, replaces and removes the secrets of `funker secret`, with the label `funker.secret`.
 
-A swarm can't change a secret, or remove a secret in use. To replace a value, services move to a
-temporary secret, and then to a new secret with the old name. Both have that name as a label, so the
+A swarm can't change a secret, or remove a secret in use. So the new value first goes into a
+temporary secret, with which each function passes a trial. Services then move to the temporary
+secret, and from there to a new secret with the old name. Both have that name as a label, so the
 next replacement completes an interrupted one.
 """
 
 from __future__ import annotations
 
+import contextlib
 import secrets
 from collections.abc import Mapping, Sequence
 
-from funker.backends.errors import MissingResource, NameTaken
+from funker.backends import restarts
+from funker.backends.errors import BackendError, MissingResource, NameTaken
 from funker.backends.labelled_store import Item
 from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.health_check import prepare_restart
+from funker.backends.swarm.service_change import ServiceEdit
 from funker.backends.swarm.service_reader import container_of
-from funker.backends.swarm.services import Services
 from funker.backends.swarm.swarm_store import SwarmStore
 
 _LABEL = "funker.secret"
@@ -45,16 +47,35 @@ def names(engine: Engine, *, of_deployers: bool) -> list[str]:
 
 
 def put(
-    engine: Engine, name: str, value: bytes, *, replace: bool, of_deployers: bool = False
+    engine: Engine,
+    name: str,
+    value: bytes,
+    *,
+    replace: bool,
+    force: bool = False,
+    of_deployers: bool = False,
 ) -> None:
-    """Create or replace a secret. Replaces the replicas of services with the old value."""
+    """Create or replace a secret. See `Backend.set_secret`."""
     old = made(engine).get(name, []) if replace else []
     labels = {_LABEL: name} | ({_OF_DEPLOYERS: "true"} if of_deployers else {})
     with engine.errors():
         if old:
-            _move(engine, old, f"{name[:50]}.{secrets.token_hex(4)}", value, labels)
-            old = made(engine)[name]
-        _move(engine, old, name, value, labels)
+            staged = _create(engine, f"{name[:50]}.{secrets.token_hex(4)}", value, labels)
+            try:
+                edits = _edits(engine, old, staged)
+                with restarts.old_value_stays(name):
+                    if not force:
+                        restarts.verify_all(edits)
+                    restarts.apply_all(edits, wait=not force)
+            except BaseException:
+                with contextlib.suppress(BackendError):  # a service may still hold the secret
+                    SwarmStore(engine).remove(staged)
+                raise
+            _remove(engine, old)
+            old = [staged]
+        final = _create(engine, name, value, labels)
+        restarts.apply_all(_edits(engine, old, final), wait=not force)
+        _remove(engine, old)
 
 
 def remove(engine: Engine, name: str) -> None:
@@ -62,29 +83,32 @@ def remove(engine: Engine, name: str) -> None:
     found = made(engine).get(name)
     if found is None:
         raise MissingResource(f"no secret {name} was made in this way")
-    for item in found:
-        SwarmStore(engine).remove(item)
+    _remove(engine, found)
 
 
-def _move(
-    engine: Engine, old: Sequence[Item], name: str, value: bytes, labels: Mapping[str, str]
-) -> None:
-    """Create a secret, give it to services in place of the old secrets, and remove those."""
-    store, services = SwarmStore(engine), Services(engine)
-    new = store.put("secret", name, value, labels)
-    if not new:
+def _create(engine: Engine, name: str, value: bytes, labels: Mapping[str, str]) -> Item:
+    if not (id := SwarmStore(engine).put("secret", name, value, labels)):
         raise NameTaken(
             f"there is a secret {name} already",
             hint="Choose another name, or replace it if it was made in this way.",
         )
-    replaced = {item.id for item in old}
+    return Item("secret", name, labels, id=id)
+
+
+def _remove(engine: Engine, items: Sequence[Item]) -> None:
+    for item in items:
+        SwarmStore(engine).remove(item)
+
+
+def _edits(engine: Engine, old: Sequence[Item], new: Item) -> list[ServiceEdit]:
+    """Return an edit for each service that holds an old secret, which gives it the new one."""
+    replaced, edits = {item.id for item in old}, []
     for service in engine.api.services() if old else ():
-        references = container_of(service).get("Secrets") or []
+        edit = ServiceEdit(engine, service)
+        references = container_of({"Spec": edit.wanted}).get("Secrets") or []
         held = [reference for reference in references if reference["SecretID"] in replaced]
         for reference in held:
-            reference["SecretID"], reference["SecretName"] = new, name
+            reference["SecretID"], reference["SecretName"] = new.id, new.name
         if held:
-            prepare_restart(engine, service, service["Spec"])
-            services.update(service["ID"], service["Spec"])
-    for item in old:
-        store.remove(item)
+            edits.append(edit)
+    return edits

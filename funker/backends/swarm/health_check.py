@@ -8,24 +8,18 @@ and so do replicas that load slowly.
 
 from __future__ import annotations
 
-import contextlib
 import re
 from typing import Any
 
-from funker.backends.errors import BackendError
 from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.relay_process import open_relay
 from funker.backends.swarm.resource_lookup import image_config
 from funker.backends.swarm.service_reader import (
     Service,
     container_of,
-    is_function,
     isolation_of,
-    replicas_wanted,
 )
 from funker.backends.swarm.service_spec import NANOSECONDS, NO_HEALTH_CHECK
 from funker.images.runtime_dockerfile import AWAIT_READY, ENTRYPOINT_APART
-from funker.rpc.errors import CallError
 from funker.rpc.messages import Pong
 
 #: Seconds from a container's start to its first health check, which waits for the handler.
@@ -39,30 +33,17 @@ _NEVER_S = 86_400
 _KNOWS_INTERVAL = [25, 0, 1]
 
 
-def check_health(engine: Engine, wanted: dict[str, Any], pong: Pong | None) -> None:
+def check_health(engine: Engine, wanted: dict[str, Any], pong: Pong) -> None:
     """Set the health check that a replica recommends in its pong, or none."""
     container = wanted["TaskTemplate"]["ContainerSpec"]
     container["Healthcheck"] = NO_HEALTH_CHECK
-    if pong is None:
-        return
     test = ["CMD-SHELL", pong.health_check] if pong.health_check else []
     if test or (isolation_of(wanted) != "container" and (test := _without_shell(engine, wanted))):
         container["Healthcheck"] = _spec(test, interval_s=_interval(engine))
 
 
-def prepare_restart(engine: Engine, service: Service, wanted: dict[str, Any]) -> None:
-    """Set the health check for an update without a trial.
-
-    Asks a present replica. If no replica answers, calls may have to wait during the update.
-    """
-    has_check = container_of(service).get("Healthcheck") not in (None, NO_HEALTH_CHECK)
-    if has_check or not is_function(service) or not replicas_wanted(wanted):
-        return
-    with (
-        contextlib.suppress(BackendError, CallError),
-        contextlib.closing(open_relay(engine, service)) as relay,
-    ):
-        check_health(engine, wanted, relay.ping(wanted["Name"]))
+def has_health_check(service: Service) -> bool:
+    return container_of(service).get("Healthcheck") not in (None, NO_HEALTH_CHECK)
 
 
 def _without_shell(engine: Engine, wanted: dict[str, Any]) -> list[str]:

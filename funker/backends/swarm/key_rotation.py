@@ -5,16 +5,16 @@ Both keys are valid until the last replica with the old key has ended.
 
 from __future__ import annotations
 
-import copy
+import contextlib
 
 from funker.announcements import announce
-from funker.backends.errors import MissingResource
+from funker.backends import restarts
+from funker.backends.errors import BackendError, MissingResource
 from funker.backends.swarm import function_keys
 from funker.backends.swarm.engine import Engine
 from funker.backends.swarm.function_keys import ROUTER_LABEL
-from funker.backends.swarm.health_check import prepare_restart
-from funker.backends.swarm.replica_start import wait_for_update
-from funker.backends.swarm.service_reader import Service, is_key, replicas_wanted
+from funker.backends.swarm.service_change import ServiceEdit
+from funker.backends.swarm.service_reader import Service, is_key
 from funker.backends.swarm.service_spec import CLIENT_SECRET
 from funker.backends.swarm.services import Services
 from funker.backends.swarm.swarm_store import SwarmStore
@@ -24,7 +24,8 @@ from funker.spec.labels import KEY_LABEL
 def rotate(engine: Engine, service: Service) -> str:
     """See `Backend.rotate_key`. Completes an interrupted rotation."""
     services, name = Services(engine), service["Spec"]["Name"]
-    spec = copy.deepcopy(service["Spec"])
+    edit = ServiceEdit(engine, service)
+    spec = edit.wanted
     valid = [key.public for key in function_keys.in_service(spec)]
     if not valid:
         raise MissingResource(
@@ -40,12 +41,16 @@ def rotate(engine: Engine, service: Service) -> str:
     old = next(key for key in valid if key != public)
     held["SecretID"], held["SecretName"] = new.id, new.name
     spec["Labels"][KEY_LABEL] = f"{public},{old}"
-    prepare_restart(engine, service, spec)
-    announce(f"{name}: replacing its replicas by others with a new key")
-    services.update(service["ID"], spec)
-    service = services.existing(name)
-    if replicas_wanted(service["Spec"]) != 0:
-        wait_for_update(engine, service)
+    try:
+        restarts.verify_all([edit])
+        announce(f"{name}: replacing its replicas by others with a new key")
+        restarts.apply_all([edit])
+    except BackendError as error:
+        error.hint = f"{error.hint} {name} keeps its old key.".strip()
+        if begins:
+            with contextlib.suppress(BackendError):  # the next rotation removes the new key
+                SwarmStore(engine).remove(new)
+        raise
     spec = services.existing(name)["Spec"]
     spec["Labels"][KEY_LABEL] = public
     services.update(service["ID"], spec)

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import copy
 from dataclasses import replace
 
-from funker.announcements import announce
 from funker.backends import deployment
 from funker.backends.base import Deployment
 from funker.backends.deployment import Written
@@ -15,9 +13,9 @@ from funker.backends.swarm.engine import Engine
 from funker.backends.swarm.images import repository_of
 from funker.backends.swarm.network import NETWORK, network_names
 from funker.backends.swarm.rollout import ServiceRollout, running
+from funker.backends.swarm.service_change import ServiceEdit
 from funker.backends.swarm.service_reader import (
     container_of,
-    replicas_wanted,
     spec_of,
     stack_of,
     variables_of,
@@ -67,22 +65,19 @@ class _Renewal(ServiceRollout):
     """Deploys another image and keeps all other settings."""
 
     def new_spec(self) -> FunctionSpec:
-        return spec_of(self._after, network_names(self._engine))
+        assert self._change is not None
+        return spec_of(self._change.after, network_names(self._engine))
 
     def write(self) -> Written:
         name, image = self._spec.name, self._spec.image
-        before = self._before = self._services.existing(name)
-        wanted = copy.deepcopy(before["Spec"])
+        self._before = self._services.existing(name)
+        change = self._change = ServiceEdit(self._engine, self._before)
+        wanted = change.wanted
         wanted["Labels"] |= {**self._spec.labels, IMAGE_LABEL: self._spec.image_name}
         container = wanted["TaskTemplate"]["ContainerSpec"]
         container["Image"] = image
         variables = variables_of(wanted) | {IMAGE_VARIABLE: image}
         container["Env"] = [f"{key}={value}" for key, value in sorted(variables.items())]
-        wanted = self.tried(wanted)
-        announce(f"updating the service {name}")
-        self._services.update(before["ID"], wanted)
-        self._after = self._services.existing(name)
-        replicas = replicas_wanted(self._after["Spec"])
-        return Written(
-            outcome="updated", replicas=1 if replicas is None else replicas, restarted=True
-        )
+        self._verify(change)
+        change.write()
+        return replace(self._written("updated", restarted=True), was_pinned=False)

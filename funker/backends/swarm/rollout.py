@@ -12,18 +12,17 @@ import docker.errors
 
 from funker.announcements import announce
 from funker.backends.base import Outcome, Permit
-from funker.backends.deployment import Running, Written, with_replicas
-from funker.backends.errors import BackendError, NameTaken, NoNodeFits, Removed
-from funker.backends.swarm import function_keys, image_pull_check
+from funker.backends.deployment import Running, Written, old_version_serves, with_replicas
+from funker.backends.errors import BackendError, NameTaken, Removed
+from funker.backends.labelled_store import VersionStore
+from funker.backends.swarm import image_pull_check
 from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.health_check import check_health
 from funker.backends.swarm.network import network_names, without_gone
-from funker.backends.swarm.replica_start import has_loaded, wait_for_tasks, wait_for_update
+from funker.backends.swarm.replica_start import has_loaded, wait_for_tasks
 from funker.backends.swarm.resource_lookup import find_attachments, require_attachments
+from funker.backends.swarm.service_change import ServiceChange
 from funker.backends.swarm.service_reader import (
     Service,
-    container_of,
-    counts_resources,
     is_function,
     policies_of,
     replicas_wanted,
@@ -33,9 +32,10 @@ from funker.backends.swarm.service_reader import (
 )
 from funker.backends.swarm.service_spec import same, service_spec
 from funker.backends.swarm.services import Services
+from funker.backends.swarm.swarm_store import SwarmStore
 from funker.backends.swarm.tasks import TaskWatch
 from funker.backends.swarm.trial import TRIAL_LABEL, try_out
-from funker.backends.swarm.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
+from funker.backends.swarm.update_config import UPDATE_AT_ONCE
 from funker.spec import FunctionSpec, SpecError
 
 
@@ -58,11 +58,11 @@ class ServiceRollout:
         self._permit = permit
         self._is_update = False
         self._before: Service | None = None
-        self._after: Service = {}
+        self._change: ServiceChange | None = None
 
     def old_spec(self) -> FunctionSpec | None:
         """Raises `SpecError` if a person has edited the service so that no deploy accepts it."""
-        before = self._before or (None if self._after else self._services.named(self._spec.name))
+        before = self._before or (None if self._change else self._services.named(self._spec.name))
         self._is_update = before is not None
         return None if before is None else spec_of(before, network_names(self._engine))
 
@@ -99,82 +99,45 @@ class ServiceRollout:
             if before is None or self._services.named(name) is not None:
                 raise
             raise Removed(name) from error  # the new service spec names the removed key
-        self._after = self._services.existing(name)
-        # A global service runs on every node: waiting for one replica is enough.
-        replicas = replicas_wanted(self._after["Spec"])
-        return Written(
-            outcome=outcome,
-            replicas=1 if replicas is None else replicas,
-            restarted=restarted,
-            was_pinned=before is not None and policies_of(before).pinned,
-            warnings=warnings,
-        )
+        return self._written(outcome, restarted=restarted, warnings=warnings)
 
-    def wait(self) -> list[str]:
-        try:
-            return wait_for_update(self._engine, self._after)
-        except KeyboardInterrupt:
-            if self._is_in_place and self._before is not None:
-                self._restore(self._before)  # the new version had no trial
-            raise
+    def wait(self) -> None:
+        assert self._change is not None
+        self._change.wait()
 
     def put_back(self) -> bool:
-        now = self._services.named(self._spec.name)
-        if now is None or now["ID"] != self._after["ID"]:
-            return False
-        if container_of(now) != container_of(self._after):
-            return False
-        if self._before is None:
-            self._engine.api.remove_service(self._after["ID"])
-            function_keys.remove(self._engine, self._spec.name)
-        else:
-            self._restore(self._before)
-            if self._is_in_place:  # else the old replicas still run
-                with contextlib.suppress(BackendError):
-                    service = self._services.existing(self._spec.name)
-                    wait_for_update(self._engine, service)
-        return True
+        assert self._change is not None
+        return self._change.put_back()
 
-    @property
-    def _is_in_place(self) -> bool:
-        return bool((self._after["Spec"].get("UpdateConfig") or {}).get("Order") == "stop-first")
+    def _verify(self, change: ServiceChange) -> None:
+        with old_version_serves(change.name, VersionStore(SwarmStore(self._engine))):
+            change.verify()
 
-    def _restore(self, before: Service) -> None:
-        order = {"UpdateConfig": UPDATE_IN_PLACE} if self._is_in_place else {}
-        self._services.update(before["ID"], before["Spec"] | order)
-
-    def tried(self, wanted: dict[str, Any]) -> dict[str, Any]:
-        """Try the new version, and return its service spec with the health check it needs.
-
-        A trial isn't possible if the old replicas hold all GPUs or other counted resources. Then
-        the update stops old replicas first, one by one, and calls wait. Raises as `try_out`.
-        """
-        assert self._before is not None
-        try:
-            pong = try_out(self._engine, wanted)
-        except NoNodeFits as error:
-            frees = counts_resources(wanted) and counts_resources(self._before["Spec"])
-            is_full = frees and "insufficient resources" in error.message
-            if not (is_full and replicas_wanted(self._before["Spec"])):
-                raise
-            name = wanted["Name"]
-            announce(f"{name}: no room for both versions: the old one stops first, calls wait")
-            return {**wanted, "UpdateConfig": UPDATE_IN_PLACE}
-        check_health(self._engine, wanted, pong)
-        if same(wanted.get("UpdateConfig"), UPDATE_IN_PLACE):  # the last deploy had no room
-            return {**wanted, "UpdateConfig": UPDATE}
-        return wanted
+    def _written(
+        self, outcome: Outcome, *, restarted: bool, warnings: tuple[str, ...] = ()
+    ) -> Written:
+        assert self._change is not None
+        replicas = replicas_wanted(self._change.after["Spec"])
+        return Written(
+            outcome=outcome,
+            # A global service runs on every node: waiting for one replica is enough.
+            replicas=1 if replicas is None else replicas,
+            restarted=restarted,
+            is_verified=self._change.is_verified,
+            was_pinned=self._before is not None and policies_of(self._before).pinned,
+            warnings=warnings,
+        )
 
     def _put(
         self, spec: FunctionSpec, info: dict[str, Any], gone: Collection[str]
     ) -> tuple[Outcome, bool, tuple[str, ...]]:
         """Return the outcome, whether tasks restart, and warnings."""
         wanted, warnings = self._wanted(spec, info, gone)
+        change = self._change = ServiceChange(self._engine, self._before, wanted)
         if self._before is None:
             warnings += self._reach(wanted, info)
-            announce(f"creating the service {spec.name}")
             with self._permit():
-                self._services.create(wanted)
+                change.write()
             return "created", True, warnings
         current = self._before["Spec"]
         if same(wanted["TaskTemplate"], current["TaskTemplate"]):  # so no task restarts
@@ -182,14 +145,14 @@ class ServiceRollout:
             wanted["UpdateConfig"] = current.get("UpdateConfig")
         if same(wanted, current):
             self._services.renew_login(self._before["ID"], spec.image)
+            change.after = self._services.existing(spec.name)
             return "unchanged", False, warnings
         restarted = not same(wanted["TaskTemplate"], current["TaskTemplate"])
         if restarted:
             warnings += self._reach(wanted, info)
-            wanted = self.tried(wanted)
-        announce(f"updating the service {spec.name}")
+            self._verify(change)
         with self._permit():
-            self._services.update(self._before["ID"], wanted)
+            change.write()
         return "updated", restarted, warnings
 
     def _reach(self, wanted: dict[str, Any], info: dict[str, Any]) -> tuple[str, ...]:
@@ -217,9 +180,11 @@ class ServiceRollout:
 class Rollback(ServiceRollout):
     """Deploys an earlier version. The present version gets no further calls."""
 
-    def tried(self, wanted: dict[str, Any]) -> dict[str, Any]:
-        """Skip the trial: this version has run before, and a rollback is urgent."""
-        return {**wanted, "UpdateConfig": UPDATE_AT_ONCE}
+    def _verify(self, change: ServiceChange) -> None:
+        """Skip the trial, since a rollback is urgent. `wait` verifies the version instead."""
+        change.wanted["UpdateConfig"] = UPDATE_AT_ONCE
+        if not replicas_wanted(change.wanted):  # nothing to wait for
+            super()._verify(change)
 
 
 def running(engine: Engine, service: Service | None) -> Running | None:
@@ -230,7 +195,7 @@ def running(engine: Engine, service: Service | None) -> Running | None:
         spec = spec_of(service, network_names(engine))
     except SpecError:  # edited by hand
         return None
-    works = functools.partial(has_loaded, engine, service)
+    works = functools.partial(_is_verified, engine, service)
     return Running(spec, unix_time(service["UpdatedAt"]), works)
 
 
@@ -248,6 +213,17 @@ def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> Non
     if replicas:
         wait_for_tasks(watch, lambda: services.tasks(service))
     services.wait_for_surplus(service)
+
+
+def _is_verified(engine: Engine, service: Service) -> bool:
+    """Ask a replica of the function whether it has loaded the handler, or else run a trial."""
+    if replicas_wanted(service["Spec"]) != 0:
+        return has_loaded(engine, service)
+    try:
+        try_out(engine, service["Spec"])
+    except BackendError:
+        return False
+    return True
 
 
 def _require_deployable(name: str, service: Service) -> None:

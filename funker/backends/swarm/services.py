@@ -163,9 +163,15 @@ class Services:
         return self._edit(service, pin)
 
     def autoscale(self, service: Service, replicas: int) -> bool:
-        """Like `scale`, but leaves functions alone that a person has pinned."""
+        """Like `scale`, but leaves functions alone that a person has pinned.
+
+        Removes no replicas from a function that was deployed again since `service` was read.
+        """
 
         def choose(newest: Service) -> None:
+            is_deployed = container_of(newest) != container_of(service)
+            if is_deployed and replicas < (replicas_wanted(newest["Spec"]) or 0):
+                return
             if policies_of(newest).followed is not None:
                 _set_replicas(newest["Spec"], replicas)
 

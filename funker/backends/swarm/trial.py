@@ -19,17 +19,15 @@ from collections.abc import Callable
 from typing import Any
 
 from funker.announcements import announce
-from funker.backends.deployment import old_version_note
-from funker.backends.errors import BackendError, DeployFailed, ImageMissing, NoNodeFits, Overtaken
-from funker.backends.labelled_store import VersionStore
+from funker.backends.errors import BackendError, DeployFailed, Overtaken, Unverified
 from funker.backends.swarm import logs
 from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.replica_start import OUTPUT_TAIL, wait_for_version
-from funker.backends.swarm.service_reader import Service, unix_time, variables_of
+from funker.backends.swarm.network import ensure_network
+from funker.backends.swarm.replica_start import OUTPUT_TAIL, wait_for_trial
+from funker.backends.swarm.service_reader import Service, networks_of, unix_time, variables_of
 from funker.backends.swarm.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services import Services
-from funker.backends.swarm.swarm_store import SwarmStore
-from funker.backends.swarm.tasks import PATIENCE, Task, TaskWatch, problem_of
+from funker.backends.swarm.tasks import PATIENCE, Task, TaskWatch
 from funker.backends.swarm.temporary_service import running
 from funker.rpc.messages import Pong
 from funker.spec.values import MAX_NAME
@@ -40,12 +38,21 @@ TRIAL_LABEL = "funker.trial"
 _ABANDONED_S = 2 * PATIENCE
 
 
-def try_out(engine: Engine, wanted: dict[str, Any]) -> Pong | None:
-    """Start one replica of the new service spec, wait for its handler, and return its pong."""
+def try_out(
+    engine: Engine, wanted: dict[str, Any], *, stable_s: float = 0.0, is_of_stack: bool = False
+) -> Pong:
+    """Start one replica of the new service spec, and return its pong once the handler is loaded.
+
+    The replica then has to stay up for `stable_s` seconds. Raises `DeployFailed`, `NoNodeFits`,
+    `ImageMissing` or `Unverified`.
+    """
     name = str(wanted["Name"])
     clear_trials(engine, name)
     announce(f"{name}: trying the new version beside the old one")
-    with running(engine, trial_spec(wanted, secrets.token_hex(2))) as service:
+    spec = trial_spec(wanted, secrets.token_hex(2))
+    if is_of_stack:  # no relay may be able to join the stack's own networks
+        _attach(spec, ensure_network(engine, subnet=None))
+    with running(engine, spec) as service:
         watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=1)
 
         def fetch() -> list[Task]:
@@ -56,27 +63,20 @@ def try_out(engine: Engine, wanted: dict[str, Any]) -> Pong | None:
             raise Overtaken(f"another deploy of {name} has started")
 
         try:
-            pong, warning = wait_for_version(engine, service, watch, fetch)
-            if pong is None:
-                _require_no_crash(name, fetch())
-        except (DeployFailed, NoNodeFits, ImageMissing) as error:
-            if isinstance(error, DeployFailed):
-                error.hint = ""  # the hint names the trial's logs, which are about to go
-                with contextlib.suppress(BackendError):  # another deploy has removed the trial
-                    error.output_tail = logs.tail(engine, service, OUTPUT_TAIL)
-            versions = VersionStore(SwarmStore(engine))
-            error.hint = f"{error.hint} {old_version_note(name, versions.of)}".strip()
+            return wait_for_trial(engine, service, watch, fetch, stable_s=stable_s)
+        except (Overtaken, Unverified):
             raise
-    if warning:
-        announce(f"{name}: {warning}")
-    return pong
+        except DeployFailed as error:
+            error.hint = ""  # the hint names the trial's logs, which are about to go
+            with contextlib.suppress(BackendError):  # another deploy has removed the trial
+                error.output_tail = logs.tail(engine, service, OUTPUT_TAIL)
+            raise
 
 
-def _require_no_crash(name: str, tasks: list[Task]) -> None:
-    """Judge a trial that gave no pong. A trial gets no calls, so only loading can crash it."""
-    for problem in map(problem_of, tasks):
-        if "non-zero exit" in problem:  # other problems are the node's
-            raise DeployFailed(f"{name} ends before it is ready: {problem}")
+def _attach(spec: dict[str, Any], network: str) -> None:
+    if network not in networks_of(spec):
+        attached = spec["TaskTemplate"].get("Networks") or []
+        spec["TaskTemplate"]["Networks"] = [*attached, {"Target": network}]
 
 
 def trial_spec(wanted: dict[str, Any], nonce: str) -> dict[str, Any]:

@@ -29,13 +29,22 @@ def create(
     ] = "-",
     replace: Annotated[
         bool,
-        typer.Option("--replace", help="Replace an existing secret. Functions get the new value."),
+        typer.Option(
+            "--replace",
+            help="Replace an existing secret, if each function that uses it starts with the new "
+            "value.",
+        ),
+    ] = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="With `--replace`: don't try the new value first.")
     ] = False,
 ) -> None:
     """Create a secret from a file or stdin.
 
     The command line can't have the value, because other users of this machine could see it there.
     """
+    if force and not replace:
+        raise UsageError("--force needs --replace", hint="Add `--replace`, or leave out `--force`.")
     if file == "-" and sys.stdin.isatty():
         output.note("Type the secret, then press Ctrl-D:")
     try:
@@ -44,7 +53,8 @@ def create(
         raise UsageError(f"can't read {file}: {error.strerror}") from None
     if not value:
         raise UsageError("the secret is empty", hint="Give a file, or type the secret on stdin.")
-    backend_of(ctx).set_secret(name, value, replace=replace)
+    with output.progress():
+        backend_of(ctx).set_secret(name, value, replace=replace, force=force)
     output.data(f"{name}\n")
 
 

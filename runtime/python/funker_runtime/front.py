@@ -235,6 +235,8 @@ class Front:
                 self._happened(PeerDisconnected(ROUTER))
             case Note(text):
                 self._log.note(f"funker: {text}\n")
+                if self._lifeline is not None and self._replica.crash:
+                    self._lifeline.says({"crash": self._replica.crash})
             case Exit(status):
                 self._exit(status)
 

@@ -7,6 +7,7 @@ lines of JSON:
     {"worker": pid}     first: the worker, which leads a process group
     {"state": "idle"}   the replica is ready
     {"state": "failed", "message": …, "traceback": …, "killed": …}   the handler can't be loaded
+    {"crash": how}      a process has crashed after it was ready
 
 FUNKER_CANDIDATE=1 marks the replica of a new version while an older version still serves. A failure
 is then only for the starting process: to callers, the function works.

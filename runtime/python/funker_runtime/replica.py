@@ -150,6 +150,8 @@ class Replica:
         self._failure = LoadFailed("", "")
         self._failed_until = 0.0
         self._ready_at = 0.0
+        #: How a process last crashed after it was ready, for trials. Empty: none has.
+        self.crash = ""
         slots = settings.slots or SHARED_SLOTS
         self._slots = [Slot(number, once=self._once, now=now) for number in range(slots)]
         # The running and held calls. In a closed replica, the last call stays until the process
@@ -553,6 +555,7 @@ class Replica:
         cause = "" if count else ", perhaps because of a call"
         text = f"crash: the function's process {how} {uptime_s:.1f} s after it was ready{cause}"
         self._actions.append(Note(text))
+        self.crash = how
         if count and self._router.is_up:
             crashed = Crashed(
                 function=self._identity.function,
@@ -755,9 +758,13 @@ class Replica:
         state = self.state
         if state is State.IDLE:
             limit, check = self._settings.max_body, self._health_check
-            return self._identity.pong(number, "idle", max_body=limit, health_check=check)
+            return self._identity.pong(
+                number, "idle", max_body=limit, health_check=check, crash=self.crash
+            )
         if state in (State.RUNNING, State.HOLDING, State.LEAVING):
-            return self._identity.pong(number, "busy", health_check=self._health_check)
+            return self._identity.pong(
+                number, "busy", health_check=self._health_check, crash=self.crash
+            )
         message, traceback = self._failure.message, self._failure.traceback  # empty in BOOT
         return self._identity.pong(number, state.value, message=message, traceback=traceback)
 

@@ -218,7 +218,8 @@ def _router(environ: Mapping[str, str]) -> str:
             client_keys(environ)  # so that callers are told about an invalid key file
     except FunkerError as error:
         raise SettingError(f"{error.message}: {error.hint}" if error.hint else str(error)) from None
-    return address
+    # The replica of a local trial may call other functions, but must get no calls.
+    return "" if environ.get("FUNKER_TRIAL") else address
 
 
 def endpoint(environ: Mapping[str, str]) -> str:

@@ -7,9 +7,17 @@ from typing import Any
 import pytest
 
 from funker.backends.deployment import Written, begin, deploy, with_replicas
-from funker.backends.errors import BackendError, DeployFailed, NoNodeFits, Overtaken
+from funker.backends.errors import (
+    BackendError,
+    DeployFailed,
+    EngineUnavailable,
+    NoNodeFits,
+    Overtaken,
+    Unverified,
+)
 from funker.backends.labelled_store import VersionStore
 from funker.spec import FunctionSpec, ScalePolicy
+from funker.spec.canary import LABEL as CANARY_LABEL
 from tests.unit.cli.fake_backend import MemoryStore
 
 
@@ -40,11 +48,10 @@ class Rollout:
         self.steps.append("write")
         return self.written
 
-    def wait(self) -> list[str]:
+    def wait(self) -> None:
         self.steps.append("wait")
         if self.error:
             raise self.error
-        return ["it was slow"]
 
     def put_back(self) -> bool:
         self.steps.append("put back")
@@ -57,7 +64,7 @@ def test_a_deploy_writes_waits_and_reports() -> None:
     assert rollout.steps == ["write", "wait"]
     assert (done.name, done.outcome, done.replicas) == ("add", "created", 3)
     assert (done.image, done.network, done.restarted) == ("add:1", "funker", True)
-    assert done.warnings == ("one node", "it was slow")
+    assert done.warnings == ("one node",)
 
 
 def test_a_change_of_funker_s_own_labels_makes_no_version() -> None:
@@ -112,6 +119,55 @@ def test_a_failed_deploy_restores_the_old_version_and_says_so(
         deploy(spec(), rollout, known, network="")
     assert rollout.steps == ["write", "wait", "put back"][:steps]
     assert caught.value.hint.startswith(hint)
+
+
+UNKNOWN = Unverified("add", "no relay")
+
+
+@pytest.mark.parametrize(
+    ("written", "labels", "error"),
+    [
+        ({}, {}, UNKNOWN),
+        ({"outcome": "created"}, {CANARY_LABEL: "{}"}, UNKNOWN),
+        ({"outcome": "created"}, {CANARY_LABEL: "{}"}, DeployFailed("x", **BROKEN)),
+        ({}, {}, EngineUnavailable("no engine")),
+    ],
+)
+def test_an_unverified_version_takes_no_calls_from_another(written, labels, error) -> None:
+    rollout, versions = Rollout(error, **written), store()
+    with pytest.raises(type(error)):
+        deploy(spec(labels=labels), rollout, versions, network="")
+    assert rollout.steps == ["write", "wait", "put back"]
+    assert versions.of("add") == []
+
+
+@pytest.mark.parametrize(
+    ("written", "is_stored"),
+    [({"is_verified": True}, True), ({"outcome": "created"}, False), ({"restarted": False}, False)],
+)
+def test_replicas_that_cannot_be_asked_stay_if_nothing_is_at_risk(written, is_stored) -> None:
+    rollout, versions = Rollout(UNKNOWN, **written), store()
+    assert deploy(spec(), rollout, versions, network="").warnings == (UNKNOWN.message,)
+    assert rollout.steps == ["write", "wait"]
+    assert bool(versions.of("add")) is is_stored
+
+
+@pytest.mark.parametrize("passed_a_trial", [False, True])
+def test_a_version_without_replicas_is_stored_only_after_a_trial(passed_a_trial: bool) -> None:
+    versions = store()
+    deploy(spec(), Rollout(replicas=0, is_verified=passed_a_trial), versions, network="")
+    assert bool(versions.of("add")) is passed_a_trial
+
+
+def test_an_error_says_if_the_old_version_could_not_be_restored() -> None:
+    def put_back() -> bool:
+        raise EngineUnavailable("no engine")
+
+    rollout = Rollout(DeployFailed("it crashes"))
+    rollout.put_back = put_back
+    with pytest.raises(DeployFailed, match="it crashes") as caught:
+        deploy(spec(), rollout, store(), network="")
+    assert caught.value.hint.startswith("add couldn't be restored (no engine)")
 
 
 def test_an_error_never_claims_that_an_untried_version_serves() -> None:

@@ -300,8 +300,8 @@ class _Rollout:
             was_pinned=was_pinned,
         )
 
-    def wait(self) -> list[str]:
-        return []
+    def wait(self) -> None:
+        pass
 
     def put_back(self) -> bool:
         raise AssertionError("nothing fails here")

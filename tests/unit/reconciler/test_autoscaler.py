@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from funker.backends.base import DeployedFunction
 from funker.reconciler.autoscaler import (
+    FIRST_REPLICA_S,
     RETRY_MAX,
     SAY_HAND,
     SAY_LIMIT,
@@ -22,6 +23,7 @@ from funker.reconciler.commands import SetReplicas, TellOperator
 from funker.reconciler.planner import Planner
 from funker.reconciler.scale_decision import SHORT, WINDOW, Stats
 from funker.spec import CallPolicy, ScalePolicy
+from funker.spec.version_history import NUMBER_LABEL
 from tests.deployed import deployed
 
 STEP = 0.5
@@ -421,3 +423,25 @@ def test_all_possible_starts_are_used_and_none_twice(growths: dict[str, Growth],
                 or given[other] <= growths[other].is_first
             )
             assert is_fair
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+def test_a_deploy_s_first_replica_may_load_for_longer_than_the_idle_time(is_new: bool) -> None:
+    swarm = Swarm(add(int(is_new), scale=ScalePolicy(min=0, idle=5)))
+    if not is_new:
+        swarm.passes(FIRST_REPLICA_S + 10)
+        swarm.put(wanted=1, labels={NUMBER_LABEL: "2"})
+    swarm.figures["add"] = {"free": 0}
+    swarm.passes(60)
+    assert swarm.wanted() == 1
+
+    swarm.figures.clear()
+    swarm.passes(6)
+    assert swarm.wanted() == 0
+
+
+def test_a_replica_that_never_comes_is_given_up() -> None:
+    swarm = Swarm(add(1, scale=ScalePolicy(min=0, idle=5)))
+    swarm.figures["add"] = {"free": 0}
+    swarm.passes(FIRST_REPLICA_S + 10)
+    assert swarm.wanted() == 0

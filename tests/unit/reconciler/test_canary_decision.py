@@ -9,7 +9,7 @@ import pytest
 from funker.reconciler.canary_decision import CALLS, PATIENCE_S, Canaries
 from funker.reconciler.commands import ReleaseCanary, WithdrawCanary
 from funker.reconciler.regression import Regression
-from funker.rpc.status import FunctionStatus
+from funker.rpc.status import CrashLoop, FunctionStatus
 
 Counts = tuple[int, int]
 
@@ -146,3 +146,9 @@ def test_a_version_is_worse_if_it_certainly_fails_more_than_twice_as_often(
     one.hear("2", *before)
     one.hear("2", before[0] + now[0], before[1] + now[1])
     assert bool(one.problem) is is_worse
+
+
+def test_a_canary_in_a_crash_loop_is_withdrawn_without_any_call() -> None:
+    loop = CrashLoop(crashes=3, how="exited with status 1", uptime_s=5)
+    decided = Canaries().hear({"add--next": "a"}, {"add--next": FunctionStatus(crash_loop=loop)}, 0)
+    assert decided == [WithdrawCanary("add", f"crash loop: {loop}")]

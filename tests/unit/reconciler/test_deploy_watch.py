@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from funker.backends.base import DeployedFunction
+from funker.backends.labelled_store import VersionStore
 from funker.reconciler.commands import RevertDeploy
 from funker.reconciler.deploy_watch import (
     AUTHOR,
@@ -21,6 +22,7 @@ from funker.spec import FunctionSpec
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.function import WATCH_S
 from funker.spec.version_history import About, NoVersion, Version, numbered, version_in
+from tests.unit.cli.fake_backend import MemoryStore
 
 HEALTHY = FunctionStatus()
 LOOPING = FunctionStatus(crash_loop=CrashLoop(crashes=3, how="exited with status 1", uptime_s=5))
@@ -65,13 +67,13 @@ def test_a_reconciler_that_has_just_started_rolls_a_crash_loop_back_once() -> No
         ({}, {}, WATCH_S),
         ({"watch": "10s"}, {}, 20),
         ({"watch": "off"}, {}, -1),
-        ({"back_to": 1}, {}, 20),
+        ({"back_to": 1, "about": About(by=AUTHOR)}, {}, 20),
         ({}, {"updating": True}, 20),
         ({}, {"stack": "shop"}, 20),
         ({}, {"labels": {}}, 20),
         ({"labels": {CANARY_LABEL: "{}"}}, {}, 20),
     ],
-    ids=["late", "short", "off", "rollback", "rollout", "stack", "undescribed", "canary"],
+    ids=["late", "short", "off", "automatic rollback", "rollout", "stack", "undescribed", "canary"],
 )
 def test_other_crash_loops_stay(
     fields: dict[str, Any], state: dict[str, Any], after_s: float
@@ -116,6 +118,23 @@ def test_an_abandoned_version_is_no_target() -> None:
     history.deploy("good", back_to=1)
     at = history.deploy("worse")
     assert revert_target("add", history.versions, at).number == 1
+
+
+def test_a_rollback_that_crash_loops_brings_back_the_version_that_it_gave_up() -> None:
+    history = History()
+    history.deploy("newer")
+    at = history.deploy("good", back_to=1)
+    assert DeployWatch().hear(history.seen(), LOOPING, at + 20) == RevertDeploy("add", 3, REASON)
+    assert revert_target("add", history.versions, at + 20).number == 2
+
+
+def test_a_withdrawn_canary_is_no_target() -> None:
+    history, store = History(), VersionStore(MemoryStore())
+    at = history.deploy("bad")
+    for version in reversed(history.versions):
+        store.add("add", version)
+    store.reject(FunctionSpec(name="add", image="sha256:canary"), ANN)
+    assert revert_target("add", store.of("add"), at + 20).number == 1
 
 
 def test_a_version_with_the_same_replicas_is_skipped_only_while_it_is_watched() -> None:

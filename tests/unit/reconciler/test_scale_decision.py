@@ -147,6 +147,16 @@ def test_nothing_goes_while_a_new_version_comes() -> None:
     assert watched.sees().wanted == 1
 
 
+@pytest.mark.parametrize("figures", [{}, {"ready": 0, "failing": True, "ending": True}])
+def test_the_idle_time_begins_after_a_rollout(figures: dict[str, Any]) -> None:
+    watched = Watched(ZERO, wanted=1)
+    for _ in range(10):
+        assert watched.sees(ZERO.idle, updating=True, **figures).wanted == 1
+    watched.history.forgive()
+    assert watched.sees(ZERO.idle - 1).wanted == 1
+    assert watched.sees(2).wanted == 0
+
+
 def test_zero_comes_after_idle_and_not_before() -> None:
     watched = Watched(ZERO, wanted=3)
     assert watched.sees(5, last_call_s=0.0, inflight=1).wanted == 3

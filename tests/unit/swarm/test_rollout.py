@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from funker.backends.errors import NoNodeFits
-from funker.backends.swarm import health_check, rollout
-from funker.backends.swarm.rollout import ServiceRollout
+from funker.backends.swarm import health_check, service_change
+from funker.backends.swarm.service_change import ServiceChange
 from funker.backends.swarm.service_settings import SwarmFacts
 from funker.backends.swarm.service_spec import (
     same,
     service_spec,
 )
 from funker.backends.swarm.trial import trial_spec
-from funker.backends.swarm.update_config import UPDATE, UPDATE_IN_PLACE
+from funker.backends.swarm.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
 from funker.rpc.messages import Pong
 from funker.spec import FunctionSpec, Network, check_name
 from funker.spec.values import MAX_NAME
@@ -57,35 +59,45 @@ def test_a_trial_s_name_is_valid_however_long_the_function_s_name_is(name: str) 
 GPU = {"gpu": 1}
 
 
-def over(before: dict[str, Any], monkeypatch: pytest.MonkeyPatch, *, full: bool) -> ServiceRollout:
-    """Return an update of a service. If `full`, no node has room for a trial."""
+def verified(
+    before: dict[str, Any],
+    wanted: dict[str, Any],
+    monkeypatch: pytest.MonkeyPatch,
+    *,
+    full: bool = False,
+    recommends: str = "",
+) -> ServiceChange:
+    """Return an update of a service after its trial. If `full`, no node has room for a trial."""
 
-    def trial(*_: Any, **__: Any) -> None:
+    def trial(*_: Any, **__: Any) -> Pong:
         if full:
             raise NoNodeFits("no suitable node (insufficient resources on 1 node)")
+        return Pong(number=1, state="idle", health_check=recommends)
 
-    monkeypatch.setattr(rollout, "try_out", trial)
-    spec = FunctionSpec(name="add", image=ID)
-    made = ServiceRollout(None, spec, subnet=None)  # type: ignore[arg-type]
-    made._before = {"ID": "s", "Spec": before}
-    return made
+    monkeypatch.setattr(service_change, "try_out", trial)
+    monkeypatch.setattr(health_check, "_interval", lambda _: 1)
+    engine = SimpleNamespace(errors=contextlib.nullcontext)
+    change = ServiceChange(engine, {"ID": "s", "Spec": before}, copy.deepcopy(wanted))
+    change.verify()
+    return change
 
 
 def test_the_old_version_stops_first_only_if_that_frees_resources(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     counted = made(generic_resources=GPU)
-    written = over(counted, monkeypatch, full=True).tried(counted)
-    assert written["UpdateConfig"] == UPDATE_IN_PLACE
+    change = verified(counted, counted, monkeypatch, full=True)
+    assert (change.wanted["UpdateConfig"], change.is_verified) == (UPDATE_IN_PLACE, False)
     with pytest.raises(NoNodeFits):
-        over(made(), monkeypatch, full=True).tried(counted)
+        verified(made(), counted, monkeypatch, full=True)
 
 
-def test_the_old_version_stops_last_again_when_there_is_room(
-    monkeypatch: pytest.MonkeyPatch,
+@pytest.mark.parametrize("last_update", [UPDATE_IN_PLACE, UPDATE_AT_ONCE])
+def test_the_old_version_stops_last_again_after_a_trial(
+    monkeypatch: pytest.MonkeyPatch, last_update: dict[str, Any]
 ) -> None:
-    before = made(generic_resources=GPU) | {"UpdateConfig": UPDATE_IN_PLACE}
-    assert over(before, monkeypatch, full=False).tried(before)["UpdateConfig"] == UPDATE
+    before = made(generic_resources=GPU) | {"UpdateConfig": last_update}
+    assert verified(before, before, monkeypatch).wanted["UpdateConfig"] == UPDATE
 
 
 @pytest.mark.parametrize(
@@ -98,12 +110,8 @@ def test_the_old_version_stops_last_again_when_there_is_room(
 def test_the_service_gets_the_health_check_that_its_replica_recommends(
     monkeypatch: pytest.MonkeyPatch, says: str, test: list[str]
 ) -> None:
-    wanted = made()
-    deploy = over(made(), monkeypatch, full=False)
-    pong = Pong(number=1, state="idle", health_check=says)
-    monkeypatch.setattr(rollout, "try_out", lambda *_, **__: pong)
-    monkeypatch.setattr(health_check, "_interval", lambda _: 1)
-    checked = deploy.tried(wanted)["TaskTemplate"]
+    wanted = verified(made(), made(), monkeypatch, recommends=says).wanted
+    checked = wanted["TaskTemplate"]
     assert checked["ContainerSpec"]["Healthcheck"]["Test"] == test
     assert same(checked, made()["TaskTemplate"]), "it would be deployed again"
     trial = trial_spec(wanted, "1f2e")["TaskTemplate"]["ContainerSpec"]
@@ -114,15 +122,15 @@ def test_an_interrupted_deploy_without_a_trial_restores_the_old_version(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     before = made(generic_resources=GPU)
-    deploy = over(before, monkeypatch, full=True)
-    deploy._after = {"Spec": deploy.tried(made(generic_resources=GPU, env={"NEW": "1"}))}
+    deploy = verified(before, made(generic_resources=GPU, env={"NEW": "1"}), monkeypatch, full=True)
+    deploy.after = {"Spec": deploy.wanted}
     written: list[dict[str, Any]] = []
     monkeypatch.setattr(deploy._services, "update", lambda _, spec: written.append(spec))
 
     def interrupted(*_: Any, **__: Any) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(rollout, "wait_for_update", interrupted)
+    monkeypatch.setattr(service_change, "wait_for_update", interrupted)
     with pytest.raises(KeyboardInterrupt):
         deploy.wait()
     assert written == [before | {"UpdateConfig": UPDATE_IN_PLACE}]

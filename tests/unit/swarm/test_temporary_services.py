@@ -12,12 +12,13 @@ import json
 import secrets
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
 import pytest
 
-from funker.backends.errors import BackendError, ControllerFailed
+from funker.backends.errors import ControllerFailed
 from funker.backends.labelled_store import VERSION_LABEL, Item
 from funker.backends.swarm import image_pull_check, pruning_job, replica_start, trial
 from funker.backends.swarm.control_plane import first_keys, jobs_volumes, service_writer
@@ -27,6 +28,7 @@ from funker.backends.swarm.network import STACK_LABEL
 from funker.backends.swarm.service_settings import SwarmFacts
 from funker.backends.swarm.service_spec import service_spec
 from funker.backends.swarm.trial import TRIAL_LABEL
+from funker.rpc.messages import Pong
 from funker.spec import FunctionSpec
 from tests.unit.swarm.pretend_swarm import NODES, PretendSwarm
 
@@ -88,6 +90,7 @@ def read_first_key(swarm: PretendSwarm) -> None:
     assert first_keys._router_key(swarm.engine, secret, IMAGE) == "abc"
 
 
+LOADED_REPLICA = SimpleNamespace(ping=lambda _: Pong(number=0, state="idle"), close=lambda: None)
 #: What creates the services, by the service's name.
 CASES: dict[str, Callable[[PretendSwarm], object]] = {
     "add-trial-0001": lambda swarm: trial.try_out(swarm.engine, function()),
@@ -109,12 +112,12 @@ def swarm() -> Iterator[PretendSwarm]:
 
 @contextlib.contextmanager
 def pretended() -> Iterator[PretendSwarm]:
-    """Yield a swarm on which names end with 0001, and replicas can't be asked."""
+    """Yield a swarm on which names end with 0001, and replicas have loaded their handler."""
     swarm = PretendSwarm()
     with (
         contextlib.closing(swarm),
         mock.patch.object(secrets, "token_hex", return_value="0001"),
-        mock.patch.object(replica_start, "open_relay", side_effect=BackendError("no relay")),
+        mock.patch.object(replica_start, "open_relay", return_value=LOADED_REPLICA),
     ):
         yield swarm
 

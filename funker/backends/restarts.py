@@ -1,0 +1,87 @@
+"""Replaces the replicas of functions whose version stays the same: for a new secret value or key.
+
+Such a change creates no version, so nothing can roll it back later. Each function therefore passes
+a trial first, in which a replica has to load its handler and then stay up for `STABLE_S`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Protocol
+
+from funker.announcements import announce
+from funker.backends.errors import BackendError, Removed, Unverified
+
+#: Seconds for which the replica of a trial has to stay up.
+STABLE_S = 8.0
+#: Trials that run at the same time. More would compete for the processor.
+_PARALLEL_TRIALS = 4
+
+
+class Restart(Protocol):
+    """Replaces the replicas of one function. Every method may raise `BackendError`."""
+
+    @property
+    def name(self) -> str:
+        """The function's name."""
+
+    def verify(self, *, stable_s: float) -> None:
+        """Run a trial, which gets no calls and changes nothing."""
+
+    def write(self) -> None:
+        """Have the backend start the new replicas."""
+
+    def wait(self) -> None:
+        """Return when the new replicas serve."""
+
+    def put_back(self) -> bool:
+        """Undo `write`. Returns False if the function has changed since."""
+
+
+def verify_all(restarts: Sequence[Restart]) -> None:
+    """Run the trials of all functions. Raises the error of the first one that fails."""
+    trials = ThreadPoolExecutor(_PARALLEL_TRIALS, thread_name_prefix="funker-trial")
+    try:
+        for trial in [trials.submit(restart.verify, stable_s=STABLE_S) for restart in restarts]:
+            trial.result()
+    except KeyboardInterrupt:
+        announce("waiting for the running trials to end")
+        raise
+    finally:
+        trials.shutdown(cancel_futures=True)
+
+
+def apply_all(restarts: Sequence[Restart], *, wait: bool = True) -> None:
+    """Restart all functions. After a failure, put all of them back and raise the error."""
+    with contextlib.ExitStack() as undo:
+        written = []
+        for restart in restarts:
+            with contextlib.suppress(Removed):
+                restart.write()
+                undo.callback(_put_back, restart)
+                written.append(restart)
+        for restart in written if wait else ():
+            # The trial has verified the change, even if the new replicas can't be asked.
+            with contextlib.suppress(Removed, Unverified):
+                restart.wait()
+        undo.pop_all()
+
+
+@contextlib.contextmanager
+def old_value_stays(secret: str) -> Iterator[None]:
+    """Add to an error that the secret wasn't replaced."""
+    try:
+        yield
+    except BackendError as error:
+        note = f"The secret {secret} keeps its old value. `--force` replaces it without a trial."
+        error.hint = f"{error.hint} {note}".strip()
+        raise
+
+
+def _put_back(restart: Restart) -> None:
+    try:
+        restart.put_back()
+    except BackendError as error:  # the other functions still have to go back
+        announce(f"{restart.name} can't be restored: {error.message}")
