@@ -32,6 +32,9 @@ class BackendWithStuckFunctions:
     def versions(self, _: str) -> list[object]:
         return []
 
+    def pending_deploys(self) -> dict[str, str]:
+        return {}
+
     def remove(self, name: str, **_: object) -> None:
         self.attempts.append(name)
         if name.startswith("stuck"):
