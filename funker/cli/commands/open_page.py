@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import getpass
 import os
+import re
 import secrets
 import socket
 import sys
@@ -117,12 +118,13 @@ def _is_here(address: str) -> bool:
 
 
 def new_key(backend: Backend, prefix: str, call: Sequence[str], lasts: float) -> NewKey:
-    """Create a key for this user, and remove the expired keys whose names begin alike."""
+    """Create a key for this user, and remove the expired keys that were generated alike."""
     from funker.keys import create_key
 
     known = backend.keys()
     for key in known:
-        if key.name.startswith(prefix) and key.is_expired(time.time()):
+        is_generated = re.fullmatch(rf"{prefix}.+-[0-9a-f]{{6}}", key.name)
+        if is_generated and key.is_expired(time.time()):
             backend.remove_key(key.name)
     name = f"{prefix}{_user()}-{secrets.token_hex(3)}"
     return create_key(backend, name, call=call, serve=(), lasts=lasts)

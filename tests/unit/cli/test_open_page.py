@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from funker.backends.errors import NoController
 from funker.cli import main
+from funker.cli.commands.open_page import new_key
 from funker.cli.exit_codes import USAGE
+from funker.rpc.key_permissions import Key
 from tests.unit.cli.fake_backend import FakeBackend
 
 
@@ -23,3 +26,12 @@ def test_no_function_shares_the_page_s_host_name(memory: FakeBackend, capsys) ->
     memory.specs["add"] = memory.specs["add"].model_copy(update={"http_host": "localhost"})
     assert "the function add has this host name" in refusal(capsys, "open", "--no-browser")
     assert "add has it" in refusal(capsys, "up", "--page-host", "LOCALHOST")
+
+
+def test_only_generated_keys_are_removed_when_they_have_expired(memory: FakeBackend) -> None:
+    for name in ("page-editor", "page-ada-1a2b3c"):
+        memory.add_key(Key(name, "public", expires=1.0))
+    with pytest.raises(NoController):  # this backend can't create the new key
+        new_key(memory, "page-", ["*"], 60)
+    (remaining,) = memory.keys()
+    assert remaining.name == "page-editor"
