@@ -18,6 +18,8 @@ from funker.rpc.errors import CallError, PayloadTooLarge
 
 #: Seconds to wait for an answer.
 ANSWER_S = 30.0
+#: Seconds for requests that take longer. A new secret value has a trial in each function.
+_SLOW_REQUESTS = {"secret_set": 900.0}
 
 
 def credential(http: Request) -> str:
@@ -43,7 +45,8 @@ async def body_of(http: Request) -> bytes:
 
 async def ask(http: Request, function: str, do: str, **fields: object) -> Any:
     """Call a function with `{"do": …}` and return its answer. Raises `CallError`."""
-    call = request(function, json.dumps({"do": do, **fields}).encode(), deadline=ANSWER_S)
+    body = json.dumps({"do": do, **fields}).encode()
+    call = request(function, body, deadline=_SLOW_REQUESTS.get(do, ANSWER_S))
     router = http.app.state.router
     return answer(await router.run_routed(call.replace(credential=credential(http))))
 

@@ -25,6 +25,8 @@ _LABEL = "funker.secret"
 _OF_DEPLOYERS = "funker.secret.of-deployers"
 #: The label's value in releases before replacements.
 _ITSELF = "true"
+#: Marks the temporary secret of a replacement, whose label is a name even if that is "true".
+_STAGED = "funker.secret.staged"
 
 
 def made(engine: Engine) -> dict[str, list[Item]]:
@@ -32,7 +34,9 @@ def made(engine: Engine) -> dict[str, list[Item]]:
     found: dict[str, list[Item]] = {}
     for item in SwarmStore(engine).items("secret", _LABEL):
         name = item.labels[_LABEL]
-        found.setdefault(item.name if name == _ITSELF else name, []).append(item)
+        if name == _ITSELF and _STAGED not in item.labels:
+            name = item.name
+        found.setdefault(name, []).append(item)
     return found
 
 
@@ -60,7 +64,8 @@ def put(
     labels = {_LABEL: name} | ({_OF_DEPLOYERS: "true"} if of_deployers else {})
     with engine.errors():
         if old:
-            staged = _create(engine, f"{name[:50]}.{secrets.token_hex(4)}", value, labels)
+            staged_name = f"{name[:50]}.{secrets.token_hex(4)}"
+            staged = _create(engine, staged_name, value, labels | {_STAGED: "true"})
             try:
                 edits = _edits(engine, old, staged)
                 with restarts.old_value_stays(name):

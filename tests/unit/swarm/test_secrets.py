@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import sys
 from base64 import b64encode
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -144,6 +145,21 @@ def test_a_secret_is_replaced_under_the_same_name(engine: Any) -> None:
     function_secrets.remove(engine, "token")
     with pytest.raises(MissingResource):
         function_secrets.remove(engine, "token")
+
+
+@pytest.mark.parametrize("name", ["token", "true"])
+def test_the_next_replacement_completes_one_that_was_killed(
+    engine: Any, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    function_secrets.put(engine, name, b"one", replace=False)
+    with monkeypatch.context() as killed:
+        killed.setattr(function_secrets, "_remove", lambda *_: sys.exit())
+        with pytest.raises(SystemExit):
+            function_secrets.put(engine, name, b"two", replace=True)
+    assert len(engine.names()) == 2
+    assert function_secrets.names(engine, of_deployers=False) == [name]
+    function_secrets.put(engine, name, b"three", replace=True)
+    assert engine.names() == {name}
 
 
 def test_deployers_have_only_secrets_with_their_own_value(engine: Any) -> None:

@@ -1,0 +1,42 @@
+"""Users who replace secrets."""
+
+from __future__ import annotations
+
+from tests.journeys.day.user import User
+
+CODE = """
+import os
+from pathlib import Path
+from notes import begin
+
+PASSWORD = Path(os.environ.get("VAULT_PASSWORD_FILE", "/run/secrets/vault-password")).read_text()
+if PASSWORD == "typo":
+    raise PermissionError("the database refuses the password")
+
+def handle(key):
+    begin(key)
+    return PASSWORD
+"""
+
+
+class PasswordChanger(User):
+    """Replaces a function's password, after mistyping it. The function never stops working."""
+
+    every = 90.0
+
+    def arrive(self) -> None:
+        self._turns = 0
+        self.run("secret", "create", "vault-password", "--replace", stdin=b"password-0")
+        self.deploy("vault", CODE, "--isolation", "process", "--secret", "vault-password")
+
+    def turn(self) -> None:
+        replace = ("secret", "create", "vault-password", "--replace")
+        self._turns += 1
+        password = f"password-{self._turns}"
+        with self.promise() as promise:
+            mistyped = self.day.place.funker(*replace, stdin=b"typo")
+            assert mistyped.code == 1, mistyped
+            assert "password-" in self.call("vault", key=promise.key)
+        with self.promise() as promise:
+            self.run(*replace, stdin=password.encode())
+            assert password in self.call("vault", key=promise.key)
