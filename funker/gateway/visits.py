@@ -28,6 +28,8 @@ from funker.rpc.served_requests import Receipt, ServedRequests
 
 #: Seconds for which a visit waits for the next request.
 KEPT_S = 0.25
+#: The same while no router answers.
+ROUTERLESS_KEPT_S = 30.0
 #: Seconds after which a visit ends with its present request.
 AGE_S = 3.0
 #: Visits of a function for which the gateway asks at a time. Other requests wait here.
@@ -269,9 +271,11 @@ class FunctionVisits:
 
     def look(self, now: float) -> bool:
         """End visits that no request needs. Return whether the function has others."""
-        kept = [visit for visit in self._free if now < visit.unused_since + KEPT_S]
+        # Without a router no other visit can begin, so these serve until the next router is there.
+        kept_s = KEPT_S if self.visits.router.is_attached else ROUTERLESS_KEPT_S
+        kept = [visit for visit in self._free if now < visit.unused_since + kept_s]
         for visit in self._free:
-            if now >= visit.unused_since + KEPT_S:
+            if now >= visit.unused_since + kept_s:
                 visit.end()
         self._free = kept
         is_old = any([now > visit.begun_at + AGE_S for visit in self.open])  # noqa: C419

@@ -14,6 +14,7 @@ import contextlib
 import os
 import socket
 import threading
+import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -25,6 +26,9 @@ if TYPE_CHECKING:
     from funker_runtime.replica_settings import Settings
 
 HOST = "127.0.0.1"
+#: Seconds to wait for the router's name, and between two lookups. The swarm removes the name from
+#: DNS 2 s before a router stops, and adds it again when the next router has started.
+LOOKUP_TIMEOUT_S, LOOKUP_RETRY_S = 15.0, 0.1
 
 
 class ServerVisits:
@@ -34,6 +38,8 @@ class ServerVisits:
         self._port, self._router = port, settings.router
         self._terms = {"timeout": settings.timeout, "max_stream": settings.max_stream}
         self._door = None
+        #: This container's address for gateways. It never changes, so the first visit looks it up.
+        self._address = ""
         if settings.is_in_container:
             from funker_runtime.handlers.server_door import ServerDoor
 
@@ -48,7 +54,8 @@ class ServerVisits:
         delivery, me = Delivery(call, {"content_type": JSON}), threading.get_ident()
         host, port, key = HOST, self._port, ""
         if self._door is not None:
-            host, port, key = _address_for(self._router), self._door.port, os.urandom(16).hex()
+            self._address = self._address or _address_for(self._router)
+            host, port, key = self._address, self._door.port, os.urandom(16).hex()
             self._door.keys.add(key.encode())
         with socket.socket(fileno=call["source"]) as until:
             self._sockets[me] = until
@@ -72,6 +79,13 @@ class ServerVisits:
 def _address_for(router: str) -> str:
     """Return this container's address on the network of the router, where the gateways are, too."""
     host, _, port = router.removeprefix("tcp://").rpartition(":")
+    give_up = time.monotonic() + LOOKUP_TIMEOUT_S
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.connect((host, int(port)))  # sends nothing
-        return str(probe.getsockname()[0])
+        while True:
+            try:
+                probe.connect((socket.gethostbyname(host), int(port)))  # sends nothing
+                return str(probe.getsockname()[0])
+            except socket.gaierror as error:
+                if time.monotonic() > give_up:
+                    raise OSError(f"can't resolve the router's name {host}: {error}") from None
+            time.sleep(LOOKUP_RETRY_S)
