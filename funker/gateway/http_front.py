@@ -21,6 +21,9 @@ HANDOVER_S = 1
 #: Seconds for current requests to finish on shutdown, and for those that didn't to get an error.
 GOODBYE_S = 8
 STOP_S = 0.25
+#: The last seconds of `GOODBYE_S`, in which a lone gateway accepts no connections. The next gateway
+#: can open the port only when this one has exited.
+CLOSED_S = 3
 #: Connections that the kernel accepts before the gateway does.
 BACKLOG = 2048
 
@@ -67,15 +70,24 @@ class Front:
         """Finish the current requests, and end all connections.
 
         `has_others`: clients can move to another gateway before this one refuses connections.
+        A lone gateway goes on serving while slow requests finish, so that the port closes late.
         """
         self.is_leaving = True
         if has_others:
             await asyncio.sleep(HANDOVER_S)
+        give_up = time.monotonic() + GOODBYE_S
         self.is_closing = True
+        current = set(self.connections)
+        for connection in current:
+            connection.leave()
+        while not has_others and current & self.connections:
+            if time.monotonic() >= give_up - CLOSED_S:
+                break
+            await asyncio.sleep(0.02)
         server.close()
         for connection in list(self.connections):
             connection.leave()
-        if not await self._have_ended(GOODBYE_S):
+        if not await self._have_ended(give_up - time.monotonic()):
             log.warning("%d requests take too long, and end with an error", len(self.connections))
             for connection in list(self.connections):
                 connection.stop()

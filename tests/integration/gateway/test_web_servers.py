@@ -15,6 +15,7 @@ from urllib.parse import quote
 
 import pytest
 
+from funker.gateway import visits
 from tests.integration.conftest import Served
 from tests.integration.gateway.conftest import PATIENCE, Gateway, await_visits, report
 from tests.integration.rpc.conftest import Hub
@@ -302,6 +303,37 @@ def test_a_gateway_that_stops_ends_websockets_at_once_and_long_answers_later(
         gateway.process.terminate()
         _, errors = gateway.process.communicate(timeout=PATIENCE)
     assert (gateway.process.returncode, b"Traceback" in errors) == (0, False)
+
+
+def test_a_lone_gateway_that_stops_accepts_requests_while_a_slow_one_finishes(
+    web: Callable[..., Served], start: Callable[..., Gateway]
+) -> None:
+    web()
+    gateway = start(**{"http_front.GOODBYE_S": PATIENCE})
+    await_visits(gateway)
+    with socket.create_connection(("127.0.0.1", gateway.port), timeout=PATIENCE) as client:
+        client.sendall(b"GET /function/web/flood HTTP/1.1\r\nhost: a\r\n\r\n")
+        assert client.recv(1)
+        with _websocket(gateway) as closed_at_sigterm:
+            gateway.process.terminate()
+            assert closed_at_sigterm.recv(1) == b""
+        answer = gateway("/function/web/")
+        assert (answer.status, answer.headers["connection"]) == (200, "close")
+    gateway.process.communicate(timeout=PATIENCE)
+    assert gateway.process.returncode == 0
+
+
+def test_a_web_app_serves_without_a_router_over_the_visits_that_are_open(
+    hub: Hub, web: Callable[..., Served], start: Callable[..., Gateway]
+) -> None:
+    web()
+    gateway = start()
+    await_visits(gateway)
+    with _websocket(gateway):  # keeps a visit open until the router has stopped
+        hub.stop()
+    time.sleep(4 * visits.KEPT_S)
+    assert gateway("/function/web/").status == 200
+    hub.start()
 
 
 def test_no_other_upgrade_passes(gateway: Gateway) -> None:
