@@ -113,6 +113,9 @@ services:
       placement:
         constraints:
           - ${FUNKER_PLACEMENT:-node.platform.os==linux}
+          # During an update, `funker up` gives all other nodes this label, so that Caddy keeps its
+          # address and its certificates.
+          - node.labels.funker.avoid.caddy!=true
           - ${FUNKER_CADDY_PLACEMENT:-node.platform.os==linux}
       update_config:
         # Two containers can't listen on the same ports.

@@ -49,7 +49,11 @@ services:
       <<: *deploy
       replicas: 1
       placement:
-        constraints: ["${FUNKER_REGISTRY_PLACEMENT:-node.role==manager}"]
+        constraints:
+          - ${FUNKER_REGISTRY_PLACEMENT:-node.role==manager}
+          # During an update, `funker up` gives all other nodes this label, so that the registry
+          # stays with its images.
+          - node.labels.funker.avoid.registry!=true
       resources:
         limits:
           memory: 512M

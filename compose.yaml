@@ -89,7 +89,11 @@ services:
       <<: *deploy
       replicas: ${FUNKER_GATEWAYS:-1}
       placement:
-        constraints: ["${FUNKER_PLACEMENT:-node.platform.os==linux}"]
+        constraints:
+          - ${FUNKER_PLACEMENT:-node.platform.os==linux}
+          # During an update, `funker up` gives all other nodes this label, so that the router keeps
+          # its address.
+          - node.labels.funker.avoid.router!=true
         max_replicas_per_node: 1
       update_config:
         # Two routers may serve at once, but each call would know only one of them.
@@ -221,7 +225,10 @@ services:
         funker.gateways: ${FUNKER_GATEWAYS:-1}
       replicas: ${FUNKER_GATEWAYS:-1}
       placement:
-        constraints: ["${FUNKER_PLACEMENT:-node.platform.os==linux}"]
+        constraints:
+          - ${FUNKER_PLACEMENT:-node.platform.os==linux}
+          # As for the router.
+          - node.labels.funker.avoid.gateway!=true
       update_config:
         # Two gateways can't listen on the same port.
         order: stop-first

@@ -11,7 +11,7 @@ from ruamel.yaml import YAML
 from funker import keys
 from funker.backends.local import forked_module, rollout, snapshot
 from funker.backends.swarm import fleet, relay_client, relay_process, service_reader, tasks
-from funker.backends.swarm.control_plane import stack
+from funker.backends.swarm.control_plane import component_update, stack
 from funker.cli.commands import call
 from funker.gateway import (
     certificate_names,
@@ -285,6 +285,10 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "they reach a new router with this key"),
         (router_presence.LONGEST_SILENCE_S, stack._JOBS_S,
             "`funker up` waits until the jobs' process has found the router"),
+        (killed("gateway") + router_presence.LONGEST_SILENCE_S, component_update.REPLICA_TIMEOUT_S,
+            "and until an old replica has stopped, and the new one has found the router"),
+        (component_update.REPLICA_TIMEOUT_S, component_update.REPLICA_DELAY_S,
+            "`funker up` rolls a broken replica back before the swarm stops the next one"),
     ],
 }  # fmt: skip
 

@@ -1,4 +1,4 @@
-"""Checks before a deploy that all nodes can get the function's image.
+"""Checks before a deploy that all nodes can get an image, and pulls images before an upgrade.
 
 A node may be unable to reach a registry, or may not trust the registry. The swarm would notice only
 when a replica starts on that node, perhaps weeks later, under load. So a job with one task for each
@@ -8,14 +8,15 @@ node pulls the image first. Nodes that run an image of the same registry need no
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from docker.auth import resolve_repository_name
 
-from funker.backends.errors import Removed
+from funker.announcements import announce
+from funker.backends.errors import ImageMissing, Removed
 from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.placement import able, hostname
+from funker.backends.swarm.placement import able, hostname, node_state
 from funker.backends.swarm.tasks import Task, has_no_image, problem_of, state_of
 from funker.backends.swarm.temporary_service import once_per_node, running, tasks_when
 
@@ -25,6 +26,9 @@ _ANCHOR = "funker_anchor"
 _PATIENCE = 20.0
 #: States of tasks that are still waiting for the image.
 _BEFORE = ("new", "pending", "assigned", "accepted", "preparing")
+#: The temporary service of `pull_on_nodes`, and the seconds for its pulls.
+_PULL = "funker-pull"
+_PULL_TIMEOUT_S = 600.0
 
 
 def lacking(engine: Engine, wanted: Mapping[str, Any], *, here: str, label: str) -> str:
@@ -59,6 +63,44 @@ def lacking(engine: Engine, wanted: Mapping[str, Any], *, here: str, label: str)
     names = ", ".join(sorted(unsure[node] for node in problems))
     problem = next(iter(problems.values()))
     return f"no replica can run on {names}, without a way to the image: {problem}"
+
+
+def pull_on_nodes(
+    engine: Engine, image: str, identities: Collection[str], *, labels: Mapping[str, str]
+) -> None:
+    """Return when the nodes with these IDs have the image, except those that go down meanwhile.
+
+    Raises `ImageMissing`. A local image, which has no digest, is on its only node already.
+    """
+    if "@" not in image or not identities:
+        return
+    nodes = engine.api.nodes()
+    names = {node["ID"]: hostname(node) for node in nodes}
+    spec = once_per_node(
+        _PULL,
+        labels,
+        ContainerSpec={"Image": image, "Command": ["true"]},
+        Placement={"Constraints": [f"node.id!={node}" for node in names if node not in identities]},
+    )
+
+    def still_pulling(tasks: Sequence[Task]) -> set[str]:
+        available = {node["ID"] for node in engine.api.nodes() if node_state(node) == "ready"}
+        done = {task.get("NodeID") for task in tasks if state_of(task) not in _BEFORE}
+        return {node for node in identities if node in available and node not in done}
+
+    where = ", ".join(sorted(names[node] for node in names if node in identities))
+    announce(f"pulling {image.partition('@')[0]} on {where}")
+    with running(engine, spec) as service:
+        tasks = tasks_when(engine, service, lambda it: not still_pulling(it), _PULL_TIMEOUT_S)
+    problems = dict.fromkeys(still_pulling(tasks), f"no result after {_PULL_TIMEOUT_S:g}s")
+    problems |= {task["NodeID"]: problem_of(task) for task in tasks if state_of(task) == "rejected"}
+    if problems:
+        failed = ", ".join(sorted(names.get(node, node) for node in problems))
+        raise ImageMissing(
+            f"{failed} can't pull {image}: {next(iter(problems.values()))}",
+            hint="Check that the image is in its registry, that the nodes reach and trust the "
+            "registry, and `docker login`. The controller runs as before.",
+        )
 
 
 def proven(template: Mapping[str, Any], tasks: Iterable[Task]) -> set[str]:

@@ -124,14 +124,17 @@ class Services:
                 ) from exc
             raise gone_network(exc) or exc from exc.__cause__
 
-    def update(self, identity: str, wanted: dict[str, Any]) -> None:
-        """Write a new spec, but keep the autoscaler's number of replicas within the new limits."""
+    def update(self, identity: str, wanted: dict[str, Any], *, restart: bool = False) -> None:
+        """Write a new spec, but keep the autoscaler's number of replicas within the new limits.
+
+        With `restart`, all tasks are replaced, like `docker service update --force`.
+        """
         policy = read_policies(wanted.get("Labels") or {}).followed
         for attempt in itertools.count(1):
             newest = self._newest(identity, wanted["Name"])
             # A reset of this counter would restart all tasks.
             force = newest["Spec"]["TaskTemplate"].get("ForceUpdate") or 0
-            wanted["TaskTemplate"]["ForceUpdate"] = force
+            wanted["TaskTemplate"]["ForceUpdate"] = force + 1 if restart else force
             now = replicas_wanted(newest["Spec"])
             if policy and now is not None and policies_of(newest).followed:
                 wanted["Mode"] = {"Replicated": {"Replicas": max(1, policy.clamp(now))}}

@@ -32,12 +32,19 @@ from funker.backends.swarm.control_plane import (
     compose,
     jobs_node,
     memory,
+    node_hold,
     own_registry,
     readiness,
+    rolling_update,
     stack,
 )
 from funker.backends.swarm.placement import Placement
-from funker.backends.swarm.service_reader import container_of, replicas_wanted, variables_of
+from funker.backends.swarm.service_reader import (
+    constraints_of,
+    container_of,
+    replicas_wanted,
+    variables_of,
+)
 from funker.cli import backend_choice, main
 from funker.images.runtime import program_version
 from tests.unit.swarm.test_secrets import Engine
@@ -134,6 +141,7 @@ class SwarmController(Controller):
         yield stack, "_image", _image
         yield stack, "for_nodes", lambda _engine, image, *_: image
         yield stack, "_placement", lambda *_: Placement()
+        yield rolling_update, "prepare", _nothing
         yield stack, "_try_ports", _nothing
         yield stack, "_make", self._make
         yield stack, "_remove_caddy", _nothing
@@ -145,14 +153,12 @@ class SwarmController(Controller):
         yield readiness, "all_gateways", _nothing
         yield components, "address", lambda *_: ""
 
-    def _make(
-        self, _: object, wanted: Mapping[str, Any], *__: object
-    ) -> tuple[list[str], list[str]]:
+    def _make(self, _: object, wanted: Mapping[str, Any], *__: object) -> list[str]:
         nothing = compose.Identities(networks=defaultdict(str), secrets=defaultdict(str))
         specs = compose.service_specs(wanted, "funker", nothing)
         self._subnet = compose.subnet(wanted)
         self.services = [*self._registry(), *({"ID": "", "Spec": spec} for spec in specs)]
-        return [], []
+        return []
 
     def _add_registry(self, _: object, base: str, *__: object) -> list[str]:
         stack_file = compose.load([packaged.text("compose.registry.yaml")], {"FUNKER_BASE": base})
@@ -176,7 +182,8 @@ class SwarmController(Controller):
             found[f"{part} image"] = container["Image"]
             found[f"{part} ports"] = str(components.ports(service))
             found[f"{part} mounts"] = " ".join(m["Source"] for m in container.get("Mounts", []))
-            found[f"{part} placement"] = " ".join(spec["TaskTemplate"]["Placement"]["Constraints"])
+            chosen = [it for it in constraints_of(spec) if it != node_hold.constraint(part)]
+            found[f"{part} placement"] = " ".join(chosen)
             found[f"{part} replicas"] = str(replicas_wanted(spec))
         return found
 

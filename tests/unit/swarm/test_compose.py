@@ -102,7 +102,10 @@ def test_the_router_s_service_is_what_docker_s_own_command_writes() -> None:
             },
             "Resources": {"Limits": {"MemoryBytes": 2 * 1024**3}},
             "RestartPolicy": {"Condition": "any", "Delay": 0},
-            "Placement": {"Constraints": ["node.platform.os==linux"], "MaxReplicas": 1},
+            "Placement": {
+                "Constraints": ["node.platform.os==linux", "node.labels.funker.avoid.router!=true"],
+                "MaxReplicas": 1,
+            },
             "Networks": [{"Target": "net1", "Aliases": ["funker-router", "router"]}],
         },
         "Mode": {"Replicated": {"Replicas": 1}},
@@ -273,7 +276,10 @@ def test_the_registry_is_on_a_network_without_functions_and_its_doors_are_on_eve
     registry, door = made
     for spec in made:
         assert [each["Target"] for each in spec["TaskTemplate"]["Networks"]] == ["net2"]
-    assert registry["TaskTemplate"]["Placement"]["Constraints"] == ["node.role==manager"]
+    assert registry["TaskTemplate"]["Placement"]["Constraints"] == [
+        "node.role==manager",
+        "node.labels.funker.avoid.registry!=true",
+    ]
     assert [each["Source"] for each in _container(registry)["Mounts"]] == ["funker_registry"]
     assert "Command" not in _container(registry), "the image knows what it is"
     assert "Ports" not in registry["EndpointSpec"]

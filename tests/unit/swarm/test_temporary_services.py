@@ -18,7 +18,7 @@ from unittest import mock
 
 import pytest
 
-from funker.backends.errors import ControllerFailed
+from funker.backends.errors import ControllerFailed, ImageMissing
 from funker.backends.labelled_store import VERSION_LABEL, Item
 from funker.backends.swarm import image_pull_check, pruning_job, replica_start, trial
 from funker.backends.swarm.control_plane import first_keys, jobs_volumes, service_writer
@@ -97,6 +97,9 @@ CASES: dict[str, Callable[[PretendSwarm], object]] = {
     "funker-reach-0001": lambda swarm: image_pull_check.lacking(
         swarm.engine, function(), here="node-1", label=TRIAL_LABEL
     ),
+    "funker-pull": lambda swarm: image_pull_check.pull_on_nodes(
+        swarm.engine, IMAGE, {"node-2"}, labels=LABELS
+    ),
     "funker-port": lambda swarm: service_writer.check_port(swarm.engine, gateway()),
     "funker-jobs-volumes": lambda swarm: jobs_volumes.look(swarm.engine, part("jobs"), NODES),
     "funker-first-keys": read_first_key,
@@ -132,7 +135,9 @@ def test_the_service_is_the_recorded_one_and_goes(name: str, swarm: PretendSwarm
     assert not swarm.configs
 
 
-@pytest.mark.parametrize("name", ["funker-port", "funker-jobs-volumes", "funker-first-keys"])
+@pytest.mark.parametrize(
+    "name", ["funker-pull", "funker-port", "funker-jobs-volumes", "funker-first-keys"]
+)
 def test_a_command_removes_what_a_killed_one_has_left(name: str, swarm: PretendSwarm) -> None:
     swarm.add(RECORD[name])
     CASES[name](swarm)
@@ -188,6 +193,14 @@ def test_nodes_without_a_way_to_the_image_are_named(swarm: PretendSwarm) -> None
     swarm.troubles = {"node-2": ("rejected", "No such image: add")}
     warning = image_pull_check.lacking(swarm.engine, function(), here="node-1", label=TRIAL_LABEL)
     assert "no replica can run on two" in warning
+    assert not swarm.services
+
+
+def test_a_node_that_can_t_pull_an_image_is_an_error(swarm: PretendSwarm) -> None:
+    swarm.troubles = {"node-2": ("rejected", "No such image: add")}
+    image_pull_check.pull_on_nodes(swarm.engine, IMAGE, {"node-1"}, labels=LABELS)
+    with pytest.raises(ImageMissing, match=f"two can't pull {IMAGE}: No such image"):
+        image_pull_check.pull_on_nodes(swarm.engine, IMAGE, {"node-1", "node-2"}, labels=LABELS)
     assert not swarm.services
 
 

@@ -4,7 +4,11 @@ stack             brings the stack `funker` up and takes it down
 compose           turns compose.yaml into service specs
 components        finds the controller's services
 current_settings  reads from the services how the controller was brought up
-service_writer    creates and updates the services, and tries their ports
+service_writer    compares services with their new specs, and tries their ports
+rolling_update    creates and updates the services in order, and rolls back after a failure
+component_update  updates one service, one replica at a time
+update_progress   reads from tasks how far that update is
+node_hold         keeps a service on its nodes during its update
 own_registry      a registry for swarms that have none
 registry_auth     the reconciler's login for private registries
 jobs_node         chooses the node that runs the jobs' process

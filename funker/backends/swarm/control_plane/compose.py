@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import functools
 import re
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -52,6 +53,12 @@ def service_specs(stack: File, name: str, identities: Identities) -> list[dict[s
         _service(short, service, name, identities, volumes)
         for short, service in stack["services"].items()
     ]
+
+
+def specs_by_part(stack: File, name: str) -> dict[str, dict[str, Any]]:
+    """Return the service specs by their short names, without the IDs of networks and secrets."""
+    nothing = Identities(networks=defaultdict(str), secrets=defaultdict(str))
+    return dict(zip(stack["services"], service_specs(stack, name, nothing), strict=True))
 
 
 def volume_names(stack: File, name: str) -> list[str]:

@@ -21,7 +21,7 @@ from funker.backends.errors import (
     JobsOnSeveralNodes,
     NoNodeFits,
 )
-from funker.backends.swarm.control_plane import components, jobs_volumes, memory
+from funker.backends.swarm.control_plane import components, jobs_volumes, memory, node_hold
 from funker.backends.swarm.control_plane.jobs_volumes import JobsVolume
 from funker.backends.swarm.engine import Engine
 from funker.backends.swarm.placement import REGISTRY_HINT, Node, able, hostname, is_down, node_state
@@ -206,7 +206,8 @@ def _fitting(specs: Mapping[str, Spec], nodes: Sequence[Node], part: str) -> lis
 
 
 def _constraints(spec: Spec) -> list[str]:
-    return [each for each in constraints_of(spec) if each != CONSTRAINT]
+    ours = (CONSTRAINT, node_hold.constraint("router"))
+    return [each for each in constraints_of(spec) if each not in ours]
 
 
 def in_database(jobs: Spec) -> bool:

@@ -14,8 +14,7 @@ import docker.errors
 from funker import packaged
 from funker.announcements import announce
 from funker.backends.errors import ControllerFailed
-from funker.backends.swarm.control_plane import components, compose, readiness
-from funker.backends.swarm.control_plane.service_writer import write
+from funker.backends.swarm.control_plane import components, compose, readiness, rolling_update
 from funker.backends.swarm.engine import Engine
 from funker.backends.swarm.images import for_nodes
 from funker.backends.swarm.network import STACK, ensure_network, without_gone
@@ -47,19 +46,19 @@ def up(engine: Engine, base: str, before: Sequence[Service]) -> list[str]:
     variables["FUNKER_REGISTRY_PLACEMENT"] = _placement(engine, runs)
     variables["FUNKER_REGISTRY_SUBNET"] = os.environ.get("FUNKER_REGISTRY_SUBNET", "")
     stack = compose.load([packaged.text("compose.registry.yaml")], variables)
-    lines: list[str] = []
+    rolling_update.prepare(engine, compose.specs_by_part(stack, STACK), before)
 
-    def attempt(gone: Collection[str]) -> None:
+    def attempt(gone: Collection[str]) -> list[str]:
         network = ensure_network(engine, subnet=compose.subnet(stack), without=gone, name=NETWORK)
         identities = compose.Identities(networks={"registry": network}, secrets={})
-        for spec in compose.service_specs(stack, STACK, identities):
-            lines.extend(write(engine, spec)[0])
+        return update.apply(compose.service_specs(stack, STACK, identities), {})
 
-    without_gone(attempt)
-    parts = components.parts(engine)
-    for part in PARTS:
-        readiness.started(engine, parts[part])
-    _wait_until_it_answers(engine)
+    with rolling_update.RollingUpdate(engine) as update, engine.errors():
+        lines = without_gone(attempt)
+        parts = components.parts(engine)
+        for part in PARTS:
+            readiness.started(engine, parts[part])
+        _wait_until_it_answers(engine)
     return lines
 
 

@@ -8,17 +8,19 @@ import time
 from collections.abc import Collection
 
 from funker.announcements import announce
-from funker.backends.errors import BackendError, ControllerFailed, DeployFailed, ImageMissing
+from funker.backends.errors import BackendError, ControllerFailed, DeployFailed, NoNodeFits
 from funker.backends.swarm import logs
 from funker.backends.swarm.control_plane import components
 from funker.backends.swarm.engine import Engine
+from funker.backends.swarm.network import NETWORK
 from funker.backends.swarm.relay_process import open_controller
 from funker.backends.swarm.replica_start import wait_for_tasks
-from funker.backends.swarm.service_reader import Service, replicas_wanted
+from funker.backends.swarm.service_reader import Service, replicas_wanted, variables_of
 from funker.backends.swarm.services import Services
-from funker.backends.swarm.tasks import POLL, TaskWatch, problem_of, state_of
+from funker.backends.swarm.tasks import POLL, Task, TaskWatch, problem_of, state_of
 from funker.rpc.errors import FunkerError
 from funker.rpc.jobs import question
+from funker.rpc.key_files import ROUTER_PORT
 from funker.rpc.messages import Result
 from funker.rpc.status import RouterStatus
 
@@ -27,38 +29,85 @@ _PATIENCE = 60.0
 #: Questions through one relay. Each new relay would take processor time from the starting parts.
 _QUESTIONS = 10
 #: Failed containers of a part after which the controller has failed.
-_ENDS = 3
-#: Final states of updates.
-_SETTLED = ("completed", "paused", "rollback_completed", "rollback_paused")
+MAX_ENDS = 3
 #: Lines of a part's output in an error.
 _TAIL = 20
+#: Seconds for the jobs' process to answer one health check.
+_JOBS_CHECK_S = 3.0
+#: The port on the network `funker` that a replica opens when it is ready, by part.
+_PORTS = {"router": str(ROUTER_PORT), "gateway": "8080"}
+#: A health check that runs in the anchor. The gateway opens its port before it can answer.
+_PROBE = """
+import socket, sys
+host, port, part = sys.argv[1:]
+with socket.create_connection((host, int(port)), timeout=2) as connection:
+    if part == "gateway":
+        connection.sendall(b"GET /healthz HTTP/1.1\\r\\nhost: localhost\\r\\n\\r\\n")
+        assert connection.recv(1024).startswith(b"HTTP/1.1 200")
+"""
 
-_GOES_ON = "Repeat `funker up` to continue, or remove the services with `funker down`."
 
-
-def wait(engine: Engine, restarting: Collection[str], *, but: Collection[str] = ()) -> None:
+def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
     """Return when all parts run, the router answers, and the reconciler has sent it the functions.
 
-    `restarting` names the services whose containers the swarm is replacing, `but` the parts that
-    can't run now.
+    `but` names the parts that can't run now.
     """
     parts = components.parts(engine)
     watches = {part: started(engine, each) for part, each in parts.items() if part not in but}
     announce("waiting for the router's answer")
     give_up = time.monotonic() + _PATIENCE
     while True:
-        known = None if _under_way(engine, restarting) else _router_status(engine)
+        known = _router_status(engine)
         if known is not None and known.snapshot_age_s is not None:
             return
         for part, watch in watches.items():
             watch.look(Services(engine).tasks(parts[part]), time.monotonic())
-            if len(watch.ended) >= _ENDS:
-                raise _failed(engine, parts[part], "ends again and again")
+            if len(watch.ended) >= MAX_ENDS:
+                raise failed(engine, parts[part], "ends again and again")
         if time.monotonic() > give_up:
             if known is None:
-                raise _failed(engine, parts["router"], "runs, but doesn't answer")
-            raise _failed(engine, parts["reconciler"], "tells the router nothing")
+                raise failed(engine, parts["router"], "runs, but doesn't answer")
+            raise failed(engine, parts["reconciler"], "tells the router nothing")
         time.sleep(POLL)
+
+
+def is_listening(engine: Engine, service: Service, task: Task) -> bool:
+    """Whether a running replica accepts connections. True for parts without a port."""
+    part, variables = components.part(service), variables_of(service["Spec"])
+    port = {
+        **_PORTS,
+        "anchor": variables.get("FUNKER_LISTEN", "").rpartition(":")[2],
+        "caddy": variables.get("FUNKER_HTTPS_PORT"),
+    }.get(part)
+    if not port:
+        return True
+    addresses = [
+        address.partition("/")[0]
+        for attachment in task.get("NetworksAttachments") or ()
+        if attachment["Network"]["Spec"]["Name"] == NETWORK
+        for address in attachment["Addresses"]
+    ]
+    try:
+        components.run_in_anchor(engine, "python3", "-c", _PROBE, *addresses[:1], port, part)
+    except BackendError:
+        return False
+    return True
+
+
+def works(engine: Engine, service: Service, *, since: float) -> bool:
+    """Whether a part works. Its new replicas run since the monotonic time `since`."""
+    match components.part(service):
+        case "router":
+            return _router_status(engine, questions=1) is not None
+        case "reconciler":
+            elapsed = time.monotonic() - since
+            status = _router_status(engine, questions=1)
+            age = status.snapshot_age_s if status else None
+            return age is not None and age < elapsed
+        case "jobs":
+            return jobs_answer(engine, _JOBS_CHECK_S)
+        case _:
+            return True
 
 
 def all_gateways(engine: Engine) -> None:
@@ -103,14 +152,14 @@ def jobs_answer(engine: Engine, seconds: float) -> bool:
 
 def silent_jobs(engine: Engine) -> ControllerFailed:
     """The jobs' process runs but doesn't answer, perhaps because of its database."""
-    return _failed(engine, components.parts(engine)["jobs"], "runs, but doesn't answer")
+    return failed(engine, components.parts(engine)["jobs"], "runs, but doesn't answer")
 
 
-def _router_status(engine: Engine) -> RouterStatus | None:
+def _router_status(engine: Engine, *, questions: int = _QUESTIONS) -> RouterStatus | None:
     """Return the router's status, if possible with the reconciler's report. None: no router."""
     try:
         with contextlib.closing(open_controller(engine)) as controller:
-            for _ in range(_QUESTIONS):
+            for _ in range(questions):
                 status = RouterStatus.from_json(controller.query("status"))
                 if status.snapshot_age_s is not None:
                     break
@@ -126,38 +175,18 @@ def started(engine: Engine, service: Service) -> TaskWatch:
     try:
         wait_for_tasks(watch, functools.partial(Services(engine).tasks, service))
     except DeployFailed as error:
-        raise _failed(engine, service, "doesn't come up", error.message) from error
-    except ImageMissing as error:
-        error.hint = f"{error.hint} {_GOES_ON}"
-        raise
-    except BackendError as error:
-        error.hint = f"See `docker node ls` and the constraints in FUNKER_PLACEMENT. {_GOES_ON}"
+        raise failed(engine, service, "doesn't come up", error.message) from error
+    except NoNodeFits as error:
+        error.hint = "See `docker node ls` and the constraints in FUNKER_PLACEMENT."
         raise
     return watch
 
 
-def _under_way(engine: Engine, names: Collection[str]) -> bool:
-    """Whether the swarm has yet to replace containers of these services.
-
-    The swarm sets an update's state a moment after the change. An update never completes if the
-    service wants more replicas than there are nodes. Then only the surplus tasks are pending, and
-    the others are up to date.
-    """
-    return any(
-        str((service.get("UpdateStatus") or {}).get("State") or "") not in _SETTLED
-        and not any(
-            state_of(task) == "pending" and "no suitable node" in problem_of(task)
-            for task in Services(engine).tasks(service)
-        )
-        for service in components.services(engine)
-        if service["Spec"]["Name"] in names
-    )
-
-
-def _failed(engine: Engine, service: Service, problem: str, details: str = "") -> ControllerFailed:
+def failed(engine: Engine, service: Service, problem: str, details: str = "") -> ControllerFailed:
+    """Return an error with the part's last output."""
     name = service["Spec"]["Name"]
     return ControllerFailed(
         f"{name} {problem}{': ' + details if details else ''}",
-        hint=f"See `docker service ps --no-trunc {name}`. {_GOES_ON}",
+        hint=f"See `docker service ps --no-trunc {name}`.",
         output_tail=logs.tail(engine, service, _TAIL),
     )

@@ -89,6 +89,16 @@ def store(engine: Engine, url: str) -> dict[str, str]:
     return {name: item.id for name, item in found.items()}
 
 
+def remove_unused_store(engine: Engine) -> None:
+    """Remove the secret with the database's address, unless a service has it."""
+    with engine.errors():
+        services = engine.api.services()
+    used = (secret for each in services for secret in container_of(each).get("Secrets") or [])
+    if all(secret["SecretName"] != STORE_SECRET for secret in used):
+        for item in _named(engine, STORE_SECRET).values():
+            SwarmStore(engine).remove(item)
+
+
 def identities(engine: Engine) -> dict[str, str]:
     """Return the IDs of the keys' secrets by name."""
     return {name: item.id for name, item in _all(engine).items()}

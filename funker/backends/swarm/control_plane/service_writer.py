@@ -1,8 +1,8 @@
-"""Creates and updates services of the control plane, and tries their ports."""
+"""Compares services of the control plane with their new specs, and tries their ports."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from funker.announcements import announce
@@ -13,8 +13,7 @@ from funker.backends.swarm.network import STACK
 from funker.backends.swarm.placement import hostname
 from funker.backends.swarm.service_reader import Service, stack_of
 from funker.backends.swarm.service_spec import same
-from funker.backends.swarm.services import Services
-from funker.backends.swarm.tasks import OVER, Task, comparable, problem_of, state_of
+from funker.backends.swarm.tasks import OVER, Task, problem_of, state_of
 from funker.backends.swarm.temporary_service import once_per_node, running, tasks_when
 
 #: The temporary service that opens a port.
@@ -30,29 +29,12 @@ _REMEDIES = {
 _PATIENCE = 30.0
 
 
-def write(engine: Engine, wanted: dict[str, Any]) -> tuple[list[str], bool]:
-    """Return a line for each change, and whether containers restart."""
-    services = Services(engine)
-    name = wanted["Name"]
-    before = services.named(name)
-    if before is None:
-        announce(f"creating the service {name}")
-        services.create(wanted)
-        return [f"created the service {name}"], False
-    check_owners([before])
-    current = before["Spec"]
-    if components.part(before) == "gateway":
-        wanted = current_settings.as_operated(wanted, current)
-    if same(wanted, current):
-        services.renew_login(before["ID"], wanted["TaskTemplate"]["ContainerSpec"]["Image"])
-        return [], False
-    announce(f"updating the service {name}")
-    services.update(before["ID"], wanted)
-    restarts = not same(
-        [comparable(wanted["TaskTemplate"]), wanted["EndpointSpec"]],
-        [comparable(current["TaskTemplate"]), current.get("EndpointSpec")],
-    )
-    return [f"updated the service {name} ({_difference(wanted, current)})"], restarts
+def change_of(service: Service, wanted: Mapping[str, Any]) -> tuple[Mapping[str, Any], str]:
+    """Return the spec to write, and what it changes. Empty: nothing."""
+    current = service["Spec"]
+    if components.part(service) == "gateway":
+        wanted = current_settings.as_operated(dict(wanted), current)
+    return wanted, "" if same(wanted, current) else _difference(wanted, current)
 
 
 def check_owners(services: Iterable[Service]) -> None:
@@ -90,21 +72,22 @@ def _difference(wanted: Mapping[str, Any], current: Mapping[str, Any]) -> str:
     return ", ".join(changed) or "settings"
 
 
-def check_port(engine: Engine, wanted: Mapping[str, Any]) -> None:
-    """Raise `ControllerFailed` if nodes have a port of this service spec in use.
+def check_port(engine: Engine, wanted: Mapping[str, Any], own: Collection[str] = ()) -> set[str]:
+    """Return the IDs of the nodes that have a port of this service spec in use.
 
-    Only a node knows its ports. So a temporary service opens the ports before a running part gives
-    up its old ones.
+    Raises `ControllerFailed` if too few nodes remain. On the nodes in `own`, the part itself has
+    the ports. Only a node knows its ports. So a temporary service opens the ports before a running
+    part gives up its old ones.
     """
     port = " or ".join(map(str, components.ports({"Spec": wanted})))
     announce(f"trying the port {port}")
     with running(engine, _port_trial(wanted), wait=True) as service:
         tasks = tasks_when(engine, service, _are_settled, _PATIENCE)
-    free = [task for task in tasks if state_of(task) == "running"]
-    if len(free) >= min(wanted["Mode"]["Replicated"]["Replicas"], len(tasks)):
-        return
-    names = {node["ID"]: hostname(node) for node in engine.api.nodes()}
+    free = [task for task in tasks if state_of(task) == "running" or task.get("NodeID") in own]
     taken = [task for task in tasks if task not in free]
+    if len(free) >= min(wanted["Mode"]["Replicated"]["Replicas"], len(tasks)):
+        return {str(task.get("NodeID")) for task in taken}
+    names = {node["ID"]: hostname(node) for node in engine.api.nodes()}
     where = ", ".join(sorted(names.get(task.get("NodeID", ""), "a node") for task in taken))
     problem = problem_of(taken[0])
     why = "is taken" if any(words in problem for words in _TAKEN) else f"({problem}) isn't free"

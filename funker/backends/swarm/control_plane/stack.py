@@ -6,10 +6,10 @@ users can alternate between both commands.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
-from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -26,12 +26,15 @@ from funker.backends.swarm.control_plane import (
     current_settings,
     jobs_node,
     memory,
+    node_hold,
     own_registry,
     readiness,
     registry_auth,
+    rolling_update,
     secrets,
 )
-from funker.backends.swarm.control_plane.service_writer import check_owners, check_port, write
+from funker.backends.swarm.control_plane.rolling_update import RollingUpdate
+from funker.backends.swarm.control_plane.service_writer import check_owners, check_port
 from funker.backends.swarm.engine import Engine
 from funker.backends.swarm.images import for_nodes
 from funker.backends.swarm.network import (
@@ -43,8 +46,14 @@ from funker.backends.swarm.network import (
     parse_subnet,
     without_gone,
 )
-from funker.backends.swarm.service_reader import Service, constraints_of, networks_of
+from funker.backends.swarm.service_reader import (
+    Service,
+    constraints_of,
+    networks_of,
+    replicas_wanted,
+)
 from funker.backends.swarm.services import Services
+from funker.backends.swarm.tasks import state_of
 from funker.rpc.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.values import parse_address
@@ -64,7 +73,10 @@ VOLUME_S = 10.0
 
 
 def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
-    """Return when the router answers and knows the functions. Returns a line for each change."""
+    """Return when the router answers and knows the functions. Returns a line for each change.
+
+    A running controller gets a rolling update, and is rolled back after a failure.
+    """
     info = engine.require_manager()
     before = components.services(engine)
     check_owners(before)
@@ -80,32 +92,44 @@ def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
     new_jobs = bool(settings.pop("FUNKER_NEW_JOBS", ""))
     wish = jobs_node.Wish(node=settings.pop("FUNKER_JOBS_ON", ""), new=new_jobs)
     lines = []
+    with engine.errors():
+        node_hold.release(engine)
     if "FUNKER_WITH_REGISTRY" in settings:
         with engine.errors():
             lines = own_registry.up(engine, settings.get("FUNKER_BASE", ""), before)
         settings["FUNKER_REGISTRY"] = components.OWN_REGISTRY
     image = image or _image(engine, settings)
-    with engine.errors(), registry_auth.updated(engine, auth_hosts, reset=reset) as auth:
+    with (
+        engine.errors(),
+        registry_auth.updated(engine, auth_hosts, reset=reset) as auth,
+        _store(engine) as store,
+    ):
         image = for_nodes(engine, image, before)
         where = _placement(engine, image, info, before)
-        store = secrets.store(engine, os.environ.get("FUNKER_STORE", ""))
         variables = {**_variables(settings, where.node), "FUNKER_IMAGE": image}
         variables.setdefault("FUNKER_DOCKER_SOCKET", _socket(engine, info))
         if "FUNKER_HTTPS" in settings:
             caddy = variables.get("FUNKER_CADDY_IMAGE", _CADDY)
             variables["FUNKER_CADDY_IMAGE"] = for_nodes(engine, caddy, before)
         stack = auth.added_to(_stack(variables, has_store=bool(store)))
-        parts = _parts(stack)
-        _try_ports(engine, before, parts)
+        parts = compose.specs_by_part(stack, STACK)
+        rolling_update.prepare(engine, parts, before)
+        taken = _try_ports(engine, before, parts)
         lines += jobs_node.label_node(engine, parts, wish)
-        subnet = given.get("FUNKER_SUBNET", "")
-        changes, restarting = _make(engine, stack, subnet, {**store, **auth.secrets})
-        lines += changes
+        with (
+            RollingUpdate(engine) as update,
+            _jobs_label_restored(engine, update, before, parts),
+            engine.errors(),
+        ):
+            subnet = given.get("FUNKER_SUBNET", "")
+            lines += _make(engine, stack, subnet, {**store, **auth.secrets}, update, taken)
+            if not any(components.part(service) in parts for service in before):
+                _keep(engine, settings)  # a failed first `up` stays, and the next one continues
+            jobs_wait = jobs_node.problem(engine) is not None
+            unneeded = [] if "caddy" in parts else ["caddy"]
+            readiness.wait(engine, but=[*unneeded, "jobs"] if jobs_wait else unneeded)
         lines += _remove_caddy(engine, before, parts)
-        now = current_settings.read_settings(components.services(engine))
-        memory.keep(engine, {"settings": without_defaults({**settings, **now})})
-        jobs_wait = jobs_node.problem(engine) is not None
-        readiness.wait(engine, restarting, but=["jobs"] if jobs_wait else [])
+        _keep(engine, settings)
         if not readiness.jobs_answer(engine, _BRIEFLY_S if jobs_wait else _JOBS_S):
             raise jobs_node.problem(engine) or readiness.silent_jobs(engine)
         readiness.all_gateways(engine)
@@ -140,6 +164,7 @@ def down(engine: Engine) -> list[str]:
     lines = [f"removed the service {name}" for name in names]
     with engine.errors():
         pruning_job.remove(engine)
+        node_hold.release(engine)
         lines += _remove_volumes(engine)
         if registry and has_images and found:
             lines.append(f"the registry stays: {_some(has_images)} may need its images")
@@ -166,13 +191,14 @@ def _make(
     stack: Mapping[str, Any],
     subnet: str,
     store: Mapping[str, str],
-) -> tuple[list[str], list[str]]:
-    """Return a line for each change, and the services that restart.
+    update: RollingUpdate,
+    taken: Mapping[str, Collection[str]],
+) -> list[str]:
+    """Create or update the network, the keys and the services. Returns a line for each change.
 
-    `subnet` is the one that the user asks for, or empty.
+    `subnet` is the one that the user asks for, or empty. `taken` is the result of `_try_ports`.
     """
     lines: list[str] = []
-    restarting: list[str] = []
 
     def attempt(gone: Collection[str]) -> None:
         network, made = _network(engine, stack, subnet, gone)
@@ -181,14 +207,43 @@ def _make(
         identities = compose.Identities(
             networks={NETWORK: network}, secrets={**secrets.identities(engine), **store}
         )
-        for spec in compose.service_specs(stack, STACK, identities):
-            changed, restarts = write(engine, spec)
-            lines.extend(changed)
-            if restarts:
-                restarting.append(spec["Name"])
+        lines.extend(update.apply(compose.service_specs(stack, STACK, identities), taken))
 
     without_gone(attempt)
-    return lines, restarting
+    return lines
+
+
+def _keep(engine: Engine, settings: Mapping[str, str]) -> None:
+    now = current_settings.read_settings(components.services(engine))
+    memory.keep(engine, {"settings": without_defaults({**settings, **now})})
+
+
+@contextlib.contextmanager
+def _store(engine: Engine) -> Iterator[Mapping[str, str]]:
+    """Yield the result of `secrets.store`. A failed `up` forgets a new database's address."""
+    is_new = not secrets.store(engine, "")
+    store = secrets.store(engine, os.environ.get("FUNKER_STORE", ""))
+    try:
+        yield store
+    except BaseException:
+        if store and is_new:
+            secrets.remove_unused_store(engine)
+        raise
+
+
+@contextlib.contextmanager
+def _jobs_label_restored(
+    engine: Engine, update: RollingUpdate, before: Iterable[Service], wanted: Mapping[str, Any]
+) -> Iterator[None]:
+    """After a failed move to PostgreSQL, bind the jobs' process to its volume's node again."""
+    saved = {**wanted, **{components.part(service): service["Spec"] for service in before}}
+    is_move = jobs_node.in_database(wanted["jobs"]) and not jobs_node.in_database(saved["jobs"])
+    try:
+        yield
+    except BaseException:
+        if is_move and not update.has_changed_store:
+            jobs_node.label_node(engine, saved, jobs_node.Wish())
+        raise
 
 
 # -- the wanted stack ------------------------------------------------------------------------
@@ -207,20 +262,27 @@ def _remembered(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
     return {**stored, **current_settings.read_settings(services)}
 
 
-def _try_ports(engine: Engine, before: Iterable[Service], wanted: Mapping[str, Any]) -> None:
-    """Raise `ControllerFailed` if Caddy or a running part would get a port that is in use."""
-    present = {components.part(service): components.ports(service) for service in before}
+def _try_ports(
+    engine: Engine, before: Iterable[Service], wanted: Mapping[str, Any]
+) -> dict[str, set[str]]:
+    """Try the ports that Caddy or a running part would newly open.
+
+    Returns the IDs of the nodes with such a port in use, by part. Raises `ControllerFailed` if too
+    few nodes remain.
+    """
+    present = {components.part(service): service for service in before}
+    taken = {}
     for part, spec in wanted.items():
-        ports = components.ports({"Spec": spec})
-        if ports and ports != present.get(part, [] if part == "caddy" else ports):
-            check_port(engine, spec)
-
-
-def _parts(stack: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
-    """Return the service specs by part, without the IDs of networks and secrets."""
-    nothing = compose.Identities(networks=defaultdict(str), secrets=defaultdict(str))
-    specs = compose.service_specs(stack, STACK, nothing)
-    return {components.part({"Spec": spec}): spec for spec in specs}
+        ports, service = components.ports({"Spec": spec}), present.get(part)
+        if not ports or (service is None and part != "caddy"):
+            continue
+        if service is None or ports != components.ports(service):
+            taken[part] = check_port(engine, spec)
+        elif (replicas_wanted(spec) or 0) > (replicas_wanted(service["Spec"]) or 0):
+            tasks = Services(engine).tasks(service)
+            own = {task["NodeID"] for task in tasks if state_of(task) == "running"}
+            taken[part] = check_port(engine, spec, own)
+    return taken
 
 
 def _variables(settings: Mapping[str, str], node: str) -> dict[str, str]:

@@ -1,0 +1,99 @@
+"""Updates one running component, one replica at a time, and waits until the new replicas work.
+
+The swarm counts a container as up once it has started, and then stops the next replica. So an
+update of several replicas is written with a long delay between replicas. Each further write of the
+service ends that delay, and happens only after the new replica has passed its health check.
+"""
+
+from __future__ import annotations
+
+import copy
+import math
+import time
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from funker.announcements import announce
+from funker.backends.swarm.control_plane import components, node_hold, readiness
+from funker.backends.swarm.control_plane.update_progress import progress
+from funker.backends.swarm.engine import Engine
+from funker.backends.swarm.service_reader import Service, replicas_wanted
+from funker.backends.swarm.service_spec import NANOSECONDS, same
+from funker.backends.swarm.services import Services
+from funker.backends.swarm.tasks import POLL, problem_of
+
+#: Seconds for each replica to be replaced and to pass its health check. Its node has the image.
+REPLICA_TIMEOUT_S = 90.0
+#: Seconds after which the swarm replaces the next replica by itself, if `funker up` was killed.
+REPLICA_DELAY_S = 120
+#: Seconds for which the swarm may find no node for a replica.
+_SCHEDULING_TIMEOUT_S = 5.0
+
+
+def write(engine: Engine, service: Service, spec: Mapping[str, Any]) -> None:
+    """Write a new spec without waiting."""
+    services = Services(engine)
+    present = services.existing(spec["Name"])["Spec"]
+    # The swarm ignores new ports if a task's placement differs from the service's.
+    has_new_ports = not same(spec.get("EndpointSpec"), present.get("EndpointSpec"))
+    services.update(service["ID"], copy.deepcopy(dict(spec)), restart=has_new_ports)
+
+
+def update(
+    engine: Engine, service: Service, spec: Mapping[str, Any], nodes: Collection[str]
+) -> None:
+    """Return when all replicas of `spec` work. Raises `ControllerFailed`.
+
+    New replicas start only on the `nodes` with these IDs, or anywhere without any.
+    """
+    with node_hold.holding(engine, components.part(service), nodes):
+        if (replicas_wanted(service["Spec"]) or 1) == 1:
+            _replace(engine, service, spec, is_paced=False)
+        else:
+            _replace(engine, service, spec, is_paced=True)
+            write(engine, service, spec)  # without the delay; restarts nothing
+
+
+def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_paced: bool) -> None:
+    services, name = Services(engine), spec["Name"]
+    present = services.tasks(service)
+    earlier = {task["ID"] for task in present}
+    step = 0
+    write(engine, service, _paced(spec, step) if is_paced else spec)
+    service = services.existing(name)
+    old_at_last_write = len(progress(service["Spec"], present, engine.api.nodes()).old)
+    probed: set[str] = set()
+    last_progress_at = time.monotonic()
+    unschedulable_since = math.inf
+    while True:
+        time.sleep(POLL)  # the swarm sends no events about tasks
+        state = progress(service["Spec"], services.tasks(service), engine.api.nodes())
+        for task in state.running:
+            if task["ID"] not in probed and readiness.is_listening(engine, service, task):
+                probed.add(task["ID"])
+                last_progress_at = time.monotonic()
+                announce(f"{name}: {state.count_ready(probed)} of {state.expected} replicas up")
+        ended = [task for task in state.ended if task["ID"] not in earlier]
+        if len(ended) >= readiness.MAX_ENDS:
+            problem = next(filter(None, map(problem_of, ended)), "")
+            raise readiness.failed(engine, service, "ends again and again", problem)
+        is_complete = state.is_complete(probed)
+        if is_complete and readiness.works(engine, service, since=last_progress_at):
+            return
+        if is_paced and len(state.old) < old_at_last_write and state.may_replace_next(probed):
+            step += 1
+            old_at_last_write = len(state.old)
+            write(engine, service, _paced(spec, step))
+        now = time.monotonic()
+        unschedulable_since = min(unschedulable_since, now) if state.scheduling_error else math.inf
+        if now > unschedulable_since + _SCHEDULING_TIMEOUT_S:
+            raise readiness.failed(engine, service, "finds no node", state.scheduling_error)
+        if now > last_progress_at + REPLICA_TIMEOUT_S:
+            problem = "runs, but doesn't answer" if state.running else "doesn't come up"
+            raise readiness.failed(engine, service, problem)
+
+
+def _paced(spec: Mapping[str, Any], step: int) -> dict[str, Any]:
+    """Add the delay between replicas. It differs by step: the swarm ignores an unchanged spec."""
+    delay = REPLICA_DELAY_S * NANOSECONDS + step
+    return {**spec, "UpdateConfig": {**spec["UpdateConfig"], "Delay": delay}}

@@ -1,0 +1,241 @@
+"""Changes the controller one component at a time, and rolls back after a failure.
+
+Invariant: the components in `ORDER` up to some point have the new specs, and the others the old
+ones. A rollback goes in reverse order, and stops at a component that can't be restored, such as a
+jobs' process whose store was migrated. So the controller is always in a state that a successful
+update also passes through.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from types import TracebackType
+from typing import Any, Self
+
+from funker.announcements import announce
+from funker.backends.errors import BackendError, ControllerFailed, NoNodeFits
+from funker.backends.swarm import image_pull_check
+from funker.backends.swarm.control_plane import component_update, components, jobs_node, node_hold
+from funker.backends.swarm.control_plane.service_writer import change_of, check_owners
+from funker.backends.swarm.engine import Engine
+from funker.backends.swarm.network import STACK, STACK_LABEL
+from funker.backends.swarm.placement import able, hostname
+from funker.backends.swarm.service_reader import (
+    Service,
+    constraints_of,
+    container_of,
+    replicas_wanted,
+)
+from funker.backends.swarm.services import Services
+
+Spec = Mapping[str, Any]
+
+#: Anchors go first: they show that the image runs on each node, and no request depends on them. The
+#: gateway goes last, because only its restart closes a port that browsers use.
+ORDER = ("registry", "registry-door", "anchor", "router", "reconciler", "jobs", "caddy", "gateway")
+
+_CONTINUE = "Repeat `funker up` to continue, or remove the services with `funker down`."
+_RESTORED = "The controller was rolled back, and has its previous version and settings."
+
+
+def prepare(engine: Engine, specs: Mapping[str, Spec], before: Sequence[Service]) -> None:
+    """Check that running components can get these specs, and pull new images on their nodes.
+
+    `specs` are by part. Changes nothing. Raises `BackendError`.
+    """
+    present = {components.part(service): service for service in before}
+    if not present.keys() & specs.keys():
+        return
+    nodes = engine.api.nodes()
+    targets: dict[str, set[str]] = {}
+    for part, spec in specs.items():
+        fitting = able(spec["TaskTemplate"], nodes)
+        if part != "jobs":  # jobs may wait for their node
+            _check_nodes(engine, spec, fitting, present.get(part))
+        image = spec["TaskTemplate"]["ContainerSpec"]["Image"]
+        if part not in present or image != container_of(present[part])["Image"]:
+            targets.setdefault(image, set()).update(node["ID"] for node in fitting)
+    for image, identities in targets.items():
+        image_pull_check.pull_on_nodes(engine, image, identities, labels={STACK_LABEL: STACK})
+
+
+def _check_nodes(
+    engine: Engine, spec: Spec, fitting: Sequence[Mapping[str, Any]], present: Service | None
+) -> None:
+    part, name = components.part({"Spec": spec}), spec["Name"]
+    if not fitting:
+        constraints = [it for it in constraints_of(spec) if it != node_hold.constraint(part)]
+        raise NoNodeFits(
+            f"the swarm has no available node for {name}: {' and '.join(constraints)}",
+            hint="Compare with `docker node ls`. Nothing was changed.",
+        )
+    if part == "anchor":
+        here = engine.api.info()["Swarm"]["NodeID"]
+        if all(node["ID"] != here for node in fitting):
+            raise NoNodeFits(
+                "this node can't run an anchor, which `funker up` needs for health checks",
+                hint=f"Run `funker up` on a manager among {', '.join(map(hostname, fitting))}. "
+                "Nothing was changed.",
+            )
+    if part == "router" and present is not None:
+        wanted = replicas_wanted(spec) or 0
+        if wanted > max(len(fitting), replicas_wanted(present["Spec"]) or 0):
+            raise ControllerFailed(
+                f"only {len(fitting)} of {wanted} replicas of {name} can run",
+                hint="Each replica needs its own node: see `funker nodes`, or give `--gateways "
+                f"{len(fitting)}`. Nothing was changed.",
+            )
+
+
+@dataclass(slots=True, kw_only=True)
+class _Step:
+    """The update of one component."""
+
+    #: The service before the update.
+    service: Service
+    spec: Spec
+    #: The IDs of the nodes on which the component stays, for the new spec and for the saved one.
+    nodes: Collection[str] = ()
+    previous_nodes: Collection[str] = ()
+    #: False if the component can't run now with either spec.
+    is_awaited: bool = True
+    has_succeeded: bool = False
+
+    @property
+    def has_changed_store(self) -> bool:
+        """Whether jobs may have been accepted into a store that the saved spec doesn't use."""
+        is_same = jobs_node.in_database(self.spec) == jobs_node.in_database(self.service["Spec"])
+        return self.has_succeeded and not is_same
+
+
+class RollingUpdate:
+    """A context in which services are written. An error or Ctrl-C in it rolls them back.
+
+    A first installation has nothing to return to: its services stay, for the next attempt.
+    """
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._services = Services(engine)
+        self._steps: list[_Step] = []
+        self._created: list[str] = []
+        self._had_services = False
+
+    @property
+    def has_changed_store(self) -> bool:
+        return any(step.has_changed_store for step in self._steps)
+
+    def apply(self, specs: Sequence[Spec], taken: Mapping[str, Collection[str]]) -> list[str]:
+        """Create missing services, and update the others in order. Returns a line for each change.
+
+        `taken` has the IDs of the nodes on which a component's ports are in use, by part.
+        """
+        lines, running = [], {}
+        for spec in specs:
+            if service := self._services.named(spec["Name"]):
+                check_owners([service])
+                running[components.part({"Spec": spec})] = service, spec
+                self._had_services |= spec["Name"] not in self._created
+            else:
+                announce(f"creating the service {spec['Name']}")
+                self._services.create(dict(spec))
+                self._created.append(spec["Name"])
+                lines.append(f"created the service {spec['Name']}")
+        for part in sorted(running, key=ORDER.index):
+            service, spec = running[part]
+            wanted, difference = change_of(service, spec)
+            if difference:
+                self._update(service, wanted, taken.get(part, ()))
+                lines.append(f"updated the service {spec['Name']} ({difference})")
+            else:
+                self._services.renew_login(service["ID"], container_of(service)["Image"])
+        return lines
+
+    def _update(self, service: Service, spec: Spec, taken: Collection[str]) -> None:
+        part, step = components.part(service), _Step(service=service, spec=spec)
+        if part in node_hold.PARTS:
+            tasks, nodes = self._services.tasks(service), self._engine.api.nodes()
+            step.nodes = node_hold.choose(spec, tasks, nodes, taken)
+            step.previous_nodes = node_hold.choose(service["Spec"], tasks, nodes, ())
+        step.is_awaited = part != "jobs" or jobs_node.problem(self._engine) is None
+        announce(f"updating the service {spec['Name']}")
+        self._steps.append(step)
+        self._write(step, spec, step.nodes)
+        step.has_succeeded = True
+
+    def _write(self, step: _Step, spec: Spec, nodes: Collection[str]) -> None:
+        with self._engine.errors():
+            if step.is_awaited:
+                service = self._services.existing(spec["Name"])
+                component_update.update(self._engine, service, spec, nodes)
+            else:
+                component_update.write(self._engine, step.service, spec)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: object, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if error is None or not (self._steps or self._created):
+            return
+        outcome = self._roll_back() if self._had_services else _CONTINUE
+        if isinstance(error, BackendError):
+            error.hint = f"{error.hint} {outcome}".lstrip()
+        else:
+            announce(outcome)
+
+    def _roll_back(self) -> str:
+        """Restore the saved specs, and return a sentence about the outcome."""
+        while self._steps:
+            step = self._steps[-1]
+            if step.has_changed_store:
+                return self._incomplete("the jobs are in the new store already")
+            announce(f"rolling back the service {step.spec['Name']}")
+            try:
+                self._write(step, _restorable(step.service), step.previous_nodes)
+            except BackendError as error:
+                return self._keep_update(step, error)
+            self._steps.pop()
+        try:
+            for name in self._created:
+                self._services.remove(self._services.existing(name))
+        except BackendError as error:
+            return f"{_RESTORED} But a new service remains: {error.message}."
+        return _RESTORED
+
+    def _keep_update(self, step: _Step, error: BackendError) -> str:
+        """Return to the new spec, if that worked, because the saved one doesn't."""
+        reason = f"with the previous version, {error.message}"
+        if isinstance(error, ControllerFailed) and "and this program knows" in error.output_tail:
+            reason = "the job store was migrated, and the previous version can't open it"
+        if not step.has_succeeded:
+            self._steps.pop()
+            return self._incomplete(reason)
+        announce(f"updating the service {step.spec['Name']} again")
+        try:
+            self._write(step, step.spec, step.nodes)
+        except BackendError as again:
+            reason += f"; with the new version, {again.message}"
+        return self._incomplete(reason)
+
+    def _incomplete(self, reason: str) -> str:
+        names = ", ".join(step.spec["Name"] for step in self._steps)
+        kept = f" These services keep the update: {names}." if names else ""
+        return (
+            f"The rollback is incomplete: {reason}.{kept} Correct the cause, and repeat "
+            "`funker up` with this release."
+        )
+
+
+def _restorable(service: Service) -> Spec:
+    """Return the saved spec, with the constraint for a hold, which earlier releases lack."""
+    spec = copy.deepcopy(service["Spec"])
+    part, constraints = components.part(service), constraints_of(spec)
+    if part in node_hold.PARTS and node_hold.constraint(part) not in constraints:
+        # Settings are read from the first constraint, and from Caddy's last.
+        placement = spec["TaskTemplate"].setdefault("Placement", {})
+        placement["Constraints"] = [*constraints[:1], node_hold.constraint(part), *constraints[1:]]
+    return spec  # type: ignore[no-any-return]

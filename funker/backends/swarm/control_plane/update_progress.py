@@ -1,0 +1,92 @@
+"""Reads from a component's tasks how far its update is. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from funker.backends.swarm.placement import Node, able, node_state
+from funker.backends.swarm.service_reader import replicas_wanted
+from funker.backends.swarm.service_spec import same
+from funker.backends.swarm.tasks import OVER, Task, comparable, leaving_tasks, problem_of, state_of
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Progress:
+    #: How many replicas can run on the available nodes; at least 1.
+    expected: int
+    #: Tasks of the new spec that run or will run.
+    new: Sequence[Task]
+    #: Tasks of earlier specs that the swarm has yet to replace.
+    old: Sequence[Task]
+    #: Tasks whose container the swarm is stopping.
+    stopping: Sequence[Task]
+    #: Tasks of the new spec that have ended.
+    ended: Sequence[Task]
+
+    @property
+    def running(self) -> list[Task]:
+        """The new tasks whose container has started."""
+        return [task for task in self.new if state_of(task) == "running"]
+
+    @property
+    def scheduling_error(self) -> str:
+        """Why the swarm finds no node for an expected replica, or nothing."""
+        tasks = [*self.new, *self.old]
+        stuck = [task for task in tasks if state_of(task) == "pending" and problem_of(task)]
+        if not stuck or self.stopping or len(tasks) - len(stuck) >= self.expected:
+            return ""
+        return problem_of(stuck[0])
+
+    def count_ready(self, probed: Collection[str]) -> int:
+        """`probed` has the IDs of tasks that have passed their health check."""
+        return sum(task["ID"] in probed for task in self.running)
+
+    def is_complete(self, probed: Collection[str]) -> bool:
+        has_old = any(state_of(task) == "running" for task in [*self.old, *self.stopping])
+        return not has_old and self.count_ready(probed) >= self.expected
+
+    def may_replace_next(self, probed: Collection[str]) -> bool:
+        """Whether the replicas that were replaced so far serve, so that another may stop."""
+        if self.stopping or not self.old:
+            return False
+        ready = self.count_ready(probed)
+        serving = ready + sum(state_of(task) == "running" for task in self.old)
+        return ready == len(self.new) or serving >= self.expected
+
+
+def progress(spec: Mapping[str, Any], tasks: Sequence[Task], nodes: Sequence[Node]) -> Progress:
+    """`spec` is the service's, as the engine returns it."""
+    template = spec["TaskTemplate"]
+    fitting = {node["ID"] for node in able(template, nodes)}
+    unavailable = {node["ID"] for node in nodes if node_state(node) != "ready"}
+    excluded = {node["ID"] for node in nodes} - fitting - unavailable
+    replicas = replicas_wanted(spec)
+    if replicas is None:
+        # The swarm updates a global service's task on a paused node only when the node is active.
+        tasks = [task for task in tasks if task.get("NodeID") not in unavailable]
+        replicas = len(fitting)
+    elif spec["EndpointSpec"].get("Ports") or template["Placement"].get("MaxReplicas"):
+        replicas = min(replicas, len(fitting))
+
+    def is_new(task: Task) -> bool:
+        return (
+            task.get("NodeID") not in excluded
+            and task["Spec"].get("ForceUpdate", 0) == template.get("ForceUpdate", 0)
+            and same(comparable(task["Spec"]), comparable(template))
+        )
+
+    live = [task for task in tasks if task.get("DesiredState") not in OVER]
+    live = [task for task in live if state_of(task) not in OVER]
+    return Progress(
+        expected=max(1, replicas),
+        new=[task for task in live if is_new(task)],
+        old=[task for task in live if not is_new(task)],
+        stopping=leaving_tasks(tasks),
+        ended=[
+            task
+            for task in tasks
+            if is_new(task) and state_of(task) in ("complete", "failed", "rejected")
+        ],
+    )

@@ -1,0 +1,211 @@
+"""`funker up` changes a running controller on three nodes, and rolls back after a failure."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+from collections.abc import Iterator
+from typing import Any
+
+import docker
+import pytest
+
+from funker.backends.swarm.control_plane import memory
+from tests.cluster import Cluster, another_lab
+from tests.command_line import Funker
+from tests.http_load import under_load
+from tests.running_controller import (
+    image_of,
+    node_addresses,
+    nodes_of,
+    other_image,
+    tasks_of,
+    write_apps,
+)
+
+pytestmark = pytest.mark.release  # a second lab
+
+PORT = 8080
+PARTS = ("anchor", "router", "reconciler", "jobs", "gateway")
+ROLLED_BACK = "The controller was rolled back"
+#: Commands that make other versions of the controller.
+NEXT_SCHEMA = "sed -i 's/^VERSION = len(STEPS) + 1/&0/' jobs/schema.py"
+SLOW_GATEWAY = "sed -i '1i import time; time.sleep(6)' gateway/__main__.py"
+
+
+def crashing(package: str) -> str:
+    return f"echo 'raise SystemExit(\"broken {package}\")' > {package}/__main__.py"
+
+
+@pytest.fixture(scope="module")
+def nodes(engine: docker.DockerClient) -> Iterator[Cluster]:
+    with another_lab(engine, nodes=3, registry=True) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def manager(nodes: Cluster) -> Iterator[docker.DockerClient]:
+    with contextlib.closing(docker.DockerClient(base_url=nodes.hosts[0])) as client:
+        yield client
+
+
+@pytest.fixture(scope="module")
+def run(nodes: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Funker:
+    """Runs commands on a swarm with a controller, a web app and a function."""
+    funker = Funker({**os.environ, **nodes.env})
+    funker.ok("up", "--reset", "--registry", nodes.registry, "--http", str(PORT))
+    for command in write_apps(tmp_path_factory.mktemp("apps")):
+        funker.ok(*command)
+    return funker
+
+
+def state(manager: docker.DockerClient) -> dict[str, Any]:
+    """Return everything that a failed `up` has to leave as it was."""
+    return {
+        "specs": {service.name: _spec(service) for service in manager.services.list()},
+        "nodes": {part: nodes_of(manager, part) for part in ("router", "gateway", "jobs")},
+        "labels": {node.id: node.attrs["Spec"]["Labels"] for node in manager.nodes.list()},
+        "secrets": {secret.name for secret in manager.secrets.list()},
+        "memory": [
+            config["Spec"]["Data"] for config in manager.api.configs({"label": memory.LABEL})
+        ],
+    }
+
+
+def _spec(service: Any) -> dict[str, Any]:
+    spec: dict[str, Any] = service.attrs["Spec"]
+    del spec["TaskTemplate"]["ForceUpdate"]
+    return spec
+
+
+def task_ids(manager: docker.DockerClient, *parts: str) -> set[str]:
+    return {task["ID"] for part in parts for task in tasks_of(manager, part)}
+
+
+def test_an_upgrade_goes_in_order_and_router_and_gateway_stay_on_their_nodes(
+    run: Funker, manager: docker.DockerClient, nodes: Cluster
+) -> None:
+    before, image = state(manager), other_image(manager, nodes.registry)
+    done = run.ok("up", "--image", image)
+    assert done.stdout.splitlines()[:5] == [
+        f"updated the service funker_{part} (image)" for part in PARTS
+    ]
+    started = [max(task["CreatedAt"] for task in tasks_of(manager, part)) for part in PARTS]
+    assert started == sorted(started)
+    after = state(manager)
+    assert (after["nodes"], after["labels"]) == (before["nodes"], before["labels"])
+
+
+def test_a_web_app_serves_while_the_router_restarts(
+    run: Funker, manager: docker.DockerClient
+) -> None:
+    router = task_ids(manager, "router")
+    # Slow enough that each request begins a new visit.
+    with under_load(node_addresses(manager), PORT, "/function/web/", rate=2) as load:
+        run.ok("up", "--image", image_of(manager, "router"), env={"FUNKER_QUEUE_LIMIT": "12345"})
+    assert task_ids(manager, "router") != router
+    assert load.requests
+    assert load.errors == []
+
+
+def test_a_failed_pull_changes_nothing(
+    run: Funker, manager: docker.DockerClient, nodes: Cluster
+) -> None:
+    before, tasks = state(manager), task_ids(manager, *PARTS)
+    missing = f"{nodes.registry}/funker-controller@sha256:{'0' * 64}"
+    failed = run("up", "--image", missing, "--page-host", "page.example.com")
+    assert failed.code == 125, failed
+    assert f"node1, node2, node3 can't pull {missing}" in failed.stderr
+    assert (state(manager), task_ids(manager, *PARTS)) == (before, tasks)
+
+
+@pytest.mark.parametrize(
+    ("words", "variables", "message"),
+    [
+        (["--gateways", "4"], {}, "only 3 of 4 replicas of funker_router can run"),
+        ([], {"FUNKER_PLACEMENT": "node.hostname==node2"}, "no available node for funker_recon"),
+    ],
+)
+def test_impossible_settings_change_nothing(
+    run: Funker, manager: docker.DockerClient, words: list[str], variables: Any, message: str
+) -> None:
+    before, tasks = state(manager), task_ids(manager, *PARTS)
+    failed = run("up", *words, env=variables)
+    assert failed.code == 125, failed
+    assert message in failed.stderr
+    assert (state(manager), task_ids(manager, *PARTS)) == (before, tasks)
+
+
+@pytest.mark.parametrize("part", ["router", "reconciler", "jobs", "gateway"])
+def test_a_component_that_crashes_is_rolled_back_with_those_before_it(
+    run: Funker, manager: docker.DockerClient, nodes: Cluster, part: str
+) -> None:
+    later = PARTS[PARTS.index(part) + 1 :]
+    before, untouched = state(manager), task_ids(manager, *later)
+    image = other_image(manager, nodes.registry, crashing(part))
+    failed = run("up", "--image", image, env={"FUNKER_LOG": "json"}, timeout=300)
+    assert failed.code == 125, failed
+    assert f"funker_{part} ends again and again" in failed.stderr
+    assert f"broken {part}" in failed.stderr
+    assert ROLLED_BACK in " ".join(failed.stderr.split())
+    assert (state(manager), task_ids(manager, *later)) == (before, untouched)
+    assert run.ok("call", "add", "x=2").stdout == "3\n"
+
+
+def test_a_failed_move_to_postgresql_returns_to_the_jobs_in_the_volume(
+    run: Funker, manager: docker.DockerClient
+) -> None:
+    job = run.ok("submit", "add", "--delay", "1h").stdout.strip()
+    before = state(manager)
+    no_server = "postgresql://funker@/jobs?host=/nonexistent"
+    failed = run("up", env={"FUNKER_STORE": no_server}, timeout=300)
+    assert failed.code == 125, failed
+    assert ROLLED_BACK in " ".join(failed.stderr.split())
+    assert state(manager) == before
+    assert job in run.ok("jobs", "ls", "-o", "name").stdout
+
+
+def test_the_gateway_stays_on_its_node_with_a_new_port(
+    run: Funker, manager: docker.DockerClient
+) -> None:
+    (task,) = tasks_of(manager, "gateway")
+    address = manager.api.inspect_node(task["NodeID"])["Status"]["Addr"]
+    for port in (PORT + 1, PORT):
+        run.ok("up", "--http", str(port))
+        socket.create_connection((address, port), timeout=5).close()
+
+
+def test_one_of_two_gateways_always_answers(
+    run: Funker, manager: docker.DockerClient, nodes: Cluster
+) -> None:
+    (first,) = nodes_of(manager, "gateway")
+    run.ok("up", "--gateways", "2")
+    before = state(manager)
+    assert first in before["nodes"]["gateway"]
+    broken = other_image(manager, nodes.registry, crashing("gateway"))
+    slow = other_image(manager, nodes.registry, SLOW_GATEWAY)
+    with under_load(node_addresses(manager), PORT, "/healthz", rate=10) as load:
+        failed = run("up", "--image", broken, timeout=300)
+        assert failed.code == 125, failed
+        assert state(manager) == before
+        run.ok("up", "--image", slow, timeout=300)
+    assert load.refused_s == 0
+    assert state(manager)["nodes"] == before["nodes"]
+    unchanged = run.ok("up", "--image", slow).stdout
+    assert unchanged == "The controller is up already; nothing was changed.\n"
+    run.ok("up", "--gateways", "1", timeout=300)
+
+
+def test_a_rollback_stops_at_a_migrated_job_store(
+    run: Funker, manager: docker.DockerClient, nodes: Cluster
+) -> None:
+    """Leaves a store that only the changed image opens, so this test comes last."""
+    job = run.ok("submit", "add", "--delay", "1h").stdout.strip()
+    previous = image_of(manager, "gateway")
+    image = other_image(manager, nodes.registry, NEXT_SCHEMA, crashing("gateway"))
+    failed = run("up", "--image", image, timeout=300)
+    assert failed.code == 125, failed
+    assert "the job store was migrated" in " ".join(failed.stderr.split())
+    assert [image_of(manager, part) for part in PARTS] == [*[image] * 4, previous]
+    assert job in run.ok("jobs", "ls", "-o", "name").stdout
