@@ -10,6 +10,8 @@ import pytest
 ROOT = Path(__file__).parents[1]
 #: The first release has no jobs, no projects and no gateway.
 FIRST, *RELEASES = "6ca62b7", "2f1ba64", "5fffb1d", "94728cd"
+#: The latest release, from which `benchmarks/upgrade.py` upgrades.
+PREVIOUS = "4a63c2d"
 #: Releases whose routers and replicas support neither streams nor large bodies.
 WITHOUT_STREAMS = ("2f1ba64",)
 
