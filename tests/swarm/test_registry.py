@@ -10,6 +10,7 @@ import tarfile
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import docker
 import pytest
@@ -21,6 +22,7 @@ from funker.images.builder import Image
 from funker.images.language_versions import DEFAULT_BASE
 from funker.images.registry import PushError, push
 from tests.command_line import Funker
+from tests.ports import free_port
 
 pytestmark = pytest.mark.release
 
@@ -97,6 +99,68 @@ def test_an_unchanged_deploy_renews_the_nodes_login(
             engine.images.remove(image.id, force=True)
     funker.ok("scale", name, "1")
     assert funker.ok("call", name, "x=1").stdout.strip() == "2"
+
+
+def test_a_deploy_with_a_key_uses_the_controller_s_login(
+    engine: DockerClient,
+    registry: str,
+    names: Names,
+    funker: Funker,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    login = base64.b64encode(b"tester:secret").decode()
+    (tmp_path / "config.json").write_text(json.dumps({"auths": {registry: {"auth": login}}}))
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    name = names("private")
+    (tmp_path / name).mkdir()
+
+    def push_version(number: int) -> list[str]:
+        """Push a version that the swarm's engine lacks, and return the command that deploys it."""
+        (tmp_path / name / "handler.py").write_text(f"def handle(): return {number}\n")
+        reference = funker.ok("push", name, "--registry", registry).stdout.strip()
+        engine.images.remove(engine.images.get(reference).id, force=True)
+        project = f"name: shop\nfunctions:\n  {name}:\n    image: {reference}\n"
+        (tmp_path / "funker.yaml").write_text(project)
+        return ["deploy", "--key", "ci.key"]
+
+    def stored_logins() -> list[Any]:
+        return engine.secrets.list(filters={"label": "funker.registry-auth"})
+
+    funker.ok("up", "--reset", "--remote-deploy", "--publish", str(free_port()))
+    try:
+        key = funker.ok("keys", "create", "ci", "--call", "funker.fleet:deploy").stdout
+        (tmp_path / "ci.key").write_text(key)
+        deploy = push_version(1)
+        refused = funker(*deploy)
+        assert refused.code != 0
+        assert "funker up --with-registry-auth" in refused.stderr
+
+        stored = funker.ok("up", "--with-registry-auth", registry)
+        assert f"stored the login for {registry}" in stored.stdout
+        assert login not in f"{stored}{engine.api.inspect_service('funker_reconciler')}"
+        funker.ok(*deploy)
+        assert funker.ok("call", name).stdout == "1\n"
+
+        assert "nothing was changed" in funker.ok("up").stdout
+        funker.ok(*push_version(2))  # a changed version has a trial, which is a new service
+        assert funker.ok("call", name).stdout == "2\n"
+
+        before = stored_logins()
+        wrong = {"auths": {registry: {"auth": base64.b64encode(b"tester:typo").decode()}}}
+        (tmp_path / "config.json").write_text(json.dumps(wrong))
+        assert "401" in funker("up", "--with-registry-auth", registry).stderr
+        assert stored_logins() == before
+
+        removed = funker.ok("up", "--with-registry-auth", "off")
+        assert f"removed the login for {registry}" in removed.stdout
+        assert stored_logins() == []
+    finally:
+        funker("rm", "--yes", name)
+        funker("keys", "rm", "ci")
+        funker.ok("up", "--reset")
+        funker.ok("down", "-y")
 
 
 def test_a_name_means_the_registry_s_newest_image(

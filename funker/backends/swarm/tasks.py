@@ -185,6 +185,8 @@ class TaskWatch:
     _history: set[str] | None = None
     _no_node_since: float | None = None
     _refused_since: float | None = None
+    #: The last error of a node that couldn't get the image.
+    _image_problem: str = ""
 
     def look(self, tasks: Sequence[Task], now: float) -> bool:
         """Return whether all slots have been up. Raises `BackendError` if they won't be."""
@@ -201,6 +203,10 @@ class TaskWatch:
                 self.up.add(int(task.get("Slot") or 0))
             elif state_of(task) in _ENDED and not has_no_image(task):
                 self.ended[task["ID"]] = problem_of(task)
+        if self._image_problem and not self.wanted and not self.up:
+            # The autoscaler stops a failing function before `_PULLING_S` has passed.
+            problem = self._image_problem
+            raise _no_image(self.name, problem, is_of_registry="@" in problem)
         if len(self.up) >= self.wanted:
             return True
         if len(self.up) > count:  # the swarm replaces a few at a time, and each may load for long
@@ -219,6 +225,7 @@ class TaskWatch:
         if refused := [problem_of(task) for task in new if has_no_image(task)]:
             if self._refused_since is None:
                 self._refused_since = now
+            self._image_problem = refused[0]
             is_of_registry = "@" in refused[0]
             if now - self._refused_since >= (_PULLING_S if is_of_registry else 0):
                 raise _no_image(self.name, refused[0], is_of_registry=is_of_registry)
