@@ -24,7 +24,13 @@ from funker.backends.errors import (
 from funker.backends.swarm import logs
 from funker.backends.swarm.engine import Engine
 from funker.backends.swarm.relay_process import open_relay
-from funker.backends.swarm.service_reader import Service, isolation_of, policies_of, replicas_wanted
+from funker.backends.swarm.service_reader import (
+    Service,
+    container_of,
+    isolation_of,
+    policies_of,
+    replicas_wanted,
+)
 from funker.backends.swarm.services import Services
 from funker.backends.swarm.tasks import ALIVE, PATIENCE, POLL, Task, TaskWatch, state_of
 from funker.rpc.errors import CallError
@@ -61,8 +67,13 @@ def wait_for_update(engine: Engine, service: Service) -> None:
     autoscaled = policies_of(service).followed is not None
 
     def fetch() -> list[Task]:
+        newest = services.existing(name)
+        if not watch.up and container_of(newest) != container_of(service):
+            raise Overtaken(
+                f"{name} was changed or rolled back before its new replicas were up",
+                hint=f"`funker versions {name}` shows what runs now.",
+            )
         if autoscaled:  # the autoscaler may remove some of the new replicas
-            newest = services.existing(name)
             watch.wanted = min(watch.wanted, replicas_wanted(newest["Spec"]) or 0)
         return services.tasks(service)
 
