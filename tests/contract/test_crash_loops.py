@@ -22,7 +22,7 @@ from funker.spec.version_history import NoVersion, rollback_target
 from tests.effort import in_release
 from tests.waiting import until
 
-#: With CRASH, each process exits 2 s after its start. CRASH=replica kills the whole replica.
+#: With CRASH, each process exits after LIFETIME_S. CRASH=replica kills the whole replica.
 _TIMER = """
 import os, signal, threading, time
 
@@ -35,7 +35,7 @@ def crash():
     os._exit(7)
 
 if os.environ.get("CRASH"):
-    threading.Timer(2, crash).start()
+    threading.Timer(LIFETIME_S, crash).start()
 if os.path.exists(os.environ.get("BLOCKER", "")):
     raise OSError("the database is gone")
 """
@@ -60,7 +60,7 @@ def app(environ, start_response):
 make_server("", int(os.environ["PORT"]), app).serve_forever()
 """
 _JAVASCRIPT = """
-if (process.env.CRASH) setTimeout(() => process.exit(7), 2000);
+if (process.env.CRASH) setTimeout(() => process.exit(7), 1000 * LIFETIME_S);
 export function handle() { return "hello"; }
 """
 #: By kind of function: its file, the file's content, and its settings.
@@ -76,7 +76,9 @@ class App:
 
     def __init__(self, platform: Any, directory: Path, kind: str, **settings: Any) -> None:
         file, code, own = SOURCES[kind]
-        (directory / file).write_text(code)
+        # On a swarm, the process also has to outlive its container's first health check.
+        lifetime_s = 2 if platform.backend.name == "local" else 5
+        (directory / file).write_text(code.replace("LIFETIME_S", str(lifetime_s)))
         self.platform, self.backend, self.name = platform, platform.backend, platform.name(kind)
         self.call = platform.function(self.name)
         origin = {"source": str(directory), "base": os.environ.get("FUNKER_BASE")}
@@ -99,7 +101,7 @@ class App:
 
     def until_rolled_back(self) -> None:
         until(lambda: "Rolled back" in self.listed(), "the rollback")
-        until(lambda: not self.backend.find(self.name).updating, "the end of the rollback")
+        until(lambda: not self.status().updating, "the end of the rollback")
 
 
 @pytest.fixture
