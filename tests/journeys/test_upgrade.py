@@ -6,6 +6,7 @@ import contextlib
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -17,12 +18,21 @@ from tests.cluster import another_lab
 from tests.command_line import COMMAND_TIMEOUT, Finished, Funker
 from tests.effort import in_release
 from tests.integration.local.conftest import PATIENCE, Machine, MachineOfItsOwn
-from tests.releases import FIRST, RELEASES, unpacked
+from tests.releases import FIRST, PREVIOUS, RELEASES, unpacked
+from tests.waiting import until
 
 SOURCE = """
 import os
 def handle(x=1):
     return f"{os.environ['GREETING']} {x}"
+"""
+WITH_STEPS = """
+import time, funker
+def handle(nap):
+    charged_at = funker.step("charge", time.time)
+    if nap:
+        funker.sleep(nap)
+    return [charged_at, funker.wait_for("approval", within="1h")]
 """
 
 
@@ -94,6 +104,25 @@ def test_functions_keys_jobs_and_calls_go_on(release: Path, machine: Machine) ->
         [sys.executable, "-c", program], cwd=release, capture_output=True, text=True, check=False
     )
     assert "version 3" in older.stderr
+
+
+def test_jobs_that_wait_between_steps_go_on(machine: Machine, tmp_path: Path) -> None:
+    environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
+    before = partial(of_release, unpacked(PREVIOUS, tmp_path), environ)
+    before("up")
+    before("deploy", machine.write(WITH_STEPS, "order"), "--isolation", "process")
+    waiting, sleeping = (before("submit", "order", f"nap={s}").stdout.strip() for s in (0, 15))
+    until(lambda: "approval" in before("jobs", "steps", waiting).stdout, "the wait")
+    until(lambda: "sleep" in before("jobs", "steps", sleeping).stdout, "the sleep")
+    charged_by = time.time()
+
+    machine.funker.ok("--backend", "local", "up", "--http", "off")
+
+    for job in (waiting, sleeping):
+        machine.funker.ok("jobs", "answer", job, "approval", "by=ann")
+        charged_at, approval = machine.funker.ok("jobs", "result", job).json
+        assert charged_at < charged_by, "the step ran again"
+        assert approval == {"by": "ann"}
 
 
 @pytest.mark.release
