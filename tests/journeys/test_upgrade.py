@@ -119,7 +119,7 @@ def test_jobs_that_wait_between_steps_go_on(machine: Machine, tmp_path: Path) ->
     machine.funker.ok("--backend", "local", "up", "--http", "off")
 
     for job in (waiting, sleeping):
-        machine.funker.ok("jobs", "answer", job, "approval", "by=ann")
+        machine.funker.ok("jobs", "answer", job, "approval", '{"by": "ann"}')
         charged_at, approval = machine.funker.ok("jobs", "result", job).json
         assert charged_at < charged_by, "the step ran again"
         assert approval == {"by": "ann"}
