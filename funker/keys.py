@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import difflib
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -37,8 +37,18 @@ class NewKey:
     token: str
 
 
+#: Hands a new key's secrets to the user. If it raises, the key is taken back.
+Deliver = Callable[[NewKey], None]
+
+
 def create_key(
-    backend: Backend, name: str, *, call: Sequence[str], serve: Sequence[str], lasts: float = 0.0
+    backend: Backend,
+    name: str,
+    *,
+    call: Sequence[str],
+    serve: Sequence[str],
+    lasts: float = 0.0,
+    deliver: Deliver = lambda _: None,
 ) -> NewKey:
     """Create a key for these functions, and return when the router knows it.
 
@@ -54,6 +64,7 @@ def create_key(
     backend.add_key(made.key)
     try:
         _wait(backend, made.key, is_known=True)
+        deliver(made)
     except BaseException:  # its secret is lost
         backend.remove_key(name)
         raise
@@ -67,6 +78,7 @@ def replace_key(
     call: Sequence[str] | None = None,
     serve: Sequence[str] | None = None,
     lasts: float | None = None,
+    deliver: Deliver = lambda _: None,
 ) -> NewKey:
     """Create a key in place of the one with this name, and return when the router refuses that.
 
@@ -74,7 +86,9 @@ def replace_key(
     date. A missing key is created. Raises like `create_key`; the old key then stays valid.
     """
     if (old := _stored(backend, name)) is None:
-        return create_key(backend, name, call=call or (), serve=serve or (), lasts=lasts or 0.0)
+        return create_key(
+            backend, name, call=call or (), serve=serve or (), lasts=lasts or 0.0, deliver=deliver
+        )
     if lasts is not None:
         expires = time.time() + lasts if lasts else 0.0
     elif old.is_expired(time.time()):
@@ -90,6 +104,7 @@ def replace_key(
         backend.replace_key(made.key)
         _wait(backend, made.key, is_known=True)
         _wait(backend, old, is_known=False)
+        deliver(made)
     except BaseException:  # the new secret is lost
         if _stored(backend, name) == made.key:  # and wasn't removed or replaced meanwhile
             backend.replace_key(old)

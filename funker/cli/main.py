@@ -180,7 +180,7 @@ def run(words: Sequence[str]) -> int:
         ):  # typer raises SystemExit for it
             raise
         # The reader has gone, as in `funker ls | head -1`.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+        output.discard_stdout()
         return exit_codes.OK
     except typer.TyperException as error:
         if type(error).__name__ == "NoArgsIsHelpError":  # typer has no public name for it

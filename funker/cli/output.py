@@ -164,6 +164,11 @@ def data(text: str) -> None:
     sys.stdout.flush()
 
 
+def discard_stdout() -> None:
+    """Drop further output, and what is still buffered, after stdout has failed."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+
+
 def coloured(text: str, colour: str, stream: TextIO) -> str:
     """Return the text in a colour if the stream is a terminal that shows colours."""
     if not colour or not stream.isatty() or _no_colour() or os.environ.get("TERM") == "dumb":

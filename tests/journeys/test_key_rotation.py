@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+import os
+import subprocess
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
+from tests.command_line import FUNKER
 from tests.journeys.conftest import Home
 from tests.journeys.test_steps import ask, result, until_job
 from tests.waiting import until
@@ -101,3 +104,20 @@ def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Home) ->
     assert shop.funker.ok("jobs", "transfer", "--from", "kiosk", "--to", "kiosk-2").stdout == "1\n"
     assert approve(shop, handed_over) == result(shop, handed_over)
     assert ask_as(shop, heir, do="status", id=handed_over)[1]["state"] == "done"
+
+
+@pytest.mark.mostly_shared
+@pytest.mark.parametrize("stdout", ["full disk", "closed pipe"])
+def test_the_old_key_stays_if_the_new_one_cannot_be_written(shop: Home, stdout: str) -> None:
+    old = token_of(shop, "till-2")
+    if stdout == "full disk":
+        writer = os.open("/dev/full", os.O_WRONLY)
+    else:
+        reader, writer = os.pipe()
+        os.close(reader)
+    command = [FUNKER, "--backend", shop.backend.name, "keys", "create", "till-2", "--replace"]
+    done = subprocess.run(command, stdout=writer, stderr=subprocess.PIPE, text=True, check=False)
+    os.close(writer)
+    assert (done.returncode, "can't write the key" in done.stderr) == (125, True), done.stderr
+    until(lambda: ask_as(shop, old, do="ls")[0] == 200, "the old key")
+    shop.funker.ok("keys", "rm", "till-2")

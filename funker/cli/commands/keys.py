@@ -18,6 +18,7 @@ from funker.rpc.key_permissions import PREVIEW
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
+    from funker.keys import NewKey
     from funker.rpc.key_permissions import Key
 
 app = typer.Typer(
@@ -101,15 +102,25 @@ def create(
     lasts = parse_duration(expires, field="expires", most=MAX_LIFE_S) if expires else None
     backend = backend_of(ctx)
     call = call and _for_this_project(call)
+
+    def deliver(made: NewKey) -> None:
+        text = as_data({**_fields(made.key), "file": made.file, "token": made.token}, form)
+        try:
+            output.data(text or made.file)
+        except OSError as error:  # also a closed pipe, which other commands ignore
+            output.discard_stdout()
+            hint = f"The old key {name} stays valid." if replace else "No key was created."
+            raise FunkerError(f"can't write the key: {error.strerror}", hint=hint) from None
+
     if replace:
-        made = replace_key(backend, name, call=call, serve=serve, lasts=lasts)
+        made = replace_key(backend, name, call=call, serve=serve, lasts=lasts, deliver=deliver)
     else:
-        made = create_key(backend, name, call=call or [], serve=serve or [], lasts=lasts or 0.0)
+        made = create_key(
+            backend, name, call=call or [], serve=serve or [], lasts=lasts or 0.0, deliver=deliver
+        )
     _warn_of_function(backend, made.key)
-    if text := as_data({**_fields(made.key), "file": made.file, "token": made.token}, form):
-        output.data(text)
+    if as_data({}, form):  # the token was part of the data
         return
-    output.data(made.file)
     output.note(
         f"The key {name} works now. Save its file for FUNKER_KEY_FILE: it is shown only once."
     )
