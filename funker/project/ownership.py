@@ -103,11 +103,12 @@ def _refusal(new: FunctionSpec, owner: Owner, claimant: Owner) -> NameTaken:
         problem = f"{new.name} belongs to {owner}"
     if owner.project not in ("", claimant.project):
         remedy = "Choose another name"
+    elif owner.environment and not claimant.environment:
+        remedy = f"Add `--environment {owner.environment}`"
     elif owner.suffix or claimant.suffix:
         remedy = "Choose another name or another `suffix`"
     else:
-        environment = claimant.environment or owner.environment
-        remedy = f"Give the environment {environment} a `suffix` or a `context`"
+        remedy = f"Give the environment {claimant.environment} a `suffix` or a `context`"
     return NameTaken(
         problem, hint=f"{remedy}, or take the function over: `{command_by_name(new)}`."
     )

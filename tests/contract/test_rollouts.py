@@ -21,9 +21,11 @@ from pathlib import Path
 
 import pytest
 
+from funker.announcements import shown_by
 from funker.backends.local import agent_api
 from funker.backends.local.state import StateDirectory
 from funker.rpc.errors import CallError
+from funker.spec.version_history import About
 from tests.command_line import Finished, Funker
 from tests.contract.conftest import Platform
 from tests.swarm.forwarder import forwarding
@@ -250,3 +252,34 @@ def test_an_update_without_replicas_is_verified_too(site: Site) -> None:
     site.break_with("crash at import", spared=site.call())
     assert (done := site.deploy(2, "--replicas", "0")).code == 1, done
     assert site.call().startswith("1 ")
+
+
+@pytest.mark.parametrize("state", ["awake"])
+def test_a_rollback_to_a_version_whose_secret_is_gone_is_refused(site: Site) -> None:
+    removed = f"{site.secret}-old"
+    site.funker.ok("secret", "create", removed, stdin=b"old")
+    assert site.deploy(1, "--secret", removed).code == 0
+    assert site.deploy(2).code == 0
+    site.funker.ok("secret", "rm", "-y", removed)
+    done = site.change("rollback")
+    assert done.code != 0
+    assert f"no secret {removed}" in done.stderr
+    assert site.call().startswith("2 ")
+
+
+@pytest.mark.parametrize("state", ["awake"])
+def test_an_interrupted_rollback_brings_back_the_version_that_it_stopped(site: Site) -> None:
+    for version in (1, 2):
+        assert site.deploy(version).code == 0
+    good, deployed = site.call(), site.deployed()
+    site.break_with("hang", spared=good)
+
+    def interrupt(step: str) -> None:
+        if "replicas up" in step:
+            raise KeyboardInterrupt
+
+    first = site.backend.versions(site.name)[-1]
+    with shown_by(interrupt), pytest.raises(KeyboardInterrupt):
+        site.backend.roll_back(first, about=About())
+    assert site.deployed() == deployed
+    until(lambda: site.outcome() == good, "the version that was stopped")

@@ -88,7 +88,7 @@ class LocalRollout:
         try:
             wait_for_replicas(self._state, self._after)
         except KeyboardInterrupt:
-            if self._after != self._before and not self._at_once:  # a new version may not work
+            if self._after != self._before:  # the version isn't verified yet
                 self.put_back()
             raise
 
