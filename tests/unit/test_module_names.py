@@ -23,6 +23,7 @@ SHARED = {
     "router": "the router; in `controller`, by its earlier name",
     "function_secrets": "secrets that people make for functions",
     "server": "a process: its sockets and its loop",
+    "trial": "a backend's way to try a change in a replica without calls",
 }
 
 #: A line of a package's docstring with the purpose of one or more modules.
