@@ -568,22 +568,22 @@ functions:"""
 
 @pytest.mark.parametrize("project_name", ["name: shop\n", ""])
 @pytest.mark.parametrize(
-    ("first", "second"),
+    ("first", "second", "hint"),
     [
-        ((), ("--environment", "staging")),
-        (("--environment", "staging"), ()),
-        (("--environment", "staging"), ("--environment", "live")),
+        ((), ("--environment", "staging"), "staging a `suffix` or a `context`"),
+        (("--environment", "staging"), (), "Add `--environment staging`"),
+        (("--environment", "staging"), ("--environment", "live"), "live a `suffix` or a `context`"),
     ],
 )
 def test_an_environment_replaces_another_one_s_function_only_by_name(
-    typed, shop, project_name, first, second
+    typed, shop, project_name, first, second, hint
 ):
     change("name: shop\nfunctions:", project_name + STAGES)
     assert typed("deploy", *first)[0] == typed("deploy", *first, "--timeout", "7s")[0] == 0
     before = shop.deployed()
     for flags in ((), ("--dry-run",), ("--prune",) if project_name else ()):
         code, _, err = typed("deploy", *second, *flags)
-        assert (code, "a `suffix` or a `context`" in err) == (2, True), err
+        assert (code, hint in err) == (2, True), err
     assert shop.deployed() == before
     assert typed("deploy", "thumb", "resize", *second)[0] == 0
     assert typed("deploy", *second)[0] == 0
