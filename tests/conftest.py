@@ -15,7 +15,7 @@ import pytest
 from funker.backends.local import control_plane
 from tests import engine_guard, warm_python
 from tests.command_line import Funker
-from tests.effort import IS_RELEASE
+from tests.effort import by_tier
 from tests.postgres import Postgres, programs, server
 from tests.swarm import kept_controller
 
@@ -44,11 +44,10 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(trylast=True)  # after the hooks of suites, which mark tests, too
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Run tests for a release only in `scripts/test release`: some take hours, or all cores."""
-    if not IS_RELEASE:
-        for_release = [item for item in items if _is_for_release(item)]
-        config.hook.pytest_deselected(items=for_release)
-        items[:] = [item for item in items if item not in for_release]
+    """Leave the tests marked `release` to `scripts/test release`."""
+    left_out = by_tier({item for item in items if _is_for_release(item)}, release=set())
+    config.hook.pytest_deselected(items=[item for item in items if item in left_out])
+    items[:] = [item for item in items if item not in left_out]
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -65,8 +64,11 @@ def pytest_runtest_logreport(report: pytest.TestReport) -> None:
 
 
 def _is_for_release(item: pytest.Item) -> bool:
-    marks = {mark.name for mark in item.iter_markers()}
-    return "release" in marks or {"mostly_shared", "swarm"} <= marks
+    """Whether the test is marked `release`, or is the swarm's case of `release(on="swarm")`."""
+    return any(
+        "on" not in mark.kwargs or item.get_closest_marker(mark.kwargs["on"])
+        for mark in item.iter_markers("release")
+    )
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -1,29 +1,27 @@
-"""How many random cases a test run tries.
+"""How many cases a test tries.
 
-`scripts/test` tries the same few cases each time. `scripts/test release` tries ten times as many,
-and new cases each time.
+`scripts/test` and `scripts/test full` try the same few cases each time. `scripts/test release`
+tries more, with new seeds. To leave a whole test for that tier, mark it `release`.
 """
 
 from __future__ import annotations
 
 import os
+from typing import TypeVar
 
-import pytest
+T = TypeVar("T")
 
-#: Whether `scripts/test release` runs the tests.
-IS_RELEASE = os.environ.get("FUNKER_TESTS") == "release"
+
+def by_tier(usual: T, *, release: T) -> T:
+    """Return the value for the tier that is running."""
+    return release if os.environ.get("FUNKER_TESTS") == "release" else usual
 
 
 def tries(number: int) -> int:
     """Return the number for a release, and a tenth for other runs."""
-    return number if IS_RELEASE else max(1, number // 10)
+    return by_tier(max(1, number // 10), release=number)
 
 
 def pause(seconds: float) -> float:
     """Return the seconds between two calls of a load. For a release, loads don't pause."""
-    return 0.0 if IS_RELEASE else seconds
-
-
-def in_release(*values: object) -> object:
-    """Return a test's parameter for releases only."""
-    return pytest.param(*values, marks=pytest.mark.release)
+    return by_tier(seconds, release=0.0)

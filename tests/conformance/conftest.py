@@ -45,10 +45,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         runtimes = [one for one in runtimes if not (of_the_front and one.borrows_front)]
         test = metafunc.function.__name__
         runtimes = [one for one in runtimes if not one.promises or test in one.promises]
-        params = [
-            pytest.param(one, id=one.id, marks=[pytest.mark.release] * one.for_release)
-            for one in runtimes
-        ]
+        params = [pytest.param(one, id=one.id, marks=one.marks) for one in runtimes]
         metafunc.parametrize("runtime", params, indirect=True, scope="session")
 
 

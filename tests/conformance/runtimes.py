@@ -12,6 +12,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).resolve().parents[2]
 ACTS = Path(__file__).parent / "acts"
 
@@ -44,8 +46,8 @@ class Runtime:
     exits: str = "function_crashed"
     #: An exit with status 0 before the answer is an error.
     silence_is_a_crash: bool = True
-    #: Other entries cover the isolation and the language, so only a release tries both together.
-    for_release: bool = False
+    #: Marks for each test of this runtime.
+    marks: tuple[pytest.MarkDecorator, ...] = ()
     #: The tests to pass; none: all tests.
     promises: frozenset[str] = frozenset()
 
@@ -164,9 +166,10 @@ RUNTIMES = [
     _python("process"),
     _python("none"),
     _exec("container"),
-    replace(_exec("process"), for_release=True),
-    replace(_node("container"), for_release=True),
-    replace(_node("process"), for_release=True),
+    # Other entries cover these isolations and languages, but not their combination.
+    replace(_exec("process"), marks=(pytest.mark.release,)),
+    replace(_node("container"), marks=(pytest.mark.release,)),
+    replace(_node("process"), marks=(pytest.mark.release,)),
     _node("none"),
     _example(),
     _service(),

@@ -30,7 +30,6 @@ from funker.rpc import errors
 from funker.rpc.call_encoding import decode_value, encode_value, invoke
 from funker.rpc.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionSpec
-from tests.effort import in_release
 from tests.swarm import kept_controller
 
 ACTS = Path(__file__).parent / "acts"
@@ -41,13 +40,6 @@ RUN = secrets.token_hex(3)
 
 #: The swarm comes last, so that a missing engine is reported after all other tests.
 BACKENDS = ["local", pytest.param("swarm", marks=[pytest.mark.swarm, pytest.mark.controller])]
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Keep tests of the runtime for releases, because `tests/conformance` runs each time."""
-    for item in items:
-        if item.get_closest_marker("of_the_runtime"):
-            item.add_marker(pytest.mark.release)
 
 
 class Platform:
@@ -199,7 +191,14 @@ def _swarm() -> Iterator[Backend]:
             yield backend
 
 
-@pytest.fixture(scope="package", params=["container", in_release("process"), in_release("none")])
+@pytest.fixture(
+    scope="package",
+    params=[
+        "container",
+        pytest.param("process", marks=pytest.mark.release),
+        pytest.param("none", marks=pytest.mark.release),
+    ],
+)
 def function(platform: Platform, request: pytest.FixtureRequest) -> Function:
     """A function with three replicas, shared by all tests that don't change the function."""
     return platform.deployed(replicas=3, isolation=request.param)

@@ -19,7 +19,7 @@ def reported(platform: Any, name: str) -> dict[str, Any]:
     return found.get("http") or {}
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_the_first_function_at_an_address_keeps_it(platform: Any) -> None:
     host = f"{platform.name('host')}.example.com"
     first = platform.deployed(http_host=host, http_path="/cart")

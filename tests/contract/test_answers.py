@@ -12,7 +12,7 @@ import pytest
 from funker.rpc import errors
 from funker.rpc.messages import JSON, MAX_BODY
 
-pytestmark = pytest.mark.of_the_runtime
+pytestmark = pytest.mark.release  # tests/conformance covers the runtime in every run
 
 
 @pytest.mark.parametrize(

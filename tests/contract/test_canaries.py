@@ -18,7 +18,7 @@ from funker.reconciler.commands import ReleaseCanary
 from funker.rpc.errors import FunctionError
 from funker.spec.canary import as_canary
 from funker.spec.version_history import About
-from tests.effort import in_release, pause
+from tests.effort import pause
 from tests.waiting import until
 
 PATIENCE = 90.0
@@ -27,11 +27,11 @@ PATIENCE = 90.0
 @pytest.mark.parametrize(
     ("is_good", "isolation"),
     [
-        pytest.param(False, "process", marks=pytest.mark.mostly_shared),
-        pytest.param(True, "process", marks=pytest.mark.mostly_shared),
-        in_release(True, "none"),
-        in_release(False, "none"),
-        in_release(False, "container"),
+        pytest.param(False, "process", marks=pytest.mark.release(on="swarm")),
+        pytest.param(True, "process", marks=pytest.mark.release(on="swarm")),
+        pytest.param(True, "none", marks=pytest.mark.release),
+        pytest.param(False, "none", marks=pytest.mark.release),
+        pytest.param(False, "container", marks=pytest.mark.release),
     ],
 )
 def test_a_new_version_gets_its_share_and_then_all_calls_or_none(
@@ -80,7 +80,7 @@ def test_a_new_version_gets_its_share_and_then_all_calls_or_none(
         assert function(act="variables", names=["FILE"]) == {"FILE": "/proc/version"}
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_a_version_that_is_tried_doesnt_take_the_place_of_a_removed_function(platform: Any) -> None:
     name, backend = platform.name(), platform.backend
     platform.deploy(name, isolation="process")

@@ -47,7 +47,7 @@ def until_more(answers: list[Any], count: int) -> None:
         time.sleep(0.01)
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_a_deploy_says_what_it_has_done(platform: Any) -> None:
     name = platform.name()
     made = platform.deploy(name)
@@ -72,7 +72,7 @@ def test_a_function_is_listed_shown_and_found(platform: Any, function: Any) -> N
     assert shown["replicas"]["wanted"] == 3
 
 
-@pytest.mark.of_the_runtime
+@pytest.mark.release  # tests/conformance covers the runtime in every run
 def test_replicas_write_to_one_log(platform: Any) -> None:
     function = platform.deployed()
     for word in ("first", "second", "third"):
@@ -100,14 +100,14 @@ def test_the_controller_remembers_calls_with_their_output(platform: Any, functio
     assert record.replica == caught.value.replica
 
 
-@pytest.mark.of_the_runtime
+@pytest.mark.release  # tests/conformance covers the runtime in every run
 def test_calls_wait_their_turn_for_the_one_replica(platform: Any, background: Background) -> None:
     function = platform.deployed()
     calls = [background(function, number=number) for number in range(5)]
     assert [call.result(timeout=60)["number"] for call in calls] == list(range(5))
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_scaling_up_and_down_under_load_loses_no_call(
     platform: Any, background: Background
 ) -> None:
@@ -119,7 +119,7 @@ def test_scaling_up_and_down_under_load_loses_no_call(
             until_more(answers, 3)
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_policies_are_kept_and_a_number_pins_until_it_is_let_go_or_deployed_anew(
     platform: Any,
 ) -> None:
@@ -179,7 +179,7 @@ def test_a_deploy_under_load_loses_no_call_and_none_gets_the_old_version_afterwa
     assert function(act="variables", names=["VERSION"]) == {"VERSION": "2"}
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_a_broken_deploy_under_load_loses_no_call_and_the_old_version_still_serves(
     platform: Any, background: Background
 ) -> None:
@@ -224,7 +224,7 @@ def test_a_call_that_runs_while_its_function_is_removed_is_finished(
         function(deadline=5)
 
 
-@pytest.mark.of_the_runtime
+@pytest.mark.release  # tests/conformance covers the runtime in every run
 def test_a_removed_function_s_name_is_free_again(platform: Any) -> None:
     function = platform.deployed(env={"VERSION": "1"})
     platform.backend.remove(function.name)
@@ -232,7 +232,7 @@ def test_a_removed_function_s_name_is_free_again(platform: Any) -> None:
     assert function(act="variables", names=["VERSION"]) == {"VERSION": "2"}
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_settings_of_a_deploy_reach_the_handler(platform: Any) -> None:
     function = platform.deployed(handler="handler:other")
     assert function(1) == {"other": 1}
@@ -248,7 +248,10 @@ def test_settings_of_a_deploy_reach_the_handler(platform: Any) -> None:
     "isolation",
     [
         "container",
-        *(pytest.param(each, marks=pytest.mark.mostly_shared) for each in ("process", "none")),
+        *(
+            pytest.param(each, marks=pytest.mark.release(on="swarm"))
+            for each in ("process", "none")
+        ),
     ],
 )
 def test_a_function_calls_another(platform: Any, function: Any, isolation: str) -> None:
@@ -257,7 +260,7 @@ def test_a_function_calls_another(platform: Any, function: Any, isolation: str) 
     assert caller(act="call", name=function.name, arguments=arguments) == 7
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_an_import_error_is_told_to_callers_until_a_deploy_mends_it(platform: Any) -> None:
     name = platform.name()
     function = platform.function(name)
@@ -275,7 +278,7 @@ def test_an_import_error_is_told_to_callers_until_a_deploy_mends_it(platform: An
     function.serves()
 
 
-@pytest.mark.of_the_runtime
+@pytest.mark.release  # tests/conformance covers the runtime in every run
 def test_a_function_that_is_killed_whenever_it_loads_is_told_to_callers(platform: Any) -> None:
     name = platform.name()
     with pytest.raises(DeployFailed, match="killed by SIGKILL") as failed:

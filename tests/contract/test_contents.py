@@ -49,7 +49,7 @@ def test_simultaneous_deploys_of_the_same_content_share_a_secret(platform: Any) 
     assert names == [f"{of}.1"] * 8
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_each_content_has_its_own_secret_until_no_version_uses_it(platform: Any) -> None:
     backend, of = platform.backend, f"shop_{secrets.token_hex(4)}"
 

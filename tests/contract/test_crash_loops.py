@@ -19,7 +19,6 @@ from funker.rpc.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionConfig
 from funker.spec.settings_as_written import settled
 from funker.spec.version_history import NoVersion, rollback_target
-from tests.effort import in_release
 from tests.waiting import until
 
 #: With CRASH, each process exits after LIFETIME_S. CRASH=replica kills the whole replica.
@@ -140,17 +139,19 @@ def steady_load(app: App, background: Callable[..., Future[Any]], callers: int) 
     ("kind", "settings", "callers"),
     [
         ("server", {}, 2),
-        in_release("server", {}, 0),
-        in_release("server", {"scale": {"min": 0}}, 0),
-        in_release("server", {"isolation": "container"}, 0),
-        pytest.param("python", {"isolation": "container"}, 0, marks=pytest.mark.mostly_shared),
-        in_release("python", {"isolation": "process"}, 0),
-        in_release("python", {"isolation": "process"}, 2),
-        in_release("python", {"isolation": "none"}, 0),
-        in_release("python", {"isolation": "none"}, 2),
-        in_release("javascript", {"isolation": "container"}, 0),
-        in_release("javascript", {"isolation": "process"}, 0),
-        in_release("javascript", {"isolation": "none"}, 0),
+        pytest.param("server", {}, 0, marks=pytest.mark.release),
+        pytest.param("server", {"scale": {"min": 0}}, 0, marks=pytest.mark.release),
+        pytest.param("server", {"isolation": "container"}, 0, marks=pytest.mark.release),
+        pytest.param(
+            "python", {"isolation": "container"}, 0, marks=pytest.mark.release(on="swarm")
+        ),
+        pytest.param("python", {"isolation": "process"}, 0, marks=pytest.mark.release),
+        pytest.param("python", {"isolation": "process"}, 2, marks=pytest.mark.release),
+        pytest.param("python", {"isolation": "none"}, 0, marks=pytest.mark.release),
+        pytest.param("python", {"isolation": "none"}, 2, marks=pytest.mark.release),
+        pytest.param("javascript", {"isolation": "container"}, 0, marks=pytest.mark.release),
+        pytest.param("javascript", {"isolation": "process"}, 0, marks=pytest.mark.release),
+        pytest.param("javascript", {"isolation": "none"}, 0, marks=pytest.mark.release),
     ],
     ids=str,
 )
@@ -174,7 +175,7 @@ def test_a_version_that_crash_loops_is_rolled_back(
         rollback_target(function.name, function.backend.versions(function.name))
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_without_a_watch_period_the_crash_loop_shows_in_every_look(app: Callable[..., App]) -> None:
     function = app("python", isolation="none", watch="off")
     function.deploy()
@@ -195,9 +196,9 @@ def test_without_a_watch_period_the_crash_loop_shows_in_every_look(app: Callable
 @pytest.mark.parametrize(
     "isolation",
     [
-        pytest.param("none", marks=pytest.mark.mostly_shared),
-        in_release("process"),
-        in_release("container"),
+        pytest.param("none", marks=pytest.mark.release(on="swarm")),
+        pytest.param("process", marks=pytest.mark.release),
+        pytest.param("container", marks=pytest.mark.release),
     ],
 )
 def test_crashes_that_calls_cause_do_not_count(app: Callable[..., App], isolation: str) -> None:
@@ -214,7 +215,7 @@ def test_crashes_that_calls_cause_do_not_count(app: Callable[..., App], isolatio
     assert function.status().crashes == 0
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_a_normal_exit_after_a_call_does_not_count(app: Callable[..., App]) -> None:
     function = app("python", isolation="none")
     function.deploy()

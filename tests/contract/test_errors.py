@@ -14,7 +14,7 @@ import pytest
 from funker.rpc import errors
 from funker.rpc.messages import BYTES, JSON, MAX_BODY, Call, Error
 
-pytestmark = pytest.mark.of_the_runtime
+pytestmark = pytest.mark.release  # tests/conformance covers the runtime in every run
 
 #: Seconds until a caller gets the error. Much less than the default deadline, and much more than
 #: usual, because the machine may be busy.

@@ -17,7 +17,6 @@ from funker.backends.errors import DeployFailed, Overtaken, Removed
 from funker.rpc.errors import FunctionNotFound
 from funker.spec.version_history import About, is_same, rollback_target
 from tests.contract.test_changes import load, until_more
-from tests.effort import in_release
 
 ANN = About(by="ann@laptop", message="a test", commit="9f3c2a1")
 SETTINGS: dict[str, Any] = {
@@ -44,7 +43,7 @@ def test_the_deployed_spec_can_be_read_back(platform: Any) -> None:
     assert platform.backend.preview(spec.changed(name="nobody"))[0] is None
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_deploying_over_another_change_is_an_error(platform: Any) -> None:
     name = platform.name()
     platform.deploy(name)
@@ -98,7 +97,7 @@ def test_no_pending_change_brings_back_a_removed_function(platform: Any) -> None
     assert name not in backend.deployed()
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_versions_are_stored_until_the_function_is_removed(platform: Any) -> None:
     name = platform.name()
     platform.deploy(name)
@@ -167,8 +166,15 @@ def test_no_rollback_chooses_a_version_that_never_worked(platform: Any) -> None:
     assert [version.number for version in backend.versions(name)] == [2]
 
 
-@pytest.mark.mostly_shared
-@pytest.mark.parametrize("isolation", ["process", in_release("container"), in_release("none")])
+@pytest.mark.release(on="swarm")
+@pytest.mark.parametrize(
+    "isolation",
+    [
+        "process",
+        pytest.param("container", marks=pytest.mark.release),
+        pytest.param("none", marks=pytest.mark.release),
+    ],
+)
 def test_after_a_rollback_no_call_starts_in_the_version_given_up(
     platform: Any, background: Callable[..., Future[Any]], isolation: str
 ) -> None:

@@ -17,7 +17,7 @@ import pytest
 
 from funker.backends.errors import BackendError
 from funker.backends.swarm.engine import connect
-from tests.effort import IS_RELEASE
+from tests.effort import by_tier
 from tests.faults.ground import Ground
 from tests.faults.local_ground import LocalGround
 from tests.faults.swarm_ground import NoLab, SwarmGround
@@ -25,7 +25,7 @@ from tests.faults.swarm_ground import NoLab, SwarmGround
 
 @pytest.fixture(scope="session")
 def seed() -> int:
-    usual = secrets.randbelow(1_000_000) if IS_RELEASE else 1
+    usual = by_tier(1, release=secrets.randbelow(1_000_000))
     return int(os.environ.get("FUNKER_FAULT_SEED") or usual)
 
 

@@ -7,14 +7,14 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.effort import IS_RELEASE
+from tests.effort import by_tier
 from tests.faults import plans
 from tests.faults.campaign import Campaign
 from tests.faults.ground import Ground
 from tests.faults.plans import Plan
 
 #: Seconds of load.
-SECONDS, HAMMER_SECONDS = (30.0, 20.0) if IS_RELEASE else (10.0, 6.0)
+SECONDS, HAMMER_SECONDS = by_tier((10.0, 6.0), release=(30.0, 20.0))
 
 
 def campaign(

@@ -15,7 +15,7 @@ import pytest
 
 from funker.rpc.call_encoding import decode_value, encode_value, invoke
 from funker.spec import Triggers
-from tests.effort import IS_RELEASE
+from tests.effort import by_tier
 from tests.faults import ledger, plans
 from tests.faults.checker import check_ticks
 from tests.faults.ground import PATIENCE, Ground
@@ -23,7 +23,7 @@ from tests.faults.local_ground import LocalGround
 from tests.faults.test_campaign import campaign
 
 #: Seconds of load, and of the longest jobs. For a thorough run by hand, set `LONG` to 120.
-SECONDS = 20.0 if IS_RELEASE else 8.0
+SECONDS = by_tier(8.0, release=20.0)
 LONG = float(os.environ.get("FUNKER_FAULT_LONG_S", "6"))
 #: Seconds between two scheduled runs. `funker.jobs` lists at most 1000 jobs at a time.
 EVERY = 2

@@ -13,12 +13,12 @@ from pathlib import Path
 
 from funker.images.source import read_source
 from funker.rpc.call_encoding import answer, encode_value, invoke
-from tests.effort import IS_RELEASE
+from tests.effort import by_tier
 from tests.faults.ground import JOBS, PATIENCE, PROGRAM, ROUTER, Ground
 from tests.faults.test_jobs import jobs_of, place  # noqa: F401 - a fixture
 
 STEPS = 8
-NUMBER, KILLS = (200, 60) if IS_RELEASE else (24, 8)
+NUMBER, KILLS = by_tier((24, 8), release=(200, 60))
 HANDLER = f"""
 import time
 import funker

@@ -14,7 +14,7 @@ import pytest
 from tests.journeys.conftest import Home
 from tests.waiting import until
 
-pytestmark = pytest.mark.mostly_shared
+pytestmark = pytest.mark.release(on="swarm")
 
 WHERE = "import os\ndef handle(**_): return os.environ['WHERE']\n"
 CART = """

@@ -17,7 +17,7 @@ def handle(x, y):
 """
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_a_second_deploy_says_what_it_takes_away_or_keeps_it(home: Home) -> None:
     source = home.write(ADD)
     given = ("--public", "--min", "0", "-e", "GREETING=hello ", "-e", "OTHER=1", "--timeout", "5s")
@@ -41,7 +41,7 @@ def test_a_second_deploy_says_what_it_takes_away_or_keeps_it(home: Home) -> None
     assert home.ask(*sum_of)[0] == 401
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_whatever_curl_sends_is_the_handlers_argument(home: Home) -> None:
     hello = 'def handle(name="world"): return f"Hello, {name}!"'
     shop = "def handle(title, photo): return [title, photo.name, len(photo)]"
@@ -69,7 +69,7 @@ def handle(net):
 """
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_a_front_calls_functions_that_call_others_and_promises_a_job(home: Home) -> None:
     functions = {
         "vat": ("def handle(net): return net * 19 // 100", "process"),
@@ -88,7 +88,7 @@ def test_a_front_calls_functions_that_call_others_and_promises_a_job(home: Home)
     assert {listed[name]["recent"]["errors"] for name in functions} == {0}
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_a_release_that_fails_is_noticed_and_one_that_cant_load_never_serves(home: Home) -> None:
     home.funker.ok("deploy", "--public", home.write("def handle(): return 'good'", "page"))
     broken = home.funker("deploy", "--public", home.write("import nothing_like_it", "page"))
@@ -102,7 +102,7 @@ def test_a_release_that_fails_is_noticed_and_one_that_cant_load_never_serves(hom
     assert re.search(said, home.funker.ok("ls").stdout)
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_a_colleague_has_a_key_for_one_function(home: Home) -> None:
     for name in ("invoice", "salary"):
         home.funker.ok("deploy", home.write(f"def handle(): return '{name}'", name))

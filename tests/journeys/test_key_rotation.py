@@ -59,7 +59,7 @@ def approve(home: Home, job: str) -> str:
     return ask(home, do="steps", id=job)[0]["value"]
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_jobs_go_on_with_the_key_that_replaces_theirs(shop: Home) -> None:
     old = token_of(shop, "till")
     job = waiting_order(shop, old, idempotency_key="order-17", callback="notify")
@@ -78,7 +78,7 @@ def test_jobs_go_on_with_the_key_that_replaces_theirs(shop: Home) -> None:
     assert [ask_as(shop, token, do="ls")[0] for token in (old, new)] == [403, 403]
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Home) -> None:
     removed, heir = token_of(shop, "kiosk"), token_of(shop, "kiosk-2")
     retried, handed_over = (waiting_order(shop, removed) for _ in range(2))
@@ -106,7 +106,7 @@ def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Home) ->
     assert ask_as(shop, heir, do="status", id=handed_over)[1]["state"] == "done"
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 @pytest.mark.parametrize("stdout", ["full disk", "closed pipe"])
 def test_the_old_key_stays_if_the_new_one_cannot_be_written(shop: Home, stdout: str) -> None:
     old = token_of(shop, "till-2")

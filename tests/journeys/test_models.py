@@ -15,7 +15,6 @@ from pathlib import Path
 import pytest
 
 from tests.command_line import COMMAND_TIMEOUT
-from tests.effort import in_release
 from tests.journeys.conftest import LocalHome
 from tests.journeys.hosting import until_status
 
@@ -49,7 +48,7 @@ def told(local_home: LocalHome) -> dict:
     return local_home.funker.ok("mcp", "weather", "mirror", "c*", "slow", "--json").json
 
 
-@pytest.fixture(scope="module", params=["2", in_release("1")])
+@pytest.fixture(scope="module", params=["2", pytest.param("1", marks=pytest.mark.release)])
 def client(request, tmp_path_factory) -> dict[str, str]:
     """The variables with which Python finds the official package."""
     place = tmp_path_factory.mktemp("mcp")

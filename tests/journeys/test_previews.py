@@ -24,12 +24,11 @@ from funker.rpc.errors import FunkerError
 from funker.rpc.key_permissions import PREVIEW
 from funker.spec import FunctionConfig
 from funker.spec.own_names import OwnNames
-from tests.effort import in_release
 from tests.journeys.conftest import Home
 from tests.ports import free_port
 from tests.waiting import until
 
-pytestmark = pytest.mark.mostly_shared
+pytestmark = pytest.mark.release(on="swarm")
 
 CI = Path(__file__).resolve().parents[2] / "examples/ci"
 PROJECT = """
@@ -273,7 +272,14 @@ def test_the_key_can_do_nothing_else(shop: Shop):
     assert shop.names() == before
 
 
-@pytest.mark.parametrize("forge", ["github", in_release("forgejo"), in_release("gitlab")])
+@pytest.mark.parametrize(
+    "forge",
+    [
+        "github",
+        pytest.param("forgejo", marks=pytest.mark.release),
+        pytest.param("gitlab", marks=pytest.mark.release),
+    ],
+)
 def test_the_jobs_of_a_forge_deploy_and_remove_a_preview(shop: Shop, forge, tmp_path):
     """Runs the lines that need no forge."""
     jobs = YAML(typ="safe", pure=True).load(CI / f"{forge}-previews.yml")

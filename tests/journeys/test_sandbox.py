@@ -8,10 +8,10 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.effort import IS_RELEASE
+from tests.effort import by_tier
 from tests.journeys.conftest import Home
 
-pytestmark = pytest.mark.mostly_shared
+pytestmark = pytest.mark.release(on="swarm")
 
 #: What curious or careless code does, and what its model is told.
 ATTEMPTS = {
@@ -69,7 +69,8 @@ export const handle = () => new Promise((tell) => {
 @pytest.fixture(scope="module")
 def run(home: Home, examples) -> Callable[..., dict]:
     source = shutil.copytree(examples / "sandbox", home.sources / "sandbox")
-    if not IS_RELEASE:  # beside all other tests, installing matplotlib takes over 5 minutes
+    # Beside all other tests, installing matplotlib takes over 5 minutes.
+    if by_tier(True, release=False):
         (source / "requirements.txt").unlink()
     home.funker.ok("deploy", source, "--no-internet", "--public", "-e", "SECONDS_OF_A_RUN=4")
 

@@ -13,7 +13,6 @@ import pytest
 from funker.jobs.store import Store
 from funker.rpc.call_encoding import answer, encode_value, invoke
 from funker.rpc.jobs import answered
-from tests.effort import in_release
 from tests.integration.local.conftest import PATIENCE
 from tests.journeys.conftest import Home, LocalHome
 from tests.waiting import until
@@ -160,7 +159,7 @@ def effects(home: Home, job: str) -> Counter[str]:
     return Counter(key.partition(":")[2] for key in keys if key.startswith(job))
 
 
-@pytest.mark.mostly_shared
+@pytest.mark.release(on="swarm")
 def test_an_order_waits_for_a_person_and_goes_on_in_the_next_version(home: Home) -> None:
     deploy(home, "order")
     job = submit(home, "order", "order", idempotency_key="order-17")
@@ -222,7 +221,7 @@ def test_a_step_runs_again_only_with_retries_or_if_it_is_idempotent(shop: LocalH
     assert effects(shop, declined) == {"charge": 2, "undo": 1}
 
 
-@pytest.mark.parametrize("isolation", ["process", in_release("none")])
+@pytest.mark.parametrize("isolation", ["process", pytest.param("none", marks=pytest.mark.release)])
 def test_branches_go_on_while_one_sleeps(shop: LocalHome, isolation: str) -> None:
     name = f"gathered-{isolation}"
     deploy(shop, name, "--handler", "handler:gathered", isolation=isolation)
@@ -253,12 +252,12 @@ def test_javascript_has_steps(shop: LocalHome) -> None:
     [
         ("careless", "--isolation none"),
         ("javascript", "--isolation none"),
-        in_release("careless", "--isolation process"),
-        in_release("careless", "--isolation container"),
-        in_release("careless_in_turn", "--isolation none"),
-        in_release("careless_in_turn", "--isolation none --slots 2"),
-        in_release("javascript", "--isolation process"),
-        in_release("javascript", "--isolation container"),
+        pytest.param("careless", "--isolation process", marks=pytest.mark.release),
+        pytest.param("careless", "--isolation container", marks=pytest.mark.release),
+        pytest.param("careless_in_turn", "--isolation none", marks=pytest.mark.release),
+        pytest.param("careless_in_turn", "--isolation none --slots 2", marks=pytest.mark.release),
+        pytest.param("javascript", "--isolation process", marks=pytest.mark.release),
+        pytest.param("javascript", "--isolation container", marks=pytest.mark.release),
     ],
 )
 def test_a_handler_that_catches_everything_waits_for_each_approval(

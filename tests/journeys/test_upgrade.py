@@ -16,7 +16,6 @@ import pytest
 
 from tests.cluster import another_lab
 from tests.command_line import COMMAND_TIMEOUT, Finished, Funker
-from tests.effort import in_release
 from tests.integration.local.conftest import PATIENCE, Machine, MachineOfItsOwn
 from tests.releases import FIRST, PREVIOUS, RELEASES, unpacked
 from tests.waiting import until
@@ -36,7 +35,9 @@ def handle(nap):
 """
 
 
-@pytest.fixture(params=[*map(in_release, RELEASES[:-1]), RELEASES[-1]])
+@pytest.fixture(
+    params=[*(pytest.param(old, marks=pytest.mark.release) for old in RELEASES[:-1]), RELEASES[-1]]
+)
 def release(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return unpacked(request.param, tmp_path)
 

@@ -14,7 +14,7 @@ from tests.journeys.conftest import Home
 from tests.journeys.hosting import CATALOGUE, COMMANDS, deploy, hosting
 from tests.journeys.website import PATIENCE, Website
 
-pytestmark = pytest.mark.mostly_shared
+pytestmark = pytest.mark.release(on="swarm")
 all_apps = pytest.mark.parametrize("site", COMMANDS, indirect=True)
 #: The apps with a program of their own.
 shops = pytest.mark.parametrize("site", ["python", "node"], indirect=True)

@@ -7,13 +7,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.effort import in_release
 from tests.journeys.conftest import Home
 from tests.journeys.hosting import CATALOGUE, Hosting, deploy, hosting, until_status
 from tests.journeys.website import PATIENCE, Customers, Website
 from tests.waiting import until
 
-pytestmark = pytest.mark.mostly_shared
+pytestmark = pytest.mark.release(on="swarm")
 
 #: Requests that a replica has at once.
 SLOTS = 8
@@ -24,7 +23,7 @@ def host(home: Home) -> Hosting:
     return hosting(home)
 
 
-@pytest.fixture(scope="module", params=["python", in_release("node")])
+@pytest.fixture(scope="module", params=["python", pytest.param("node", marks=pytest.mark.release)])
 def site(host: Hosting, request: pytest.FixtureRequest) -> Iterator[Website]:
     yield release(host, request.param, 1)
     host.home.funker.ok("rm", "-y", request.param)

@@ -16,10 +16,10 @@ from funker.router.core.call_log import CallLog
 from funker.rpc.call_minutes import MINUTE_S, CallMinute, place_of
 from funker.rpc.messages import Query
 from funker.rpc.status import CallRecord
-from tests.effort import IS_RELEASE
+from tests.effort import by_tier
 
 START = 1_700_000_040  # a whole minute
-MINUTES = 24 * 60 if IS_RELEASE else 6 * 60
+MINUTES = by_tier(6 * 60, release=24 * 60)
 
 
 class Traffic:
@@ -85,7 +85,7 @@ def test_ordinary_noise_raises_no_alarm(store: Store, median_ms: float) -> None:
 
 
 @pytest.mark.parametrize("median_ms", [20, 300])
-@pytest.mark.parametrize("seed", range(10 if IS_RELEASE else 2))
+@pytest.mark.parametrize("seed", range(by_tier(2, release=10)))
 def test_a_doubled_time_is_named_within_five_minutes(
     store: Store, median_ms: float, seed: int
 ) -> None:

@@ -38,7 +38,7 @@ from funker.rpc.messages import Error, Result
 from funker.rpc.retries import CallPolicy
 from funker.spec import ScalePolicy
 from funker_runtime import replica_events as served
-from tests.effort import IS_RELEASE, tries
+from tests.effort import by_tier, tries
 from tests.simulation.world import (
     FUNCTIONS,
     SimulatedCaller,
@@ -483,7 +483,7 @@ def test_connections_that_break_and_routers_that_are_away_cost_callers_nothing_b
     ],
 )
 @given(seed=st.integers(0, 2**32), replicas=st.integers(2, 5), callers=st.integers(1, 4))
-@settings(max_examples=tries(375) if IS_RELEASE else 15)
+@settings(max_examples=by_tier(15, release=375))
 def test_no_call_runs_twice_even_if_its_replica_and_its_router_are_gone(
     routers: Callable[[World], None], seed: int, replicas: int, callers: int
 ) -> None:

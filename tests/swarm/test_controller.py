@@ -18,7 +18,6 @@ from docker.models.containers import Container
 from docker.types import EndpointSpec, RestartPolicy, SecretReference, ServiceMode
 
 from funker.reconciler.auto_rollback import PROVEN_S
-from tests.effort import in_release
 from tests.swarm.conftest import task_of
 
 PROGRAMS = Path(__file__).parent / "programs"
@@ -435,7 +434,11 @@ print(json.dumps([sorted(set(answers)), longest]))
 
 
 @pytest.mark.parametrize(
-    ("isolation", "replicas", "load_s"), [in_release("none", 1, 5), in_release("process", 5, 60)]
+    ("isolation", "replicas", "load_s"),
+    [
+        pytest.param("none", 1, 5, marks=pytest.mark.release),
+        pytest.param("process", 5, 60, marks=pytest.mark.release),
+    ],
 )
 def test_no_call_waits_for_a_new_version_to_load(
     funker: Any,

@@ -27,7 +27,6 @@ from funker.backends.swarm.engine import connect
 from funker.rpc import errors
 from funker.rpc.call_encoding import decode_value, encode_value, invoke
 from tests.command_line import FUNKER
-from tests.effort import in_release
 
 PROGRAMS = Path(__file__).parent / "programs"
 #: Seconds until a test gives up waiting. Replacing a lone replica takes about 1 s.
@@ -93,7 +92,10 @@ class Function:
 
 @pytest.fixture(
     scope="module",
-    params=[in_release("direct"), pytest.param("routed", marks=pytest.mark.controller)],
+    params=[
+        pytest.param("direct", marks=pytest.mark.release),
+        pytest.param("routed", marks=pytest.mark.controller),
+    ],
 )
 def function(
     request: pytest.FixtureRequest, funker: Any, engine: DockerClient, module_names: Names
@@ -142,7 +144,7 @@ def test_an_idempotent_call_outlives_the_container_that_is_killed_under_it(
     assert call.result(timeout=PATIENCE)["where"] != first[:12]
 
 
-@pytest.mark.parametrize("kind", ["container", in_release("command")])
+@pytest.mark.parametrize("kind", ["container", pytest.param("command", marks=pytest.mark.release)])
 def test_a_call_ends_when_its_caller_vanishes(
     function: Function, start_caller: Callable[..., Any], events: Events, kind: str
 ) -> None:

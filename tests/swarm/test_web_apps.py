@@ -14,7 +14,6 @@ from docker import DockerClient
 
 from funker.images import builder, server_image
 from funker.images.language_versions import DEFAULT_BASE
-from tests.effort import in_release
 from tests.swarm.conftest import Names
 
 if TYPE_CHECKING:
@@ -179,7 +178,11 @@ def test_a_new_app_is_ready_to_deploy(
 
 
 @pytest.mark.parametrize(
-    "options", [(), in_release(("--port", "81", "-e", "FUNKER_LOAD_TIMEOUT=15s"))]
+    "options",
+    [
+        (),
+        pytest.param(("--port", "81", "-e", "FUNKER_LOAD_TIMEOUT=15s"), marks=pytest.mark.release),
+    ],
 )
 def test_the_error_for_a_missing_or_wrong_port_names_the_port(
     funker: Funker, image: Callable[[str], str], names: Names, options: tuple[str, ...]

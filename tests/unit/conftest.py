@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from hypothesis import settings
 
-from tests.effort import IS_RELEASE
+from tests.effort import by_tier
 
-settings.register_profile("steady", deadline=None, derandomize=not IS_RELEASE)
+settings.register_profile("steady", deadline=None, derandomize=by_tier(True, release=False))
 settings.load_profile("steady")

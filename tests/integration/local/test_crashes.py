@@ -15,7 +15,6 @@ import pytest
 from funker.router.core.recovery import KEPT_S
 from funker.rpc.call_encoding import encode_value, invoke
 from funker.rpc.errors import ReplicaLost, RouterUnavailable
-from tests.effort import in_release
 from tests.integration.local.conftest import PATIENCE
 from tests.waiting import until
 
@@ -95,7 +94,13 @@ VICTIMS = {
 
 
 @pytest.mark.parametrize(
-    "victim", ["router", "worker", in_release("reconciler"), in_release("front")]
+    "victim",
+    [
+        "router",
+        "worker",
+        pytest.param("reconciler", marks=pytest.mark.release),
+        pytest.param("front", marks=pytest.mark.release),
+    ],
 )
 def test_the_next_call_is_answered_after_killing(up: Any, victim: str) -> None:
     up.deploy(ADD)
@@ -153,7 +158,7 @@ def test_without_the_agent_idle_replicas_and_the_router_exit(up: Any) -> None:
     assert time.monotonic() - killed < 10
 
 
-@pytest.mark.parametrize("again", ["at once", in_release("later")])
+@pytest.mark.parametrize("again", ["at once", pytest.param("later", marks=pytest.mark.release)])
 def test_a_call_survives_the_controller_and_runs_once(up: Any, again: str) -> None:
     up.deploy(COUNTED, replicas=2)
     runs = up.sources / "runs"

@@ -17,7 +17,6 @@ from funker.backends.errors import MissingResource, NameTaken
 from funker.keys import create_key, remove_key, rotate_key
 from funker.rpc.errors import CallError
 from funker.rpc.key_files import read
-from tests.effort import in_release
 from tests.waiting import until
 
 ADD = "def handle(x, y): return x + y"
@@ -147,7 +146,9 @@ def _answers(up: Any, name: str) -> bool:
         return False
 
 
-@pytest.mark.parametrize("isolation", ["container", in_release("process")])
+@pytest.mark.parametrize(
+    "isolation", ["container", pytest.param("process", marks=pytest.mark.release)]
+)
 def test_rotating_a_functions_key_loses_no_call(up: Any, isolation: str) -> None:
     up.deploy(
         "import time\ndef handle(x, seconds=0): time.sleep(seconds); return x",

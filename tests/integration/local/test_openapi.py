@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from funker.keys import create_key
-from tests.effort import IS_RELEASE
 from tests.integration.local.conftest import Machine
 from tests.ports import free_port
 
@@ -33,10 +32,9 @@ def test_no_request_meets_an_error_of_the_gateway_s_own_or_an_answer_that_isn_t_
             f"--header=Authorization: Bearer {token}",
             # A function accepts all methods. A valid request may name a missing function.
             "--exclude-checks=unsupported_method,positive_data_acceptance",
-            f"--phases=examples,coverage{',fuzzing' if IS_RELEASE else ''}",
+            "--phases=examples,coverage,fuzzing",
             "--max-examples=50",
             "--continue-on-failure",
-            *([] if IS_RELEASE else ["--generation-deterministic"]),
             "--no-color",
         ],
         cwd=machine.sources,

@@ -23,7 +23,6 @@ from funker.backends.local.dependencies import RequirementsFailed, ToolMissing
 from funker.backends.local.python_environment import tool
 from funker.images.language_versions import UV
 from funker.images.source import read_source
-from tests.effort import in_release
 
 #: Functions with lock files from the real tools. The manifests alone would allow newer versions.
 PACKAGES = Path(__file__).parent / "packages"
@@ -50,12 +49,12 @@ def write(place: Path, files: dict[str, Any]) -> None:
     [
         ("npm", "2.1.2"),
         ("yarn", "2.1.2"),
-        in_release("yarn-berry", "2.1.2"),
-        in_release("yarn-3", "2.1.2"),
-        in_release("pnpm", "2.1.2"),
+        pytest.param("yarn-berry", "2.1.2", marks=pytest.mark.release),
+        pytest.param("yarn-3", "2.1.2", marks=pytest.mark.release),
+        pytest.param("pnpm", "2.1.2", marks=pytest.mark.release),
         ("uv", ["12,345", "4.9.0"]),
-        in_release("poetry", ["12,345", "4.9.0"]),
-        in_release("pipenv", ["12,345", "4.9.0"]),
+        pytest.param("poetry", ["12,345", "4.9.0"], marks=pytest.mark.release),
+        pytest.param("pipenv", ["12,345", "4.9.0"], marks=pytest.mark.release),
     ],
 )
 def test_a_function_has_the_versions_of_its_lock_file(up: Any, tool: str, answer: Any) -> None:
@@ -223,7 +222,12 @@ WORKSPACE = {
             {},
             marks=pytest.mark.release,
         ),
-        in_release({}, "workspace:*", {"pnpm-workspace.yaml": "packages:\n  - packages/*\n"}),
+        pytest.param(
+            {},
+            "workspace:*",
+            {"pnpm-workspace.yaml": "packages:\n  - packages/*\n"},
+            marks=pytest.mark.release,
+        ),
     ],
     ids=["npm", "yarn", "yarn-berry", "pnpm"],
 )
@@ -273,7 +277,10 @@ name = "money"
 """
 
 
-@pytest.mark.parametrize("how", ["requirements.txt", in_release("pyproject.toml"), "workspace"])
+@pytest.mark.parametrize(
+    "how",
+    ["requirements.txt", pytest.param("pyproject.toml", marks=pytest.mark.release), "workspace"],
+)
 def test_a_python_package_beside_the_function_s_directory_belongs_to_it(up: Any, how: str) -> None:
     write(
         up.sources,

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from funker.spec.scale_policy import STARTS_PER_CORE
-from tests.effort import in_release, pause
+from tests.effort import pause
 from tests.waiting import until
 
 LOADS = """
@@ -53,7 +53,11 @@ class Callers:
 
 @pytest.mark.parametrize(
     ("isolation", "replicas", "load_s"),
-    [("none", 2, 5), in_release("process", 1, 5), in_release("process", 5, 60)],
+    [
+        ("none", 2, 5),
+        pytest.param("process", 1, 5, marks=pytest.mark.release),
+        pytest.param("process", 5, 60, marks=pytest.mark.release),
+    ],
 )
 def test_no_call_waits_for_a_new_version_to_load(
     shared_up: Any, isolation: str, replicas: int, load_s: float

@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from tests.effort import in_release
 from tests.integration.local.test_requirements import BUILD, PROJECT
 from tests.waiting import until
 
@@ -156,7 +155,11 @@ def test_a_call_that_reached_no_replica_doesnt_count_as_the_one_call(command):
 
 
 @pytest.mark.parametrize(
-    "number", [signal.SIGTERM, *(in_release(one) for one in (signal.SIGINT, signal.SIGHUP))]
+    "number",
+    [
+        signal.SIGTERM,
+        *(pytest.param(one, marks=pytest.mark.release) for one in (signal.SIGINT, signal.SIGHUP)),
+    ],
 )
 def test_with_r_it_serves_calls_until_it_is_stopped(command, number):
     process = command.start("run", "--restart", command.write(ADD), "-n", "plus", "-e", "A=1")
@@ -171,7 +174,10 @@ def test_with_r_it_serves_calls_until_it_is_stopped(command, number):
 
 @pytest.mark.parametrize(
     ("first", "second"),
-    [(signal.SIGTERM, signal.SIGHUP), in_release(signal.SIGINT, signal.SIGTERM)],
+    [
+        (signal.SIGTERM, signal.SIGHUP),
+        pytest.param(signal.SIGINT, signal.SIGTERM, marks=pytest.mark.release),
+    ],
 )
 def test_a_running_call_is_answered_even_when_run_is_stopped_twice(command, first, second):
     process, began = _begun(command)

@@ -16,7 +16,6 @@ from funker.backends.errors import BackendError
 from funker.backends.local import running
 from funker.backends.local.state import StateDirectory, StateUnusable
 from funker.rpc.key_files import _local_file
-from tests.effort import in_release
 from tests.waiting import until
 
 ADD = "def handle(x, y): return x + y"
@@ -147,7 +146,13 @@ def test_the_directory_follows_the_xdg_specification(environ: dict[str, str], ro
     assert _local_file(environ) == f"{root}/client-key"
 
 
-@pytest.mark.parametrize("text", ["{}", *map(in_release, ["", "[]", '{"python": 1}'])])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "{}",
+        *(pytest.param(text, marks=pytest.mark.release) for text in ("", "[]", '{"python": 1}')),
+    ],
+)
 def test_an_invalid_manifest_becomes_a_warning(machine: Any, text: str) -> None:
     machine.up()
     machine.deploy(ADD)

@@ -15,7 +15,6 @@ import pytest
 from funker.backends.errors import BackendError
 from funker.backends.local import snapshot
 from funker.backends.local.state import NotUnderstood
-from tests.effort import in_release
 from tests.waiting import until
 
 ADD = "def handle(x, y): return x + y"
@@ -117,7 +116,11 @@ def test_unknown_fields_stay(up: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    "fields", [in_release({"format": 99}), {"spec": {"isolation": "unheard-of"}}]
+    "fields",
+    [
+        pytest.param({"format": 99}, marks=pytest.mark.release),
+        {"spec": {"isolation": "unheard-of"}},
+    ],
 )
 def test_a_function_of_a_later_release_stays_and_names_the_release(
     up: Any, fields: dict[str, Any]

@@ -8,7 +8,6 @@ from collections.abc import Callable
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.effort import in_release
 from tests.integration.jobs.test_store_faults import full_disk
 from tests.integration.page.conftest import ALL, Console, Visit
 from tests.integration.page.shop import INVOICE, Shop
@@ -162,7 +161,12 @@ def test_the_page_works_by_keyboard(shop: Shop, enter: Enter, token: str) -> Non
 
 @pytest.mark.parametrize(
     ("scheme", "width"),
-    [("light", 390), ("dark", 1440), in_release("dark", 390), in_release("light", 1440)],
+    [
+        ("light", 390),
+        ("dark", 1440),
+        pytest.param("dark", 390, marks=pytest.mark.release),
+        pytest.param("light", 1440, marks=pytest.mark.release),
+    ],
 )
 def test_axe_finds_nothing(
     shop: Shop, enter: Enter, token: str, axe: Callable[[Page], list[str]], scheme: str, width: int
@@ -208,7 +212,14 @@ def test_a_code_signs_in_once(
     console.refused = (403,)
 
 
-@pytest.mark.parametrize("route", ["", in_release("jobs"), in_release("nodes")])
+@pytest.mark.parametrize(
+    "route",
+    [
+        "",
+        pytest.param("jobs", marks=pytest.mark.release),
+        pytest.param("nodes", marks=pytest.mark.release),
+    ],
+)
 def test_a_removed_key_ends_the_session(
     shop: Shop, enter: Enter, console: Console, route: str
 ) -> None:

@@ -35,7 +35,6 @@ from funker.rpc.messages import (
     Result,
     Snapshot,
 )
-from tests.effort import in_release
 from tests.integration.conftest import answers_while
 from tests.integration.router.hub import PATIENCE, WORK, Hub, key_file
 from tests.warm_python import Popen
@@ -237,7 +236,9 @@ def test_a_call_with_the_wrong_key_ends_at_once(hub, pool, tmp_path, monkeypatch
 # A router that dies
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, in_release(signal.SIGTERM)])
+@pytest.mark.parametrize(
+    "number", [signal.SIGKILL, pytest.param(signal.SIGTERM, marks=pytest.mark.release)]
+)
 def test_a_router_that_dies_costs_its_callers_nothing_but_time(
     pool, hub, news, threads, monkeypatch, number
 ):
@@ -325,7 +326,7 @@ def test_many_replicas_that_are_gone_are_passed_over(pool, hub):
     assert ledger(calling) == {1: 1}
 
 
-@pytest.mark.parametrize("idempotent", [False, in_release(True)])
+@pytest.mark.parametrize("idempotent", [False, pytest.param(True, marks=pytest.mark.release)])
 def test_a_replica_that_is_killed_with_its_call_is_lost(pool, hub, news, threads, idempotent):
     replicas = pool(2, code=WORK.replace('f"started {n}"', "os.getppid()"))
     hub.until("work", free=2)

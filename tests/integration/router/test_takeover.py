@@ -17,7 +17,6 @@ import pytest
 import zmq
 
 from funker.router.core.takeover_decision import SILENCE_S
-from tests.effort import in_release
 from tests.integration.router.hub import key_file
 from tests.ports import free_port
 from tests.warm_python import Popen
@@ -122,7 +121,7 @@ def busy_cores() -> Iterator[None]:
             hog.wait()
 
 
-@pytest.mark.parametrize("seconds", [2, in_release(300)])
+@pytest.mark.parametrize("seconds", [2, pytest.param(300, marks=pytest.mark.release)])
 def test_no_standby_takes_over_while_all_cores_are_busy(routers: Routers, seconds: int) -> None:
     first = routers.start(2)
     assert first.says(SERVES)

@@ -35,7 +35,6 @@ from funker.rpc.messages import (
     encode,
 )
 from funker.rpc.relay import Unpacker, pack
-from tests.effort import in_release
 from tests.warm_python import Popen
 
 PATIENCE = 30.0
@@ -396,7 +395,7 @@ calls([200])
 """
 
 
-@pytest.mark.parametrize("way", ["router", in_release("direct")])
+@pytest.mark.parametrize("way", ["router", pytest.param("direct", marks=pytest.mark.release)])
 def test_a_forked_program_can_call_in_both_processes(pool, hub, program, way):
     if way == "router":
         hub.start()

@@ -20,7 +20,6 @@ from funker.rpc import shared_transports
 from funker.rpc.call_encoding import request
 from funker.rpc.fallback import open_transport
 from funker.rpc.messages import BYTES
-from tests.effort import in_release
 from tests.warm_python import Popen
 
 PATIENCE = 30.0
@@ -179,7 +178,14 @@ def test_a_dying_replica_ends_its_stream_with_an_error(pool, hub, tmp_path):
     assert not caught.value.retry_safe
 
 
-@pytest.mark.parametrize("isolation", ["container", in_release("process"), in_release("none")])
+@pytest.mark.parametrize(
+    "isolation",
+    [
+        "container",
+        pytest.param("process", marks=pytest.mark.release),
+        pytest.param("none", marks=pytest.mark.release),
+    ],
+)
 def test_files_of_any_size_can_be_sent_and_returned(pool, hub, tmp_path, isolation):
     hub.start()
     echo = """
