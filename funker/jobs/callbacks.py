@@ -24,12 +24,14 @@ RETRIES = 20
 MAX_NAME = 255
 #: Maximum bytes of the answer's own headers as JSON. A call's header has at most 16 KiB.
 MAX_HEADERS = 10 * 1024
-#: Headers of a single connection, and headers set by the callback's request.
+#: Headers of a single connection, headers set by the callback's request, and headers that would
+#: control the next call if the callback's URL is a gateway's.
 _DROPPED_HEADERS = frozenset(
     (
         *("connection", "content-length", "content-type", "expect", "host", "keep-alive", "te"),
         *("proxy-authenticate", "proxy-authorization", "proxy-connection", "trailer"),
         *("transfer-encoding", "upgrade", "user-agent"),
+        *("x-callback-url", "x-parent-call-id"),
     )
 )
 _FUNCTION_URL = re.compile(r"(http://funker-gateway:8080/(?:async-)?function/)([^/?#]+)")

@@ -21,7 +21,10 @@ Name = Annotated[str, Field(pattern=r"^[^\x00-\x1f]{1,255}$")]
 
 def is_handler(job: Job, call: Call) -> bool:
     """Whether the job's function asks. Functions of stack files share the key without a name."""
-    return call.caller in (job.function, canary_of(job.function), "")
+    if call.caller == canary_of(job.function):
+        # An unrelated function may have this name, but only a canary gets the job's calls.
+        return any(call.parent == attempt["id"] for attempt in job_retries.last_calls(job))
+    return call.caller in (job.function, "")
 
 
 class OfHandler(JobsRequest):

@@ -44,7 +44,8 @@ def test_a_url_receives_the_same_answer_as_an_http_client(tmp_path: Path) -> Non
         "X-Duration-Seconds": "3.000000",
     }  # fmt: skip
     given = [["set-cookie", "a=1"], ["set-cookie", "b=2"], ["x-a", "ö"], ["x-call-id", "mine"]]
-    answer = {"status": 201, "headers": [["content-length", "1"], *given, ["x-b", "b" * 20_000]]}
+    dropped = [["content-length", "1"], ["X-Callback-Url", "other"], ["x-parent-call-id", "1"]]
+    answer = {"status": 201, "headers": [*dropped, *given, ["x-b", "b" * 20_000]]}
     callback, headers = told(Result(id=job.id, http=answer, body=b"3"))
     assert json.loads(callback.http)["headers"][4:] == given[:3], "all that there is room for"
     assert (headers["X-Function-Status"], headers["X-Call-Id"]) == ("201", job.id)
