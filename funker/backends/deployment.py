@@ -158,8 +158,7 @@ def deploy(
             raise
         except BackendError as error:
             if not (isinstance(error, Unverified) and _may_stay_unverified(spec, written)):
-                undone = _undo(rollout, spec, written, error, versions)
-                error.hint = f"{error.hint} {undone}".strip()
+                error.add_hint(_undo(rollout, spec, written, error, versions))
                 raise
             warnings.append(error.message)
     else:
@@ -215,7 +214,7 @@ def old_version_serves(name: str, versions: VersionStore) -> Iterator[None]:
     except Overtaken:
         raise
     except BackendError as error:
-        error.hint = f"{error.hint} {old_version_note(name, versions.of)}".strip()
+        error.add_hint(old_version_note(name, versions.of))
         raise
 
 

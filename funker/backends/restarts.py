@@ -7,7 +7,7 @@ a trial first, in which a replica has to load its handler and then stay up for `
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol
 
@@ -27,8 +27,12 @@ class Restart(Protocol):
     def name(self) -> str:
         """The function's name."""
 
+    @property
+    def is_verified(self) -> bool:
+        """Whether the change has passed a trial."""
+
     def verify(self, *, stable_s: float) -> None:
-        """Run a trial, which gets no calls and changes nothing."""
+        """Run a trial, which gets no calls and changes nothing, if there is room for one."""
 
     def write(self) -> None:
         """Have the backend start the new replicas."""
@@ -53,20 +57,29 @@ def verify_all(restarts: Sequence[Restart]) -> None:
         trials.shutdown(cancel_futures=True)
 
 
-def apply_all(restarts: Sequence[Restart], *, wait: bool = True) -> None:
-    """Restart all functions. After a failure, put all of them back and raise the error."""
-    with contextlib.ExitStack() as undo:
-        written = []
+def apply_all(
+    restarts: Sequence[Restart], *, wait: bool = True, undo: Callable[[], None] | None = None
+) -> None:
+    """Restart all functions. After a failure, put all of them back and raise the error.
+
+    `undo` runs before they go back, and restores what their replicas read when they start.
+    """
+    written: list[Restart] = []
+    try:
         for restart in restarts:
             with contextlib.suppress(Removed):
                 restart.write()
-                undo.callback(_put_back, restart)
                 written.append(restart)
         for restart in written if wait else ():
-            # The trial has verified the change, even if the new replicas can't be asked.
-            with contextlib.suppress(Removed, Unverified):
-                restart.wait()
-        undo.pop_all()
+            _wait(restart)
+    except BaseException:
+        try:
+            if undo:
+                undo()
+        finally:
+            for restart in reversed(written):
+                _put_back(restart)
+        raise
 
 
 @contextlib.contextmanager
@@ -75,9 +88,20 @@ def old_value_stays(secret: str) -> Iterator[None]:
     try:
         yield
     except BackendError as error:
-        note = f"The secret {secret} keeps its old value. `--force` replaces it without a trial."
-        error.hint = f"{error.hint} {note}".strip()
+        error.add_hint(
+            f"The secret {secret} keeps its old value. `--force` replaces it without a trial."
+        )
         raise
+
+
+def _wait(restart: Restart) -> None:
+    try:
+        restart.wait()
+    except Removed:
+        pass
+    except Unverified:
+        if not restart.is_verified:
+            raise
 
 
 def _put_back(restart: Restart) -> None:

@@ -33,6 +33,10 @@ class FunkerError(Exception):
         self.message = message
         self.hint = hint
 
+    def add_hint(self, sentence: str) -> None:
+        """Append a sentence to the hint."""
+        self.hint = f"{self.hint} {sentence}".strip()
+
 
 class CallError(FunkerError):
     """A call failed. Each code has a subclass."""

@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import os
 import selectors
 import socket
@@ -42,6 +43,8 @@ _MAX_REQUEST = 4 * 1024 * 1024
 _CHUNK = 65536
 #: Seconds for an answer.
 _PATIENCE_S = 10.0
+#: Seconds for which the agent may hold a request for the next status.
+_LONG_POLL_S = 30.0
 
 #: Counters for `wait`. An unknown name is a `KeyError`, which ends the connection.
 _NUMBERS = {"generation": "generation", "edition": "edition"}
@@ -189,3 +192,12 @@ class _Connection:
 
     def rest(self) -> None:
         self.until = self.since = float("inf")
+
+
+def next_status(state: StateDirectory, generation: int, *, timeout_s: float = math.inf) -> Status:
+    """Return the status after the change that follows `generation`, or earlier without a change.
+
+    Raises `NoController`.
+    """
+    seconds = min(timeout_s, _LONG_POLL_S)
+    return ask(state, "wait", of="generation", since=generation, seconds=seconds)

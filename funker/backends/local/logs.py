@@ -25,6 +25,8 @@ from funker.spec.values import rfc3339
 MAX_SIZE = 4 * 1024 * 1024
 #: Seconds between polls for new lines, because no portable event reports them.
 POLL_S = 0.1
+#: Lines of output in the error of a failed deploy or trial.
+ERROR_LINES = 20
 
 Stream = Literal["stdout", "stderr"]
 

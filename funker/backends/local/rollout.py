@@ -25,12 +25,8 @@ from funker.backends.local.state import Record, StateDirectory
 from funker.backends.local.trial import try_out
 from funker.spec import FunctionSpec
 
-#: Seconds for which the agent may hold a request for news.
-_WAIT_S = 30.0
 #: Seconds for a new replica to register with the router.
 _HEARD_S = 5.0
-#: Lines of output in the error of a failed deploy.
-_TAIL = 20
 
 
 class LocalRollout:
@@ -148,6 +144,7 @@ class LocalRestart:
         self._state = state
         self._before = self.after = record
         self._variables = variables
+        self.is_verified = False
 
     @property
     def name(self) -> str:
@@ -155,6 +152,7 @@ class LocalRestart:
 
     def verify(self, *, stable_s: float) -> None:
         try_out(self._state, self._before.spec, variables=self._variables, stable_s=stable_s)
+        self.is_verified = True
 
     def write(self) -> None:
         with self._state.changing():
@@ -192,7 +190,7 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
             raise DeployFailed(
                 f"{name}: {seen['failure']['message']}",
                 traceback=seen["failure"]["traceback"],
-                output_tail=logs.tail(state.logs, name, _TAIL, since=record.updated),
+                output_tail=logs.tail(state.logs, name, logs.ERROR_LINES, since=record.updated),
             )
         # The autoscaler may have reduced the number meanwhile.
         wanted = min(record.spec.replicas, now.spec.replicas)
@@ -228,7 +226,7 @@ def rotate_key(state: StateDirectory, name: str) -> str:
             make_function_key(state, name)
         restarts.apply_all([restart])
     except BackendError as error:
-        error.hint = f"{error.hint} {name} keeps its old key.".strip()
+        error.add_hint(f"{name} keeps its old key.")
         raise
     record = restart.after
     for status in _news(state):
@@ -270,6 +268,6 @@ def _news(state: StateDirectory) -> Iterator[agent_api.Status]:
     """Yield the agent's status now and after each change."""
     generation = -1
     while True:
-        status = agent_api.ask(state, "wait", of="generation", since=generation, seconds=_WAIT_S)
+        status = agent_api.next_status(state, generation)
         generation = status["generation"]
         yield status

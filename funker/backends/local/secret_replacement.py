@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import secrets
+from collections.abc import Iterator
+from pathlib import Path
 
 from funker.announcements import announce
 from funker.backends import restarts
@@ -30,39 +33,44 @@ def set_secret(
     if old is None or old == value or not holders:
         put(value, of_deployers=of_deployers)
         return
-    if not running(
-        {"FUNKER_STATE_DIR": str(state.root)}
-    ):  # no replica serves, and none can be tried
+    if not running({"FUNKER_STATE_DIR": str(state.root)}):
         announce(f"the new value of {name} isn't tried, because no controller is up")
         put(value, of_deployers=of_deployers)
         return
     was_of_deployers = name in function_secrets.made(state, of_deployers=True)
-    with restarts.old_value_stays(name):
+    with restarts.old_value_stays(name), _staged(state, name, value) as staged:
+        changes = [
+            LocalRestart(state, holder, _trial_variables(state, holder, name, staged))
+            for holder in holders
+        ]
         if not force:
-            _verify(state, name, value, holders)
+            restarts.verify_all(changes)
         put(value, of_deployers=of_deployers)
-        try:
-            restarts.apply_all([LocalRestart(state, each) for each in holders], wait=not force)
-        except BaseException:
-            put(old, of_deployers=was_of_deployers)
-            raise
+        restarts.apply_all(
+            changes, wait=not force, undo=lambda: put(old, of_deployers=was_of_deployers)
+        )
 
 
-def _verify(state: StateDirectory, name: str, value: bytes, holders: list[Record]) -> None:
-    """Run each function's trial with the new value in a file of its own."""
-    real = state.contents("secret") / name
+@contextlib.contextmanager
+def _staged(state: StateDirectory, name: str, value: bytes) -> Iterator[Path]:
+    """Yield a temporary file with the new value, which only trials read."""
+    directory = state.contents("secret")
     with state.errors():
-        for leftover in real.parent.glob(f".{name}.staged-*"):  # of a killed command
+        for leftover in directory.glob(f".{name}.staged-*"):  # of a killed command
             leftover.unlink(missing_ok=True)
-    staged = real.with_name(f".{name}.staged-{secrets.token_hex(4)}")
+    staged = directory / f".{name}.staged-{secrets.token_hex(4)}"
     state.write(staged, value)
-
-    def variables(record: Record) -> dict[str, str]:
-        paths = function_secrets.paths(state, record.spec)
-        return {variable: str(staged) for variable, path in paths.items() if path == str(real)}
-
     try:
-        restarts.verify_all([LocalRestart(state, each, variables(each)) for each in holders])
+        yield staged
     finally:
         with state.errors():
             staged.unlink(missing_ok=True)
+
+
+def _trial_variables(
+    state: StateDirectory, holder: Record, name: str, staged: Path
+) -> dict[str, str]:
+    """Return the variables that point a function's trial at the staged value."""
+    real = str(state.contents("secret") / name)
+    paths = function_secrets.paths(state, holder.spec)
+    return {variable: str(staged) for variable, path in paths.items() if path == real}

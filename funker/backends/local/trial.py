@@ -20,11 +20,6 @@ from funker.backends.local import agent_api, logs
 from funker.backends.local.state import StateDirectory
 from funker.spec import FunctionSpec
 
-#: Seconds for which the agent may hold a request for news.
-_WAIT_S = 30.0
-#: Lines of output in the error of a failed trial.
-_TAIL = 20
-
 
 def try_out(
     state: StateDirectory,
@@ -46,7 +41,7 @@ def try_out(
     except NoController as error:
         raise Unverified(spec.name, error.message, hint=error.hint) from error
     except DeployFailed as error:
-        error.output_tail = logs.tail(state.logs, spec.name, _TAIL, since=started)
+        error.output_tail = logs.tail(state.logs, spec.name, logs.ERROR_LINES, since=started)
         raise
     finally:
         with contextlib.suppress(NoController):
@@ -71,6 +66,4 @@ def _watch(
             stable_at = min(stable_at, now + stable_s)
         if now >= stable_at:
             return
-        seconds = min(_WAIT_S, stable_at - now)
-        since = status["generation"]
-        status = agent_api.ask(state, "wait", of="generation", since=since, seconds=seconds)
+        status = agent_api.next_status(state, status["generation"], timeout_s=stable_at - now)

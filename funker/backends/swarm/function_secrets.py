@@ -79,7 +79,10 @@ def put(
             _remove(engine, old)
             old = [staged]
         final = _create(engine, name, value, labels)
-        restarts.apply_all(_edits(engine, old, final), wait=not force)
+        renames = _edits(engine, old, final)
+        for rename in renames:
+            rename.is_verified = True  # the replicas already run with this value
+        restarts.apply_all(renames, wait=not force)
         _remove(engine, old)
 
 

@@ -46,7 +46,7 @@ def rotate(engine: Engine, service: Service) -> str:
         announce(f"{name}: replacing its replicas by others with a new key")
         restarts.apply_all([edit])
     except BackendError as error:
-        error.hint = f"{error.hint} {name} keeps its old key.".strip()
+        error.add_hint(f"{name} keeps its old key.")
         if begins:
             with contextlib.suppress(BackendError):  # the next rotation removes the new key
                 SwarmStore(engine).remove(new)

@@ -153,8 +153,9 @@ class ServiceEdit(ServiceChange):
             super().write()
 
     def wait(self) -> None:
-        is_deployed = is_function(self.before) and not stack_of(self.before)
-        if is_deployed and replicas_wanted(self.after["Spec"]) != 0:
+        if not is_function(self.before) or replicas_wanted(self.after["Spec"]) == 0:
+            return
+        if not (stack_of(self.before) and self.is_verified):
             super().wait()
 
 

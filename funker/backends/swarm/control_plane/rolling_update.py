@@ -183,7 +183,7 @@ class RollingUpdate:
             return
         outcome = self._roll_back() if self._had_services else _CONTINUE
         if isinstance(error, BackendError):
-            error.hint = f"{error.hint} {outcome}".lstrip()
+            error.add_hint(outcome)
         else:
             announce(outcome)
 

@@ -1,0 +1,50 @@
+"""Restarts for a new secret value or key: what a failure undoes, and in which order."""
+
+import pytest
+
+from funker.backends import restarts
+from funker.backends.errors import DeployFailed, Removed, Unverified
+
+
+class Restart:
+    def __init__(self, name, events, *, is_verified=True, error=None):
+        self.name, self.is_verified = name, is_verified
+        self._events, self._error = events, error
+
+    def write(self):
+        self._events.append(f"write {self.name}")
+
+    def wait(self):
+        if self._error:
+            raise self._error
+
+    def put_back(self):
+        self._events.append(f"put back {self.name}")
+        return True
+
+
+@pytest.mark.parametrize(
+    ("is_verified", "error"),
+    [(True, None), (False, None), (True, Unverified("b", "no relay")), (False, Removed("b"))],
+)
+def test_a_change_stays_after_a_trial_or_after_its_replicas_have_loaded(is_verified, error):
+    events = []
+    both = [Restart("a", events), Restart("b", events, is_verified=is_verified, error=error)]
+    restarts.apply_all(both, undo=lambda: events.append("undo"))
+    assert events == ["write a", "write b"]
+
+
+@pytest.mark.parametrize(
+    ("is_verified", "error"),
+    [
+        (False, Unverified("b", "no relay")),
+        (True, DeployFailed("b crashes")),
+        (True, KeyboardInterrupt()),
+    ],
+)
+def test_otherwise_the_old_value_returns_before_any_function_does(is_verified, error):
+    events = []
+    both = [Restart("a", events), Restart("b", events, is_verified=is_verified, error=error)]
+    with pytest.raises(type(error)):
+        restarts.apply_all(both, undo=lambda: events.append("undo"))
+    assert events == ["write a", "write b", "undo", "put back b", "put back a"]
