@@ -1,24 +1,25 @@
-"""Chromium without a window, for tests of web pages.
+"""Headless Chromium from the PATH, driven by Playwright, for tests of web pages.
 
-Tests drive Chromium with Selenium: `browser.get(url)`, `browser.execute_async_script(...)`. All
-names that end in `.localhost` lead to 127.0.0.1.
+Most tests use the fixtures `page` and `chromium`. Chromium resolves all names that end in
+`.localhost` to 127.0.0.1.
 """
 
 from __future__ import annotations
 
 import os
 import shutil
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from selenium.webdriver import Chrome, ChromeOptions, ChromeService
+from playwright.sync_api import Browser, expect, sync_playwright
 
-#: Seconds until a page or a script counts as hanging.
-PATIENCE = 30.0
-#: Chromium would otherwise call its maker's servers, and wait for them.
-QUIET = (
+#: The timeout of assertions. It equals Playwright's default for actions and navigation.
+TIMEOUT_MS = 30_000
+#: In order of preference: the headless shell needs half the CPU time.
+PROGRAMS = ("chromium-headless-shell", "chromium")
+#: Otherwise Chromium contacts Google's servers, and waits for them.
+NO_BACKGROUND_TRAFFIC = (
     "--disable-background-networking",
     "--disable-component-update",
     "--disable-quic",
@@ -27,37 +28,19 @@ QUIET = (
 )
 
 
-def installed(name: str) -> str:
-    """Return the path of a program of Chromium. Without one, skip the test, except in CI."""
-    if found := shutil.which(name):
-        return found
-    assert os.environ.get("CI", "").lower() != "true", f"{name} isn't installed"
-    pytest.skip(f"{name} isn't installed: apt-get install chromium chromium-driver")
-
-
 @contextmanager
-def chromium(*switches: str) -> Iterator[Chrome]:
-    """Run Chromium with a new profile and these command-line switches.
+def launch_chromium() -> Iterator[Browser]:
+    """Run Chromium. If it isn't installed, skip the test, or in CI fail it.
 
-    Skips the test if Chromium isn't installed, except in CI.
+    Meanwhile, Playwright's event loop occupies the thread, so `asyncio.run` fails.
     """
-    program, driver = installed("chromium"), installed("chromedriver")
-    options = ChromeOptions()
-    options.binary_location = program
-    options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
-    with tempfile.TemporaryDirectory(prefix="funker-chromium-") as profile:
-        for switch in ("--headless", "--disable-gpu", f"--user-data-dir={profile}", *QUIET):
-            options.add_argument(switch)
-        if os.geteuid() == 0:  # Chromium's sandbox doesn't work for root
-            options.add_argument("--no-sandbox")
-        for switch in switches:
-            options.add_argument(switch)
-        browser = Chrome(options, ChromeService(driver))
-        browser.set_page_load_timeout(PATIENCE)
-        browser.set_script_timeout(PATIENCE)
-        try:
-            yield browser
-            # pytest shows the lines if the test fails.
-            print(*(entry["message"] for entry in browser.get_log("browser")), sep="\n")
-        finally:
-            browser.quit()
+    program = next(filter(None, map(shutil.which, PROGRAMS)), None)
+    if program is None:
+        assert os.environ.get("CI", "").lower() != "true", "Chromium isn't installed"
+        pytest.skip(f"Chromium isn't installed: apt-get install {PROGRAMS[0]}")
+    expect.set_options(timeout=TIMEOUT_MS)
+    with (
+        sync_playwright() as playwright,
+        playwright.chromium.launch(executable_path=program, args=NO_BACKGROUND_TRAFFIC) as browser,
+    ):
+        yield browser

@@ -20,7 +20,7 @@ from tests.postgres import Postgres, programs, server
 from tests.swarm import kept_controller
 
 if TYPE_CHECKING:
-    from selenium.webdriver import Chrome
+    from playwright.sync_api import Browser, Page
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -103,13 +103,23 @@ def funker() -> Funker:
     return Funker()
 
 
-@pytest.fixture
-def browser() -> Iterator[Chrome]:
-    """A browser with a new profile. `tests.browser.chromium` also takes switches."""
-    from tests.browser import chromium  # imports Selenium, which few tests need
+@pytest.fixture(scope="module")  # not longer, because it blocks other event loops
+def chromium() -> Iterator[Browser]:
+    """A headless browser."""
+    from tests.browser import launch_chromium  # imports Playwright, which few tests need
 
-    with chromium() as running:
-        yield running
+    with launch_chromium() as browser:
+        yield browser
+
+
+@pytest.fixture
+def page(chromium: Browser) -> Iterator[Page]:
+    """A browser tab with a new profile. If the test fails, pytest shows the tab's console."""
+    with chromium.new_context() as context:
+        tab = context.new_page()
+        tab.on("console", lambda message: print(message.text))
+        tab.on("pageerror", lambda error: print(error))
+        yield tab
 
 
 @pytest.fixture(scope="session")

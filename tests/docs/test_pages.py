@@ -6,19 +6,14 @@ import re
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
-from selenium.webdriver.support.wait import WebDriverWait
+from playwright.sync_api import Page, expect
 
-from tests.browser import PATIENCE
 from tests.docs.pages import NEEDS, PAGES, ROOT, Write, sections
 from tests.docs.reader import Reader, ports
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.ports import free_port
-
-if TYPE_CHECKING:
-    from selenium.webdriver import Chrome
 
 PROGRAM = (ROOT / "funker", ROOT / "runtime" / "python")
 STREAMS = ROOT / "docs" / "guides" / "streams.md"
@@ -70,7 +65,7 @@ def test_a_page_works_as_it_is_written(page: Path, machine: Machine, place: Path
 
 @pytest.mark.release
 def test_the_page_for_events_shows_them_in_a_browser(
-    machine: Machine, place: Path, browser: Chrome
+    machine: Machine, place: Path, page: Page
 ) -> None:
     machine.funker.ok("up", "--backend", "local")
     steps = [step for part in sections(STREAMS.read_text("utf-8")) for step in part.steps]
@@ -79,10 +74,9 @@ def test_the_page_for_events_shows_them_in_a_browser(
         (place / name).mkdir()
         (place / name / "handler.py").write_text(files[f"{name}/handler.py"])
         machine.funker.ok("deploy", "--public", place / name)
-    browser.get(f"http://page.localhost:{machine.environ['FUNKER_HTTP'].rpartition(':')[2]}/")
-    shown = WebDriverWait(browser, PATIENCE, 0.05)
-    shown.until(lambda _: browser.find_element("tag name", "ol").text == "3\n2\n1")
-    shown.until(lambda _: browser.execute_script("return events.readyState === EventSource.CLOSED"))
+    page.goto(f"http://page.localhost:{machine.environ['FUNKER_HTTP'].rpartition(':')[2]}/")
+    expect(page.locator("ol > li")).to_have_text(["3", "2", "1"])
+    page.wait_for_function("() => events.readyState === EventSource.CLOSED")
 
 
 def test_troubleshooting_has_the_programs_own_messages() -> None:

@@ -17,7 +17,6 @@ from playwright.sync_api import Page, expect
 from funker.gateway.request_reader import REQUEST_S
 from tests.integration.local.conftest import MachineOfItsOwn
 from tests.integration.local.test_https import Https
-from tests.integration.page.conftest import chromium  # noqa: F401
 
 pytestmark = pytest.mark.release
 
@@ -74,7 +73,7 @@ def address() -> Iterator[Callable[[str, str], str]]:
 
 
 @pytest.fixture
-def page(chromium) -> Iterator[Page]:  # noqa: F811
+def page(chromium) -> Iterator[Page]:
     with chromium.new_context(ignore_https_errors=True) as context:
         context.route(lambda url: "localhost:" not in url, lambda route: route.abort())
         yield context.new_page()

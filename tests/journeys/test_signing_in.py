@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.integration.page.conftest import axe, chromium  # noqa: F401
+from tests.integration.page.conftest import axe  # noqa: F401
 from tests.journeys.conftest import LocalHome
 
 APP = """
@@ -53,12 +53,6 @@ def tool(local_home: LocalHome) -> str:
         options = ("--port", "3000", "--command", server, "--http-host", f"{name}.apps.localhost")
         local_home.funker.ok("deploy", source, name, *options, *more)
     return local_home.url.replace("127.0.0.1", "tool.apps.localhost")
-
-
-@pytest.fixture
-def page(chromium):  # noqa: F811
-    with chromium.new_context() as context:
-        yield context.new_page()
 
 
 def invited(home: LocalHome, page: Page, name: str) -> str:

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.integration.page.conftest import chromium  # noqa: F401
 from tests.journeys.conftest import LocalHome
 from tests.journeys.hosting import until_status
 from tests.ports import free_port
@@ -31,12 +30,6 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), handler)
 INDEX = '<title>shop</title><a href="docs">Docs</a> <a href="written.bin" download>Save</a>'
 FETCH = """([url, authorization]) => fetch(url, {method: "PUT", headers: {authorization}})
     .then((answer) => answer.text(), (error) => error.name)"""
-
-
-@pytest.fixture
-def page(chromium):  # noqa: F811
-    with chromium.new_context() as context:
-        yield context.new_page()
 
 
 @pytest.fixture

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import http.client
 import json
@@ -21,7 +20,7 @@ from funker.rpc.key_files import client_keys, parse
 from funker.rpc.key_permissions import Key
 from funker.rpc.routed import Routed
 from tests.integration.conftest import Served
-from tests.integration.rpc.conftest import Hub
+from tests.integration.rpc.conftest import Hub, run_in_thread
 from tests.ports import free_port
 from tests.warm_python import Popen
 
@@ -227,7 +226,7 @@ def report(hub: Hub, keys: Sequence[Key] = (), **functions: Mapping[str, Any]) -
         await link.report(json.dumps(catalogue).encode())
         link.close()
 
-    asyncio.run(tell())
+    run_in_thread(tell())
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.browser import chromium
+from tests.browser import launch_chromium
 from tests.integration.local.conftest import PATIENCE, Machine, MachineOfItsOwn, kill
 from tests.ports import free_port
 from tests.waiting import until
@@ -228,7 +228,8 @@ def test_a_browser_that_trusts_caddy_s_authority_opens_a_function(
     subprocess.run([*certutil, "-N", "--empty-password"], check=True)
     subprocess.run([*certutil, "-A", "-t", "C,,", "-n", "caddy", "-i", str(https.root)], check=True)
     monkeypatch.setenv("HOME", str(tmp_path))
-    with chromium() as browser:
-        browser.get(f"https://page.localhost:{https.port}/")
-        assert browser.title == "shop"
-        assert browser.execute_script("return [isSecureContext, document.cookie]") == [True, "a=b"]
+    with launch_chromium() as browser:
+        page = browser.new_page()
+        page.goto(f"https://page.localhost:{https.port}/")
+        assert page.title() == "shop"
+        assert page.evaluate("[isSecureContext, document.cookie]") == [True, "a=b"]

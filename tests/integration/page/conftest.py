@@ -4,21 +4,17 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Browser, Page, expect, sync_playwright
+from playwright.sync_api import Browser, Page
 
-from tests.browser import QUIET, installed
 from tests.integration.local.conftest import MachineOfItsOwn
 from tests.integration.page.shop import Shop
 
-#: Milliseconds until a test fails. Nothing here takes nearly as long.
-PATIENCE_MS = 30_000
 #: The rules for accessible pages that axe checks.
 AXE = "axe-core@4"
 #: Everything that a key can have.
@@ -32,16 +28,6 @@ def shop() -> Iterator[Shop]:
         shop.open()
         shop.trade()
         yield shop
-
-
-@pytest.fixture(scope="module")  # in its process, no other event loop can run
-def chromium() -> Iterator[Browser]:
-    expect.set_options(timeout=PATIENCE_MS)
-    program = shutil.which("chromium-headless-shell") or installed("chromium")
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=program, args=[*QUIET])
-        yield browser
-        browser.close()
 
 
 Visit = Callable[..., Page]
@@ -72,7 +58,6 @@ def visit(chromium: Browser, console: Console) -> Iterator[Visit]:
 
     def open_page(address: str, **about: Any) -> Page:
         context = chromium.new_context(**about)
-        context.set_default_timeout(PATIENCE_MS)
         contexts.append(context)
         page = context.new_page()
         page.on("console", lambda message: console.append(message.text))

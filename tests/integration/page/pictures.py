@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import shutil
 import time
 from pathlib import Path
 
-from playwright.sync_api import sync_playwright
-
+from tests.browser import launch_chromium
 from tests.integration.local.conftest import MachineOfItsOwn
 from tests.integration.page.shop import ORDER, Shop
 
@@ -22,7 +20,7 @@ WIDTH = 1100
 
 
 def main() -> None:
-    with MachineOfItsOwn() as machine, sync_playwright() as playwright:
+    with MachineOfItsOwn() as machine, launch_chromium() as browser:
         # All that the shop does falls into a minute that the graphs don't show yet.
         time.sleep(60 - second if (second := time.time() % 60) > 30 else 0)
         shop = Shop(machine)
@@ -31,7 +29,6 @@ def main() -> None:
         shop.deploy("order", ORDER)
         machine.funker.ok("submit", "order", "order=17", "total=950", "--idempotency-key=order-17")
         token = shop.token("ann", "*", "funker.jobs", "funker.fleet")
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
         for scheme in ("light", "dark"):
             page = browser.new_page(color_scheme=scheme, device_scale_factor=2)
             page.add_init_script(f"sessionStorage.setItem('funker-key', {token!r})")
@@ -41,7 +38,6 @@ def main() -> None:
                 page.locator(sign).first.wait_for()
                 page.wait_for_load_state("networkidle")
                 page.screenshot(path=DOCS / f"{name}-{scheme}.png")
-        browser.close()
 
 
 if __name__ == "__main__":

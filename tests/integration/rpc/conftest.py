@@ -8,6 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -32,6 +33,12 @@ WORK = """
 
 #: The functions that tests start.
 NAMES = ("count", "digest", "size", "stuck", "work")
+
+
+def run_in_thread(coroutine):
+    """Like `asyncio.run`, but also while Playwright's event loop occupies this thread."""
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(asyncio.run, coroutine).result()
 
 
 class Hub:
@@ -60,7 +67,7 @@ class Hub:
         first = self.process.stderr.readline().decode()
         assert "serving" in first, first + self.process.stderr.read().decode()
         if is_told:
-            asyncio.run(self._tell())
+            run_in_thread(self._tell())
 
     def move(self):
         """Start the router on another node, where it knows neither notes nor functions."""
