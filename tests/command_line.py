@@ -40,14 +40,20 @@ class Funker:
     """Runs commands: `funker("call", "add", "x=1")`."""
 
     def __init__(
-        self, environ: Mapping[str, str] | None = None, *, through: tuple[str, ...] = ()
+        self,
+        environ: Mapping[str, str] | None = None,
+        *,
+        through: tuple[str, ...] = (),
+        as_users_do: bool = False,
     ) -> None:
         """`environ` has the variables of each command (default: this process's variables).
 
-        `through` is a program, with its options, to start commands with fewer privileges.
+        `through` is a program, with its options, to start commands with fewer privileges. With
+        `as_users_do`, each command starts a new interpreter in every tier: see `warm_python`.
         """
         self._environ = environ
         self._through = through
+        self._as_users_do = as_users_do
 
     def __call__(
         self,
@@ -60,6 +66,8 @@ class Funker:
         """Run a command until it exits, with any exit code. `env` has more variables."""
         environ = {**(os.environ if self._environ is None else self._environ), **(env or {})}
         command = [str(FUNKER), *map(str, words)]
+        if self._as_users_do:
+            command = ["env", *command]  # `Popen` forks only Python and `funker` themselves
         with Popen(
             command,
             through=self._through,
