@@ -213,6 +213,8 @@ class ClientConnection(asyncio.Protocol):
             self.answer_with(self.front.answerer(received))
         elif len(self._requests) > MAX_AHEAD:
             self.transport.abort()
+        else:
+            self.update_reading()  # the request's timeout doesn't run while it is queued
 
     def on_body(self, data: bytes) -> None:
         received = self._latest
