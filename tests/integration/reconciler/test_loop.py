@@ -432,7 +432,7 @@ def test_a_missing_engine_is_reported_and_the_loop_goes_on(start):
         process.wait(2)
     process.terminate()
     rest = process.communicate(timeout=PATIENCE)[1]
-    assert (process.returncode, rest) == (0, "")
+    assert (process.returncode, rest) == (0, "funker-reconciler: stopping because of a signal\n")
 
 
 def test_sigterm_ends_the_reconciler_even_if_the_engine_hangs(start):
