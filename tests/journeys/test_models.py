@@ -7,6 +7,7 @@ import http.client
 import http.server
 import json
 import os
+import shutil
 import subprocess
 import sys
 import threading
@@ -18,6 +19,8 @@ from tests.command_line import COMMAND_TIMEOUT
 from tests.journeys.conftest import LocalHome
 from tests.journeys.hosting import until_status
 
+#: Pinned versions of the official clients.
+CLIENTS = Path(__file__).parent / "mcp_clients"
 FUNCTIONS = {
     "weather": '''
         from typing import Literal
@@ -52,7 +55,8 @@ def told(local_home: LocalHome) -> dict:
 def client(request, tmp_path_factory) -> dict[str, str]:
     """The variables with which Python finds the official package."""
     place = tmp_path_factory.mktemp("mcp")
-    install = ("pip", "install", "--quiet", "--target", place, f"mcp=={request.param}.*")
+    pinned = CLIENTS / f"mcp-{request.param}.txt"
+    install = ("pip", "install", "--quiet", "--target", place, "--requirements", pinned)
     subprocess.run([sys.executable, "-m", "uv", *install], check=True)
     return {**os.environ, "PYTHONPATH": str(place)}
 
@@ -176,9 +180,8 @@ def test_the_official_scenarios_for_a_server_of_tools_pass(local_home, told, tmp
 
         do_GET = do_DELETE = do_POST  # noqa: N815
 
-    subprocess.run(
-        ["npm", "install", "@modelcontextprotocol/conformance@0.1"], cwd=tmp_path, check=True
-    )
+    shutil.copytree(CLIENTS / "conformance", tmp_path, dirs_exist_ok=True)
+    subprocess.run(["npm", "ci", "--no-audit"], cwd=tmp_path, check=True)
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), WithToken) as proxy:
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         url = f"http://localhost:{proxy.server_port}/mcp"

@@ -56,7 +56,7 @@ def address() -> Iterator[Callable[[str, str], str]]:
                 directory, command = COMMANDS[name]
                 source = shutil.copytree(APPS / directory, machine.sources / name)
                 if name == "next":
-                    build = "npm install --no-audit && npx next build && rm -r node_modules"
+                    build = "npm ci --no-audit && npx next build && rm -r node_modules"
                     subprocess.run(
                         build, shell=True, cwd=source, env=os.environ | QUIET, check=True
                     )

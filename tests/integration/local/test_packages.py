@@ -12,6 +12,7 @@ from base64 import b64encode
 from collections.abc import Iterator
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from importlib import metadata
 from pathlib import Path
 from threading import Thread
 from typing import Any
@@ -30,8 +31,14 @@ NODE = Path(sys.executable).with_name("node")
 
 
 @pytest.fixture
-def up(shared_up: Any) -> Any:
-    """One controller for all of these tests, with Node.js on the PATH."""
+def up(shared_up: Any, tmp_path: Path) -> Any:
+    """One controller for all of these tests, with Node.js on the PATH, and a pinned uv.
+
+    Funker chooses the versions of Poetry, Pipenv, pnpm and Yarn 2 or later. Their tests are marked
+    `release`, and check the versions that users get on that day.
+    """
+    (tmp_path / "constraints.txt").write_text(f"uv=={metadata.version('uv')}\n")
+    shared_up.environ["PIP_CONSTRAINT"] = str(tmp_path / "constraints.txt")
     shared_up.environ["PATH"] = os.pathsep.join([str(NODE.parent), os.environ["PATH"]])
     shared_up.backend = Local(shared_up.environ)
     return shared_up
@@ -66,7 +73,7 @@ def test_a_function_has_the_versions_of_its_lock_file(up: Any, tool: str, answer
 
 def test_a_pyproject_without_a_lock_file_installs_what_it_names(up: Any) -> None:
     up.deploy_source(PACKAGES / "pyproject", "project")
-    assert up.call("project", n=12345)[0] == "12,345"
+    assert up.call("project", n=12345) == ["12,345", "4.16.0"]
 
 
 class Index(SimpleHTTPRequestHandler):
@@ -92,10 +99,10 @@ def index(tmp_path: Path) -> Iterator[str]:
         stem = f"{name.replace('-', '_')}-{version}"
         place = tmp_path / "index" / name / f"{stem}-py3-none-any.whl"
         place.parent.mkdir(parents=True)
-        metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
+        fields = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
         files = {
             f"{name.replace('-', '_')}.py": f"__version__ = '{version}'\n",
-            f"{stem}.dist-info/METADATA": metadata,
+            f"{stem}.dist-info/METADATA": fields,
             f"{stem}.dist-info/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n"
             "Generator: test\nTag: py3-none-any\n",
             f"{stem}.dist-info/RECORD": "",
@@ -119,7 +126,7 @@ def index(tmp_path: Path) -> Iterator[str]:
 name = "f"
 version = "1"
 requires-python = ">=3.11"
-dependencies = ["acme-money", "six>=1.17"]
+dependencies = ["acme-money", "six==1.17.0"]
 [tool.uv.sources]
 acme-money = {index = "acme"}
 [[tool.uv.index]]
@@ -136,7 +143,7 @@ explicit = true
 name = "f"
 version = "1"
 requires-python = ">=3.11"
-dependencies = ["acme-money", "six>=1.17"]
+dependencies = ["acme-money", "six==1.17.0"]
 [tool.poetry]
 package-mode = false
 [tool.poetry.dependencies]
@@ -161,7 +168,7 @@ name = "acme"
 url = "http://${ACME_USERNAME}:${ACME_PASSWORD}@INDEX"
 verify_ssl = false
 [packages]
-six = ">=1.17"
+six = "==1.17.0"
 acme-money = {version = "*", index = "acme"}
 """,
             "uvx pipenv lock",
@@ -270,7 +277,7 @@ name = "acme-money"
 version = "1.0"
 description = "Money"
 [build-system]
-requires = ["flit_core"]
+requires = ["flit_core==4.1.0"]
 build-backend = "flit_core.buildapi"
 [tool.flit.module]
 name = "money"

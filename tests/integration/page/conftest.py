@@ -16,7 +16,7 @@ from tests.integration.local.conftest import MachineOfItsOwn
 from tests.integration.page.shop import Shop
 
 #: The rules for accessible pages that axe checks.
-AXE = "axe-core@4"
+AXE = "axe-core@4.14.1"
 #: Everything that a key can have.
 ALL = ("*", "funker.jobs", "funker.fleet")
 
