@@ -10,6 +10,7 @@ import secrets
 from collections.abc import Mapping
 from typing import Any
 
+from funker.rpc.arguments import parse_json
 from funker.rpc.messages import BYTES, JSON, Error, Result, media_type
 from funker.spec.parameters import BODIES, Signature
 
@@ -53,7 +54,8 @@ def body_for(arguments: Mapping[str, Any], signature: Signature) -> tuple[str, b
         return JSON, json.dumps(arguments).encode()
     boundary, body = secrets.token_hex(16), b""
     for name, value in arguments.items():
-        head = f"--{boundary}\r\ncontent-disposition: form-data; name={json.dumps(name)}"
+        quoted = json.dumps(name, ensure_ascii=False)  # forms have names in UTF-8
+        head = f"--{boundary}\r\ncontent-disposition: form-data; name={quoted}"
         kind, data = _bytes_of(value) if name in files else ("", json.dumps(value).encode())
         head += f'; filename="{name}"\r\ncontent-type: {kind}' if kind else ""
         body += f"{head}\r\n\r\n".encode() + data + b"\r\n"
@@ -102,8 +104,8 @@ def _answer(result: Result) -> dict[str, Any]:
     content: dict[str, Any] = {"content": [_text(_DATA_URL.sub(take_out, text)), *pictures]}
     # Some clients show a model only the structure, and older ones allow only objects there.
     if kind == JSON and text[:1] == "{" and not pictures and len(text) <= MAX_STRUCTURED:
-        with contextlib.suppress(ValueError):
-            content["structuredContent"] = json.loads(text)
+        with contextlib.suppress(ValueError, RecursionError):
+            content["structuredContent"] = parse_json(text)  # NaN would make the response invalid
     return content
 
 
