@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from datetime import UTC, datetime
 
 import pytest
@@ -144,3 +145,117 @@ def test_a_pause_counts_if_an_earlier_release_has_stored_its_wait(
         answer(store, job, "approved")
     paused = end(store, job, "approved")
     assert (paused.is_paused, paused.due_at) == (True, due_at)
+
+
+def take(store: Store, job: Job, name: str, passed: int | None) -> int:
+    """Run a step to its end, and return its position."""
+    step = steps.begin(store, job, NOW, name=name, run="a", passed=passed)
+    answer(store, job, name)
+    return step.position
+
+
+def test_a_new_step_before_an_ended_one_is_refused_until_it_is_answered(
+    store: Store, job: Job
+) -> None:
+    assert [take(store, job, name, n) for n, name in enumerate(("pay", "pack", "ship"))] == [
+        1,
+        2,
+        3,
+    ]
+    with pytest.raises(StepRefused, match=f"already done 'pack'.*jobs answer {job.id} 'check'"):
+        steps.begin(store, job, NOW, name="check", run="b", passed=1)
+    assert take(store, job, "in a branch", None) == 0
+    answer(store, job, "check")
+    skipped = steps.begin(store, job, NOW, name="check", run="b", passed=1)
+    assert (skipped.state, skipped.position, skipped.until) == (State.DONE, 4, None)
+
+
+def test_a_new_step_may_come_before_one_that_still_waits(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="1d", passed=0)
+    assert take(store, job, "check", 0) == 2
+
+
+def test_an_idempotent_job_runs_an_open_step_again(store: Store) -> None:
+    store.add([NewJob("order", idempotent=True)], NOW)
+    (job,) = begun(store, NOW)
+    steps.begin(store, job, NOW, name="charge", run="a")
+    assert end(store, job, LOST).state == State.WAITING
+    step = steps.begin(store, begun(store, NOW + 60)[0], NOW + 60, name="charge", run="b")
+    assert (step.state, step.run, step.attempt, step.until) == (State.RUNNING, "b", 2, None)
+
+
+@pytest.mark.parametrize(
+    ("kind", "outcome"),
+    [
+        ("sleep", {"state": State.DONE, "value": None}),
+        ("wait", {"state": State.DEAD, "failure": {"message": "nobody has answered 'it' in time"}}),
+    ],
+)
+def test_a_sleep_or_wait_ends_at_its_first_deadline(
+    store: Store, job: Job, kind: str, outcome: dict[str, object]
+) -> None:
+    def ask(now: float) -> steps.Step:
+        return steps.begin(store, job, now, name="it", run="a", kind=kind, until=60)
+
+    waiting = {"name": "it", "kind": kind, "state": State.WAITING, "position": 0}
+    assert [ask(now).to_json() for now in (NOW, NOW + 59)] == [waiting, waiting]
+    ended = ask(NOW + 60)
+    assert ended.to_json().items() >= (waiting | outcome).items()
+    assert (ended.begun_at, ended.ended_at) == (NOW, NOW + 60)
+    assert not answer(store, job, "it")
+
+
+def test_a_failed_step_is_retried_as_often_as_its_job_allows(store: Store, job: Job) -> None:
+    def fail(run: str, now: float) -> steps.Step:
+        return steps.fail(store, job, now, name="charge", run=run, failure={"message": run})
+
+    job = job._replace(retries=1)
+    with pytest.raises(SpecError, match="name: the step 'charge' hasn't begun"):
+        fail("a", NOW)
+    running = steps.begin(store, job, NOW, name="charge", run="a")
+    assert fail("another run", NOW) == running
+    waiting = fail("a", NOW)
+    assert (waiting.state, waiting.failures) == (State.WAITING, 1)
+    assert NOW < waiting.until < NOW + steps.BACKOFF_S
+    assert fail("a", NOW) == waiting, "a repeated request counts once"
+    assert steps.begin(store, job, NOW, name="charge", run="b") == waiting
+    assert steps.begin(store, job, waiting.until, name="charge", run="b").state == State.RUNNING
+    dead = fail("b", NOW + 5)
+    assert (dead.state, dead.failures, dead.ended_at) == (State.DEAD, 2, NOW + 5)
+    assert json.loads(dead.error) == {"message": "b"}
+    assert steps.of_job(store, job.id) == [dead]
+
+
+def test_a_step_whose_answer_is_too_large_is_not_retried(
+    store: Store, job: Job, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(steps, "MAX_BYTES", 1)
+    steps.begin(store, job, NOW, name="charge", run="a")
+    assert answer(store, job._replace(retries=5), "charge", b"12")
+    (step,) = steps.of_job(store, job.id)
+    assert (step.state, step.ended_at) == (State.DEAD, NOW)
+    assert "2 bytes, the limit is 1" in step.to_json()["failure"]["message"]
+
+
+def test_a_pause_lasts_until_the_first_of_its_steps_is_due(store: Store, job: Job) -> None:
+    for name, kind, until in (("nap", "sleep", 60), ("legal", "wait", 90), ("tax", "wait", 120)):
+        steps.begin(store, job, NOW, name=name, run="a", kind=kind, until=until)
+    steps.begin(store, job, NOW, name="not named", run="a", kind="sleep", until=30)
+    paused = end(store, job, "nap\nlegal\ntax")
+    assert (paused.due_at, paused.awaits in ("legal", "tax")) == (NOW + 60, True)
+    answer(store, job, "legal")
+    assert store.get(job.id).due_at == NOW
+
+
+def test_a_job_that_is_cancelled_during_its_call_does_not_pause(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until="1d")
+    store.cancel(job.id, NOW)
+    assert end(store, job, "nap").state == State.CANCELLED
+
+
+def test_crashes_at_different_places_do_not_end_the_job(store: Store, job: Job) -> None:
+    for passed in range(4):
+        take(store, job, f"step {passed}", passed)
+        ended = end(store, job, LOST)
+        assert (ended.state, ended.failures) == (State.WAITING, 1)
+        (job,) = begun(store, NOW + 60)

@@ -118,3 +118,121 @@ def test_a_replicas_token_is_valid_as_long_as_its_key(
     assert may_call("web's")
     access.learn(KEYS[:2], {"open"})
     assert not may_call("web's")
+
+
+@pytest.mark.parametrize(
+    ("grants", "common"),
+    [
+        ([("bill", "mail"), ("bill",)], {"bill"}),
+        ([("bill",), ("bill", "mail")], {"bill"}),
+        ([("bill", "mail"), ("bill", "mail"), ("mail",)], {"mail"}),
+        ([("bill",), ("mail",)], set()),
+    ],
+)
+def test_a_job_gets_only_the_grants_that_all_keys_of_its_name_have(
+    access: Access, grants: list[tuple[str, ...]], common: set[str]
+) -> None:
+    access.learn([Key("shop", str(n), call=call) for n, call in enumerate(grants)], ())
+    jobs = fingerprint("jobs")
+    allowed = {name for name in ("bill", "mail") if access.refusal(jobs, "", name, "shop") is None}
+    assert allowed == set(access.grants(jobs, "shop")) == common
+
+
+@pytest.mark.parametrize(
+    ("peer", "name", "grants"),
+    [("jobs", "shop", ("bill",)), ("jobs", "gone", ()), ("web", "shop", ()), ("nobody", "web", ())],
+)
+def test_only_the_jobs_process_learns_the_grants_of_a_key(
+    access: Access, peer: str, name: str, grants: tuple[str, ...]
+) -> None:
+    assert access.grants(fingerprint(peer), name) == grants
+
+
+@pytest.mark.parametrize(
+    ("peer", "credential", "visible"),
+    [
+        ("gateway", "", {"bill", "add"}),
+        ("gateway", "shop's", {"bill"}),
+        ("gateway", "a guess", set()),
+        ("shop", "", {"bill"}),
+        ("web", "shop's", {"bill", "add"}),  # only a gateway presents tokens
+        ("nobody", "shop's", set()),
+    ],
+)
+def test_a_caller_sees_only_what_it_may_call(
+    access: Access, peer: str, credential: str, visible: set[str]
+) -> None:
+    every = ("bill", "add", "funker.fleet")
+    assert {
+        name for name in every if access.may_see(fingerprint(peer), credential, name)
+    } == visible
+
+
+@pytest.mark.parametrize(
+    ("peer", "served"), [("jobs", {JOBS}), ("shared", {"add"}), ("web", set()), ("nobody", set())]
+)
+def test_a_key_serves_only_its_functions(access: Access, peer: str, served: set[str]) -> None:
+    assert {name for name in ("add", JOBS) if access.may_serve(fingerprint(peer), name)} == served
+
+
+@pytest.mark.parametrize(
+    ("peer", "credential", "behind", "name"),
+    [
+        ("gateway", "shop's", "", "shop"),
+        ("gateway", "a guess", "", ""),
+        ("gateway", "", "shop", ""),
+        ("jobs", "", "shop", "shop"),
+        ("jobs", "", "", CONTROL),
+        ("web", "shop's", "shop", "web"),
+    ],
+)
+def test_only_a_gateway_and_the_jobs_process_call_under_another_name(
+    access: Access, peer: str, credential: str, behind: str, name: str
+) -> None:
+    assert access.caller(fingerprint(peer), credential, behind) == name
+
+
+def test_peers_with_the_same_key_have_the_same_owner(access: Access) -> None:
+    shop, web = fingerprint("shop"), fingerprint("web")
+    assert access.is_same_owner(shop + b"1", shop + b"2")
+    assert not access.is_same_owner(shop + b"1", web + b"1")
+
+
+def test_a_router_without_keys_allows_everything() -> None:
+    access, peer = Access(), fingerprint("nobody")
+    assert access.refusal(peer, "", "funker.fleet") is None
+    assert access.may_see(peer, "", "add")
+    assert access.may_serve(peer, "add")
+    assert access.is_same_owner(peer, fingerprint("shop"))
+    assert access.grants(peer, "") == ("*", "funker.*")
+
+
+@pytest.mark.parametrize(
+    ("credential", "function", "message", "advises_public"),
+    [
+        ("", "add", "add isn't public: calls need a token", True),
+        ("", JOBS, f"{JOBS} isn't public: calls need a token", False),
+        ("a guess", "add", "this key is unknown or no longer valid", False),
+        ("shop's", "add", "the key shop may not call add", False),
+    ],
+)
+def test_a_refusal_names_its_reason_and_is_counted(
+    access: Access, credential: str, function: str, message: str, advises_public: bool
+) -> None:
+    for _ in range(2):
+        refusal = access.refusal(fingerprint("gateway"), credential, function)
+    assert (refusal.message, refusal.function, access.refused) == (message, function, 2)
+    assert "funker keys" in refusal.hint
+    assert ("--public" in refusal.hint) is advises_public
+
+
+def test_a_new_router_waits_only_for_keys_and_tokens_that_it_does_not_know() -> None:
+    access, gateway = Access([OWN, Key("", "shared")]), fingerprint("gateway")
+    assert access.refusal(fingerprint("shared"), "", "add").code == "unauthorized"
+    access.learn(KEYS, (), is_recalled=True)
+    access.learn(KEYS, ())
+    assert access.refusal(gateway, "shop's", "add").code == "unauthorized"
+    tokens = ("", "shop's", "web's")
+    assert [token for token in tokens if access.may_become_known(gateway, token)] == ["web's"]
+    access.knows_tokens = True
+    assert not access.may_become_known(gateway, "web's")
