@@ -12,6 +12,7 @@ import contextlib
 import hashlib
 import json
 import re
+import secrets
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import unquote
@@ -78,6 +79,9 @@ async def publish(request: Request) -> Response:
         events = read_events(request.headers, body, type=type)
         if key := request.headers.get("idempotency-key"):
             events = [{"id": _id_for(key, each, at), **each} for at, each in enumerate(events)]
+        for event in events:
+            if event.get("id") is None:  # the call to `funker.jobs` may be repeated
+                event["id"] = secrets.token_hex(16)
         environment = request.query_params.get("environment")
         options = {"environment": environment} if environment else {}
         answer = await ask(request, "funker.jobs", "publish", events=events, **options)

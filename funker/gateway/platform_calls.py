@@ -20,6 +20,8 @@ from funker.rpc.errors import CallError, PayloadTooLarge
 ANSWER_S = 30.0
 #: Seconds for requests that take longer. A new secret value has a trial in each function.
 _SLOW_REQUESTS = {"secret_set": 900.0}
+#: Requests that are repeated if their process dies. Events are deduplicated by their ids.
+_IDEMPOTENT_REQUESTS = frozenset({"publish"})
 
 
 def credential(http: Request) -> str:
@@ -46,7 +48,8 @@ async def body_of(http: Request) -> bytes:
 async def ask(http: Request, function: str, do: str, **fields: object) -> Any:
     """Call a function with `{"do": …}` and return its answer. Raises `CallError`."""
     body = json.dumps({"do": do, **fields}).encode()
-    call = request(function, body, deadline=_SLOW_REQUESTS.get(do, ANSWER_S))
+    deadline = _SLOW_REQUESTS.get(do, ANSWER_S)
+    call = request(function, body, deadline=deadline, idempotent=do in _IDEMPOTENT_REQUESTS)
     router = http.app.state.router
     return answer(await router.run_routed(call.replace(credential=credential(http))))
 

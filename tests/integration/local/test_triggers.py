@@ -13,6 +13,7 @@ import pytest
 
 from funker.keys import create_key
 from funker.rpc.call_encoding import decode_value, encode_value, invoke
+from funker.rpc.status import RouterStatus
 from funker.spec import Triggers
 from tests.integration.local.conftest import Machine
 from tests.ports import free_port
@@ -90,6 +91,34 @@ def test_events_over_http_reach_whom_the_token_may_call(machine: Machine) -> Non
     assert ask(machine, "result", id=told["jobs"]["bill"], wait=60)["value"] == 1
     refused = ask(machine, "result", id=told["jobs"]["secret"], wait=60)
     assert (refused["state"], refused["failure"]["code"]) == ("dead", "unauthorized")
+
+
+def test_an_event_over_http_outlasts_a_crash_of_the_jobs_process(machine: Machine) -> None:
+    port = free_port()
+    machine.backend.up({"FUNKER_HTTP": str(port)})
+    token = create_key(machine.backend, "shop", call=["funker.jobs", "bill"], serve=[]).token
+    machine.deploy("def handle(x): return x", "bill", triggers=Triggers(subscribe="orders.*"))
+    curl = ["curl", "-s", f"http://127.0.0.1:{port}/events/orders.created", "-d", '{"x": 1}']
+    curl += ["-H", f"Authorization: Bearer {token}", "-H", "content-type: application/json"]
+    until(lambda: b'"bill"' in subprocess.check_output(curl), "the subscriber")
+
+    def has_the_call() -> bool:
+        with machine.backend.controller() as controller:
+            status = RouterStatus.from_json(controller.query("status"))
+        return status.functions["funker.jobs"].inflight > 0
+
+    jobs_process = machine.status()["children"]["jobs"]
+    os.kill(jobs_process, signal.SIGSTOP)
+    with subprocess.Popen(curl, stdout=subprocess.PIPE) as request:
+        try:
+            until(has_the_call, "the request at the jobs' process")
+        finally:
+            os.kill(jobs_process, signal.SIGKILL)
+        response = json.loads(request.communicate()[0])
+
+    assert isinstance(response, list), response
+    assert ask(machine, "result", id=response[0]["jobs"]["bill"], wait=60)["value"] == 1
+    assert len(jobs_of(machine, "bill")) == 2
 
 
 @pytest.mark.release
