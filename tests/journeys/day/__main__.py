@@ -7,8 +7,10 @@ import importlib
 import logging
 import pkgutil
 import sys
+import tempfile
+from pathlib import Path
 
-from tests.journeys.day import users
+from tests.journeys.day import evidence, report, users
 from tests.journeys.day.day import Day
 from tests.journeys.day.place import place
 from tests.journeys.day.user import User
@@ -24,17 +26,41 @@ def main() -> int:
     parser.add_argument("--backend", choices=("local", "swarm"), default="local")
     parser.add_argument("--nodes", type=int, default=3, help="engines of the swarm (default 3)")
     parser.add_argument("--load", type=float, default=1, help="3: three times as many turns")
+    parser.add_argument(
+        "--calm", type=float, metavar="MINUTES", help="until the first fault (default: a quarter)"
+    )
+    parser.add_argument(
+        "--evidence", type=Path, metavar="DIR", help="save the evidence here, even if all goes well"
+    )
     parser.add_argument("users", nargs="*", metavar="USER", help=", ".join(everybody))
     chosen = parser.parse_args()
     if unknown := {*chosen.users} - {*everybody}:
         parser.error(f"no such user: {', '.join(unknown)}")
     logging.disable()  # errors are in the ledger
     wanted = [everybody[name] for name in {*(chosen.users or everybody), Watcher.name}]
+    calm = chosen.minutes / 4 if chosen.calm is None else chosen.calm
     with place(chosen.backend, chosen.nodes) as there:
-        day = Day(there, wanted, seconds=60 * chosen.minutes, load=chosen.load)
-        faults = day.run()
-        print(day.report(), day.table(), sep="\n\n", flush=True)
-    return int(bool(faults))
+        day = Day(there, wanted, seconds=60 * chosen.minutes, calm=60 * calm, load=chosen.load)
+        try:
+            day.run()
+        except BaseException:
+            _save(day, chosen.evidence)
+            raise
+        if day.faults or chosen.evidence:
+            directory = _save(day, chosen.evidence)
+            print(
+                report.faults_with_log(day.faults, evidence.controller_log(directory)), end="\n\n"
+            )
+        print(report.table(day.promises, there.ground.ledger().started, day.faults))
+        print(report.unmeasured(day.usage), flush=True)
+    return int(bool(day.faults))
+
+
+def _save(day: Day, directory: Path | None) -> Path:
+    directory = directory or Path(tempfile.mkdtemp(prefix="funker-day-"))
+    print(f"The evidence is in {directory}", flush=True)
+    evidence.save(day, directory)
+    return directory
 
 
 if __name__ == "__main__":

@@ -1,89 +1,228 @@
-"""Compares promises with deeds. Does no I/O."""
+"""Compares promises with what happened. Does no I/O.
+
+An error is excused only if docs/internals/faults.md names its symptom for a fault of that time.
+Nothing excuses a wrong result, a second run, or work that has vanished.
+"""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from tests.faults.ledger import Started
-from tests.journeys.day.ledger import Fault, Promise, Said, Trouble
+from tests.journeys.day.ledger import Call, Fault, Job, Listing, Promise, Trouble
+from tests.journeys.day.symptoms import (
+    CALLEE_LOST,
+    DISCONNECTED,
+    REPLICA_LOST,
+    TIMEOUT,
+    UNAVAILABLE,
+    WRONG,
+)
 
-#: For how many seconds from its beginning a trouble may cost users an answer, as
-#: docs/internals/faults.md and protocol.md allow. All other troubles cost nothing. A lost node
-#: returns after 30 s, and the engines may then choose another leader. A drained node's gateway and
-#: web servers move.
-COSTS = {"gateway": 5.0, "agent": 15.0, "drain": 45.0, "gateways": 45.0, "node": 100.0}
-#: Seconds until `funker ls` has to say that calls fail, and that they don't fail any more.
-SAID_S = 60.0
-#: `funker ls` shows the calls of so many seconds. A new router hears of earlier ones a bit later.
-RECENT_S, FORGETS = 390.0, ("router", "agent", "node", "gateways")
+
+class Cost(NamedTuple):
+    """The symptoms that a fault may cause, and for how many seconds from its beginning."""
+
+    seconds: float = 0.0
+    symptoms: tuple[str, ...] = ()
+
+
+#: The table "What a fault may cost" of docs/internals/faults.md.
+COSTS = {
+    "router": Cost(),
+    "reconciler": Cost(),
+    "jobs": Cost(),
+    "agent": Cost(15.0, (DISCONNECTED, UNAVAILABLE)),
+    "gateway": Cost(10.0, (DISCONNECTED,)),
+    "drain": Cost(45.0, (DISCONNECTED,)),
+    "gateways": Cost(45.0, (DISCONNECTED,)),
+    # A lost node doesn't close its connections, so a client may only notice by its timeout.
+    "node": Cost(100.0, (DISCONNECTED, TIMEOUT, REPLICA_LOST, CALLEE_LOST)),
+}
+#: Seconds until the loss of a node has been noticed. Later calls don't go there.
+NOTICED_S = 30.0
+#: The kind of trouble in which a user runs a version that fails on purpose.
+BAD_VERSION = "bad version"
+#: Seconds until `funker ls` has to report that calls fail, and that they don't fail any more.
+REPORT_DELAY_S = 60.0
+#: `funker ls` counts the calls of the last 5 to 6 minutes. These bounds have a margin.
+MIN_WINDOW_S, MAX_WINDOW_S = 240.0, 390.0
+#: `funker ls` doesn't report fewer failed calls than these.
+MIN_FAILURES = 3
+#: Faults that may replace the router. A new router learns of earlier calls with a delay.
+REPLACES_ROUTER = ("router", "agent", "node", "drain", "gateways")
+FAILED_STATES = ("lost", "dead")
 
 
 def judge(
-    promises: Sequence[Promise], runs: Iterable[Started], troubles: Sequence[Trouble]
+    promises: Sequence[Promise],
+    runs: Iterable[Started],
+    troubles: Sequence[Trouble],
+    jobs: Sequence[Job] = (),
 ) -> Iterator[Fault]:
-    """Yield each promise that was broken."""
-    done = Counter(run.key for run in runs)
+    """Yield each promise that was broken. `jobs` has at least the jobs that aren't done."""
+    nodes_of_runs: defaultdict[str, list[str]] = defaultdict(list)
+    for run in runs:
+        nodes_of_runs[run.key].append(run.node)
     for promise in promises:
-        count, wanted = done.pop(promise.key, 0), promise.runs or 0
-        lasted = f"after {promise.ended - promise.at:.1f} s"
-        if count > wanted and not promise.idempotent:
-            says = f"{promise.key} ran {count} times, not {wanted}"
-            yield Fault(promise.at, promise.user, "doubled", says)
+        nodes, wanted = nodes_of_runs.pop(promise.key, []), promise.runs or 0
+        ran = f"{promise.key} ran {len(nodes)} times, not {wanted}"
+        if len(nodes) > wanted and not promise.idempotent:
+            yield Fault(promise.at, promise.user, "doubled", ran)
         if promise.error:
-            if not _is_allowed(promise.at, promise.ended, troubles):
-                says = f"{promise.key}, {lasted}: {promise.error}"
-                yield Fault(promise.ended, promise.user, "cut off", says)
-        elif count < wanted:
-            says = f"{promise.key} ran {count} times, not {wanted}"
-            yield Fault(promise.at, promise.user, "lost", says)
-    for key in done:
+            # With several runs, the ledger doesn't tell which of them has failed.
+            where = nodes if wanted == 1 else ()
+            since = promise.since or promise.at
+            if not is_excused(promise.symptom, since, promise.ended, troubles, where):
+                kind = "wrong" if promise.symptom == WRONG else "failed"
+                lasted = f"after {promise.ended - promise.at:.1f} s"
+                says = f"{promise.key}, {lasted}: {promise.symptom}: {promise.error}"
+                yield Fault(promise.ended, promise.user, kind, says)
+        elif len(nodes) < wanted and not promise.optional:
+            own = [job for job in jobs if _belongs_to(job, promise)]
+            # `judge_jobs` decides about failed jobs. Their callbacks get no key to note.
+            failed = sum(1 + job.has_callback for job in own if job.state in FAILED_STATES)
+            if len(nodes) + failed < wanted:
+                states = "".join(f"; the job {job.id} is {job.state}" for job in own)
+                yield Fault(promise.at, promise.user, "lost", ran + states)
+    for key in nodes_of_runs:
         yield Fault(0.0, key.rpartition("-")[0], "doubled", f"nobody asked for {key}")
 
 
-def judge_said(
-    said: Sequence[Said],
-    troubles: Sequence[Trouble],
-    faults: Sequence[Fault],
-    owners: Mapping[str, str],
-) -> Iterator[Fault]:
-    """Yield when `funker ls` said something wrong about a function, once for each time.
+def _belongs_to(job: Job, promise: Promise) -> bool:
+    if job.source.startswith("schedule:"):
+        return job.source.endswith(f"@{promise.due:.0f}")
+    if promise.jobs:
+        return job.id in promise.jobs or any(f"callback:{id}:" in job.source for id in promise.jobs)
+    return bool(re.search(f'"{re.escape(promise.key)}"', job.input))
 
-    `owners` has the user of each function. After a fault of this user, `funker ls` may complain.
+
+def judge_jobs(jobs: Iterable[Job], troubles: Sequence[Trouble]) -> Iterator[Fault]:
+    """Yield each job that has failed without an excuse."""
+    for job in jobs:
+        symptom = REPLICA_LOST if job.state == "lost" else job.state
+        if job.state in FAILED_STATES and not is_excused(symptom, job.started, job.ended, troubles):
+            says = f"the job {job.id} of {job.function} is {job.state}: {job.error}"
+            yield Fault(job.ended, "funker-jobs", "failed", says)
+
+
+def is_excused(
+    symptom: str,
+    since: float,
+    until: float,
+    troubles: Iterable[Trouble],
+    nodes: Collection[str] = (),
+) -> bool:
+    """Whether a fault explains a symptom that arose between two times.
+
+    `nodes`: where the call ran, if that is known.
     """
+    for trouble in troubles:
+        seconds, symptoms = COSTS.get(trouble.kind, Cost())
+        if symptom in (REPLICA_LOST, CALLEE_LOST, TIMEOUT):
+            seconds = min(seconds, NOTICED_S)
+        ran_elsewhere = symptom == REPLICA_LOST and any(node != trouble.target for node in nodes)
+        if symptom in symptoms and since - seconds <= trouble.began <= until and not ran_elsewhere:
+            return True
+    return False
+
+
+def judge_listings(
+    listings: Sequence[Listing],
+    *,
+    troubles: Sequence[Trouble],
+    calls: Sequence[Call],
+    promises: Sequence[Promise],
+    jobs: Sequence[Job],
+    users: Mapping[str, Collection[str]],
+) -> Iterator[Fault]:
+    """Yield when `funker ls` begins to say something wrong, or to conceal failing calls.
+
+    `users` has the users of each function.
+    """
+    errors = [promise for promise in promises if promise.error]
     before: dict[str, str] = {}
-    for sample in said:
+    for listing in listings:
         now = {}
-        restarted = any(
-            trouble.kind in FORGETS and 0 <= sample.at - trouble.began < SAID_S
-            for trouble in troubles
-        )
-        for name, (level, says) in sample.problems.items():
-            ails = [
-                trouble
-                for trouble in troubles
-                if trouble.target == name and trouble.began <= sample.at <= trouble.ended + SAID_S
-            ]
-            broken = any(
-                fault.user == owners.get(name) and 0 <= sample.at - fault.at < RECENT_S
-                for fault in faults
-            )
-            if any(one.began + SAID_S < sample.at < one.ended for one in ails):
-                if not says and not restarted:
-                    now[name] = "calls fail, and `funker ls` says nothing"
-            elif level == "bad" and not (
-                ails or broken or _is_allowed(sample.at - RECENT_S, sample.at, troubles)
-            ):
-                now[name] = f"nothing is wrong, and `funker ls` says: {says}"
-        for name in now.keys() - before.keys():
-            yield Fault(sample.at, "funker-ls", "wrong", f"{name}: {now[name]}")
+        is_disrupted = _is_disrupted(listing, troubles, COSTS)
+        for function in listing.functions:
+            name, controller = function["name"], function["controller"]
+            if controller and not is_disrupted:
+                now["controller"] = f"nothing is wrong, but it says: {controller[0]['says']}"
+            if _has_to_report(name, listing, troubles, calls):
+                kinds = {problem["kind"] for problem in function["troubles"]}
+                if not controller and kinds.isdisjoint({"errors", "start", "crash"}):
+                    now[name] = "calls fail, but it doesn't say so"
+            elif not _has_bad_version(name, listing, troubles):
+                own_errors = [error for error in errors if error.user in users.get(name, ())]
+                own_jobs = [job for job in jobs if job.function == name]
+                for problem in function["troubles"]:
+                    if _is_false_alarm(problem, listing, own_errors, own_jobs, is_disrupted):
+                        now[name] = f"nothing is wrong, but it says: {problem['says']}"
+        for name in sorted(now.keys() - before.keys()):
+            yield Fault(listing.ended, "funker-ls", "wrong", f"{name}: {now[name]}")
         before = now
 
 
-def _is_allowed(began: float, ended: float, troubles: Iterable[Trouble]) -> bool:
-    """Whether a trouble explains an error between these times."""
+def _is_disrupted(listing: Listing, troubles: Iterable[Trouble], kinds: Collection[str]) -> bool:
+    """Whether the listing may still show the effects of a fault of these kinds."""
     return any(
-        began - COSTS[trouble.kind] <= trouble.began <= ended
+        trouble.began <= listing.ended
+        and listing.began <= trouble.began + COSTS[trouble.kind].seconds + REPORT_DELAY_S
         for trouble in troubles
-        if trouble.kind in COSTS
+        if trouble.kind in kinds
     )
+
+
+def _bad_versions(name: str, troubles: Iterable[Trouble]) -> list[Trouble]:
+    return [each for each in troubles if (each.kind, each.target) == (BAD_VERSION, name)]
+
+
+def _has_bad_version(name: str, listing: Listing, troubles: Iterable[Trouble]) -> bool:
+    return any(
+        version.began <= listing.ended and listing.began <= version.ended + REPORT_DELAY_S
+        for version in _bad_versions(name, troubles)
+    )
+
+
+def _has_to_report(
+    name: str, listing: Listing, troubles: Sequence[Trouble], calls: Sequence[Call]
+) -> bool:
+    """Whether the function's current version fails, according to calls that are old enough."""
+    if _is_disrupted(listing, troubles, REPLACES_ROUTER):
+        return False
+    for version in _bad_versions(name, troubles):
+        if listing.ended <= version.ended:
+            first = max(version.began, listing.ended - MIN_WINDOW_S)
+            last = listing.began - REPORT_DELAY_S
+            counted = [call for call in calls if call.function == name and first <= call.at <= last]
+            if sum(call.failed for call in counted) >= MIN_FAILURES:
+                return True
+    return False
+
+
+def _is_false_alarm(
+    problem: Mapping[str, Any],
+    listing: Listing,
+    errors: Iterable[Promise],
+    jobs: Iterable[Job],
+    is_disrupted: bool,
+) -> bool:
+    """Whether nothing supports a problem of a function with these `errors` and `jobs`."""
+    if problem["level"] != "bad":
+        return False
+    failed_jobs = [job for job in jobs if job.state in FAILED_STATES and job.ended <= listing.ended]
+    if problem["kind"] == "jobs":
+        return not failed_jobs
+    if problem["kind"] == "errors":
+        return not any(
+            listing.began - MAX_WINDOW_S <= ended and began <= listing.ended
+            for began, ended in (
+                *((error.at, error.ended) for error in errors),
+                *((job.started, job.ended) for job in failed_jobs),
+            )
+        )
+    return not is_disrupted

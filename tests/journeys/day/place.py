@@ -5,16 +5,18 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 import socket
 import subprocess
 import time
 from collections.abc import Iterator
-from datetime import datetime
+from http.client import HTTPConnection
 from pathlib import Path
 
 import docker
 
 from funker.backends.swarm.engine import connect
+from funker.rpc.errors import FunkerError
 from tests import engine_guard
 from tests.cluster import new_lab
 from tests.command_line import FUNKER, Funker
@@ -24,8 +26,8 @@ from tests.faults.swarm_ground import SwarmGround, share_management
 from tests.journeys.conftest import Home
 from tests.ports import free_port
 
-#: Seconds before and after a fault whose log is shown.
-AROUND_S = 2.0
+#: Seconds for which a client looks for a gateway.
+GATEWAY_TIMEOUT_S = 60.0
 
 
 class Place(Home):
@@ -56,14 +58,25 @@ class Place(Home):
     @property
     def address(self) -> tuple[str, int]:
         """Return the address of a gateway that listens, like a load balancer."""
-        give_up = time.monotonic() + 60
+        give_up = time.monotonic() + GATEWAY_TIMEOUT_S
         while True:
             with contextlib.suppress(OSError):
                 socket.create_connection(self._address, 1).close()
                 return self._address
-            assert time.monotonic() < give_up, "no gateway listens"
-            host, _, port = self.backend.gateway().rpartition(":")
-            self._address = host, int(port or 0)
+            if time.monotonic() > give_up:
+                raise ConnectionRefusedError(f"no gateway listens for {GATEWAY_TIMEOUT_S:g} s")
+            time.sleep(0.2)  # nothing tells when a gateway listens again
+            with contextlib.suppress(FunkerError):  # the agent is down, or the swarm has no leader
+                host, _, port = self.backend.gateway().rpartition(":")
+                self._address = host, int(port or 0)
+
+    def post(self, path: str, body: object, *, token: str, timeout: float) -> tuple[int, str]:
+        """Send JSON to a gateway, and return the response's status and text."""
+        headers = {"Content-Type": "application/json", "Authorization": f"Bearer {token}"}
+        with contextlib.closing(HTTPConnection(*self.address, timeout=timeout)) as connection:
+            connection.request("POST", path, json.dumps(body), headers)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
 
     def clear(self) -> None:
         """Remove all functions."""
@@ -81,23 +94,25 @@ class Place(Home):
             text=True,
         )
 
-    def log(self, at: float) -> Iterator[str]:
-        """Yield what the controller wrote around this time."""
-        for line in self._log(at):
-            with contextlib.suppress(ValueError, KeyError):  # a crash of Python or libzmq
-                told = json.loads(line[line.index("{") :])  # the engine puts a header before it
-                if abs(datetime.fromisoformat(told["time"]).timestamp() - at) < AROUND_S:
-                    yield f"{told['time']} {told['process']}: {told['text']}"
-
-    def _log(self, at: float) -> Iterator[str]:
+    def save_logs(self, directory: Path) -> None:
+        """Copy the logs of the controller, the functions and the engines."""
         if isinstance(self.ground, LocalGround):
-            yield from self.ground.state.agent_log.read_text(errors="replace").splitlines()
+            shutil.copytree(self.ground.state.logs, directory, dirs_exist_ok=True)
             return
+        directory.mkdir(exist_ok=True)
+        for host in os.environ["FUNKER_LAB_NODES"].split():
+            node = Path(host.removeprefix("unix://")).parent
+            shutil.copy(node / "dockerd.log", directory / f"dockerd-{node.name}.log")
         with contextlib.closing(docker.from_env()) as engine:
-            for service in engine.services.list(filters={"name": "funker_"}):
-                since = int(at - AROUND_S)
-                written = b"".join(service.logs(stdout=True, stderr=True, since=since))
-                yield from written.decode(errors="replace").splitlines()
+            (directory / "tasks.json").write_text(json.dumps(engine.api.tasks()))
+        # From each engine, so that a lost node's missing tasks can't block the rest.
+        for host in os.environ["FUNKER_LAB_NODES"].split():
+            with contextlib.closing(docker.DockerClient(base_url=host)) as engine:
+                for container in engine.api.containers(all=True):
+                    name = f"{container['Names'][0].lstrip('/')}.log"
+                    with contextlib.suppress(docker.errors.APIError):  # it has just been removed
+                        log = engine.api.logs(container["Id"], timestamps=True)
+                        (directory / name).write_bytes(log)
 
 
 @contextlib.contextmanager

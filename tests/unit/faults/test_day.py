@@ -2,16 +2,28 @@
 
 from __future__ import annotations
 
+import errno
+import http.client
 import importlib
+import json
 import pkgutil
+import urllib.error
 
 import pytest
 
+from funker.gateway.outcome_to_response import hint_for
+from funker.gateway.tool_calls import tool_result
+from funker.rpc.messages import Error
+from tests.faults.ground import AGENT, JOBS, ROUTER
 from tests.faults.ledger import Started
-from tests.journeys.day import users
-from tests.journeys.day.judge import judge, judge_said
-from tests.journeys.day.ledger import Fault, Promise, Said, Trouble
+from tests.journeys.day import report, symptoms, users
+from tests.journeys.day.growth import SLACK, trends
+from tests.journeys.day.judge import BAD_VERSION, COSTS, judge, judge_jobs, judge_listings
+from tests.journeys.day.ledger import Call, Job, Listing, Promise, Trouble, Usage
+from tests.journeys.day.symptoms import CALLEE_LOST, DISCONNECTED, REPLICA_LOST, TIMEOUT, WRONG
 from tests.journeys.day.user import User
+
+NODE_LOSS = Trouble("node", "node2", 1000.0, 1030.0)
 
 
 def test_each_user_has_a_name_of_its_own() -> None:
@@ -21,43 +33,325 @@ def test_each_user_has_a_name_of_its_own() -> None:
         type("Buyer", (User,), {})
 
 
+# Symptoms
+
+
+@pytest.mark.parametrize(
+    ("error", "symptom"),
+    [
+        (AssertionError("a failing release serves"), WRONG),
+        (KeyError("id"), WRONG),
+        (FileNotFoundError(errno.ENOENT, "no source"), WRONG),
+        (ConnectionResetError(), DISCONNECTED),
+        (http.client.IncompleteRead(b""), DISCONNECTED),
+        (OSError(errno.EHOSTUNREACH, "No route to host"), DISCONNECTED),
+        (urllib.error.URLError(ConnectionRefusedError()), DISCONNECTED),
+        (TimeoutError(), TIMEOUT),
+        (symptoms.Failure("queue_full", "", 0.0), "queue_full"),
+    ],
+)
+def test_the_symptom_of_an_exception(error, symptom) -> None:
+    assert symptoms.of_exception(error) == symptom
+
+
+def refusal(code, message=""):
+    return json.dumps({"error": code, "message": message})
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "symptom"),
+    [
+        (200, refusal("replica_lost"), WRONG),
+        (502, refusal("replica_lost"), REPLICA_LOST),
+        (502, f"<p>{hint_for(Error(code='replica_lost', message=''), 'shop')}</p>", REPLICA_LOST),
+        (500, refusal("function_error", "KeyError: 'soup'"), "function_error"),
+        (500, refusal("function_error", "ReplicaLost: the replica is gone"), CALLEE_LOST),
+        (503, refusal("router_unavailable", "the gateway is shutting down"), DISCONNECTED),
+        (503, refusal("router_unavailable", "no router answers"), "router_unavailable"),
+        (502, "Bad Gateway", "HTTP 502"),
+        (500, "[]", "HTTP 500"),
+    ],
+)
+def test_the_symptom_of_an_unexpected_response(status, body, symptom) -> None:
+    assert symptoms.of_response(status, body) == symptom
+
+
+@pytest.mark.parametrize(
+    ("exit_code", "output", "symptom"),
+    [
+        (0, "", WRONG),
+        (125, "warning: slow\nerror: replica_lost: the replica is gone", REPLICA_LOST),
+        (125, "error: router_unavailable: no answer", "router_unavailable"),
+        (125, "error: the swarm has no leader", symptoms.UNAVAILABLE),
+        (1, "error: till: can't be loaded", "exit 1"),
+    ],
+)
+def test_the_symptom_of_an_unexpected_exit_code(exit_code, output, symptom) -> None:
+    assert symptoms.of_command(exit_code, output) == symptom
+
+
+@pytest.mark.parametrize(
+    ("code", "message", "symptom"),
+    [
+        ("replica_lost", "the replica is gone", REPLICA_LOST),
+        ("function_error", "KeyError: 'replica'", "tool error"),
+    ],
+)
+def test_the_symptom_of_a_failed_tool(code, message, symptom) -> None:
+    result = json.dumps(tool_result(Error(code=code, message=message)))
+    assert symptoms.of_tool_error(result) == symptom
+
+
+# Promises
+
+
+def runs(*keys, node=""):
+    return [Started(key=key, run=str(number), at=3.0, node=node) for number, key in enumerate(keys)]
+
+
+def kinds(faults):
+    return [fault.kind for fault in faults]
+
+
+def failed(symptom, at, ended, **fields):
+    return Promise("ann", "key", at, ended=ended, error="failed", symptom=symptom, **fields)
+
+
 def test_each_promise_has_to_be_kept_once() -> None:
     promises = [
         Promise("ann", "kept", 1.0, ended=2.0),
         Promise("ann", "lost", 1.0, ended=2.0),
         Promise("ann", "twice", 1.0, ended=2.0),
         Promise("ann", "retried", 1.0, ended=2.0, idempotent=True),
-        Promise("bob", "cut", 1.0, runs=None, ended=50.0, error="closed"),
-        Promise("bob", "excused", 61.0, runs=None, ended=70.0, error="closed"),
+        Promise("ann", "not accepted", 1.0, ended=2.0, optional=True),
     ]
-    keys = ("kept", "twice", "twice", "retried", "retried", "stray-1")
-    runs = [Started(key=key, run=str(number), at=3.0) for number, key in enumerate(keys)]
-    faults = judge(promises, runs, [Trouble("gateway", "", 60.0), Trouble("router", "", 40.0)])
+    faults = judge(promises, runs("kept", "twice", "twice", "retried", "retried", "stray-1"), [])
     assert [(fault.user, fault.kind) for fault in faults] == [
         ("ann", "lost"),
         ("ann", "doubled"),
-        ("bob", "cut off"),
         ("stray", "doubled"),
     ]
 
 
-def test_funker_ls_has_to_tell_the_truth() -> None:
-    fine, bad = ("", ""), ("bad", "Every call fails")
-    ails = Trouble("ails", "menu", 100.0, 200.0)
-    said = [
-        Said(at, {"menu": menu, "till": till, "films": bad})
-        for at, menu, till in (
-            (110.0, fine, fine),
-            (165.0, fine, fine),
-            (170.0, bad, bad),
-            (250.0, bad, fine),
-            (270.0, bad, fine),
-        )
+@pytest.mark.parametrize("kind", [*COSTS, BAD_VERSION])
+def test_no_trouble_excuses_a_wrong_result_or_a_second_run(kind) -> None:
+    troubles = [Trouble(kind, "node2", 1000.0, 1030.0)]
+    faults = judge([failed(WRONG, 999.0, 1001.0)], runs("key", "key", node="node2"), troubles)
+    assert kinds(faults) == ["doubled", "wrong"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "symptom", "at", "ended", "is_excused"),
+    [
+        ("gateway", DISCONNECTED, 900.0, 1000.1, True),
+        ("gateway", DISCONNECTED, 1009.0, 1009.1, True),
+        ("gateway", DISCONNECTED, 1011.0, 1011.1, False),
+        ("gateway", DISCONNECTED, 900.0, 999.0, False),
+        ("gateway", TIMEOUT, 999.0, 1089.0, False),
+        ("gateway", REPLICA_LOST, 999.0, 1001.0, False),
+        ("gateway", symptoms.UNAVAILABLE, 999.0, 1001.0, False),
+        ("agent", symptoms.UNAVAILABLE, 999.0, 1001.0, True),
+        ("router", DISCONNECTED, 999.0, 1001.0, False),
+        ("router", "router_unavailable", 999.0, 1001.0, False),
+        ("drain", DISCONNECTED, 1044.0, 1044.1, True),
+        ("drain", REPLICA_LOST, 999.0, 1001.0, False),
+        ("node", DISCONNECTED, 1099.0, 1099.1, True),
+        ("node", REPLICA_LOST, 999.0, 1020.0, True),
+        ("node", REPLICA_LOST, 1040.0, 1050.0, False),
+        ("node", CALLEE_LOST, 999.0, 1020.0, True),
+        ("node", TIMEOUT, 999.0, 1089.0, True),
+        ("node", TIMEOUT, 1040.0, 1130.0, False),
+        ("node", "function_error", 999.0, 1001.0, False),
+        ("node", "deadline_exceeded", 999.0, 1060.0, False),
+        (BAD_VERSION, DISCONNECTED, 999.0, 1001.0, False),
+    ],
+)
+def test_a_fault_excuses_only_its_own_symptoms_at_its_own_time(
+    kind, symptom, at, ended, is_excused
+) -> None:
+    faults = judge([failed(symptom, at, ended)], [], [Trouble(kind, "node2", 1000.0, 1030.0)])
+    assert kinds(faults) == ([] if is_excused else ["failed"])
+
+
+def test_a_fault_during_an_earlier_request_of_the_promise_is_no_excuse() -> None:
+    promise = failed(DISCONNECTED, 990.0, 1060.0, since=1059.0)
+    assert kinds(judge([promise], [], [Trouble("gateway", "", 1000.0)])) == ["failed"]
+
+
+@pytest.mark.parametrize(("node", "expected"), [("node2", []), ("node3", ["failed"])])
+def test_a_lost_node_excuses_only_calls_that_ran_there(node, expected) -> None:
+    promise = failed(REPLICA_LOST, 999.0, 1020.0)
+    assert kinds(judge([promise], runs("key", node=node), [NODE_LOSS])) == expected
+
+
+# Jobs
+
+
+def lost_job(id="a", **fields):
+    return Job(id, "packer", "lost", started=999.0, ended=1020.0, **fields)
+
+
+@pytest.mark.parametrize(
+    ("ran", "jobs", "expected"),
+    [
+        (1, [lost_job("b")], []),
+        (0, [lost_job("a"), lost_job("b")], []),
+        (0, [lost_job("b")], ["lost"]),
+        (1, [lost_job("other", input='{"key": "event"}')], ["lost"]),
+        (1, [Job("b", "packer", "done")], ["lost"]),
+        (1, [Job("b", "packer", "waiting")], ["lost"]),
+    ],
+)
+def test_each_job_of_an_event_runs_or_is_listed_as_lost(ran, jobs, expected) -> None:
+    event = Promise("ann", "event", 999.0, runs=2, jobs=["a", "b"], ended=999.5)
+    assert kinds(judge([event], runs(*["event"] * ran), [NODE_LOSS], jobs)) == expected
+
+
+@pytest.mark.parametrize(
+    ("fields", "job", "expected"),
+    [
+        ({}, lost_job(input='{"key": "letter.1"}'), []),
+        ({}, lost_job(input='{"key": "letter.12"}'), ["lost"]),
+        ({"due": 960.0}, lost_job(source="schedule:tick@960"), []),
+        ({"due": 960.0}, lost_job(source="schedule:tick@1020"), ["lost"]),
+        ({"runs": 2, "jobs": ["a"]}, lost_job(has_callback=True), []),
+        ({"jobs": ["a"]}, lost_job("b", source="callback:a:1"), []),
+    ],
+)
+def test_a_lost_job_accounts_only_for_its_own_promise(fields, job, expected) -> None:
+    promise = Promise("ann", "letter.1", 999.0, ended=999.5, **fields)
+    assert kinds(judge([promise], [], [NODE_LOSS], [job])) == expected
+
+
+def test_a_job_may_only_fail_by_being_lost_with_a_node() -> None:
+    jobs = [
+        lost_job("with the node"),
+        Job("later", "packer", "lost", started=1200.0, ended=1220.0),
+        Job("dead", "packer", "dead", started=999.0, ended=1020.0),
+        Job("done", "packer", "done", started=1.0, ended=2.0),
     ]
-    broken = [Fault(90.0, "ann", "cut off", "closed")]
-    faults = judge_said(said, [ails], broken, {"films": "ann", "till": "bob"})
-    assert [(fault.at, fault.says.partition(":")[0]) for fault in faults] == [
-        (165.0, "menu"),
-        (170.0, "till"),
-        (270.0, "menu"),
+    assert [fault.says.split()[2] for fault in judge_jobs(jobs, [NODE_LOSS])] == ["later", "dead"]
+
+
+# `funker ls`
+
+BAD_MENU = Trouble(BAD_VERSION, "menu", 100.0, 300.0)
+FAILED_CALLS = [Call("menu", at, failed=True) for at in (101.0, 102.0, 103.0)]
+
+
+def listing(began, *problems, controller=(), seconds=1.0):
+    menu = {
+        "name": "menu",
+        "troubles": [{"level": level, "kind": kind, "says": kind} for level, kind in problems],
+        "controller": [{"says": says} for says in controller],
+    }
+    return Listing(began, began + seconds, [menu])
+
+
+def complaints(*listings, troubles=(), calls=(), promises=(), jobs=()):
+    records = {"troubles": troubles, "calls": calls, "promises": promises, "jobs": jobs}
+    return [fault.says for fault in judge_listings(listings, users={"menu": {"ann"}}, **records)]
+
+
+@pytest.mark.parametrize(
+    ("seen", "calls", "is_fault"),
+    [
+        (listing(170.0), FAILED_CALLS, True),
+        (listing(170.0, ("note", "asleep")), FAILED_CALLS, True),
+        (listing(170.0, ("note", "errors")), FAILED_CALLS, False),
+        (listing(170.0, ("bad", "errors")), FAILED_CALLS, False),
+        (listing(170.0), FAILED_CALLS[:2], False),
+        (listing(170.0), [Call("menu", 101.0, failed=False)] * 3, False),
+        (listing(150.0, seconds=30.0), FAILED_CALLS, False),  # it may have asked at once
+        (listing(290.0, seconds=30.0), FAILED_CALLS, False),  # or only after the rollback
+    ],
+)
+def test_ls_has_to_report_the_failures_in_the_ledger(seen, calls, is_fault) -> None:
+    expected = ["menu: calls fail, but it doesn't say so"] if is_fault else []
+    assert complaints(seen, troubles=[BAD_MENU], calls=calls) == expected
+
+
+def test_ls_may_report_a_silent_controller_only_after_a_fault() -> None:
+    seen = listing(170.0, controller=["no router"])
+    assert complaints(seen, troubles=[BAD_MENU], calls=FAILED_CALLS) == [
+        "controller: nothing is wrong, but it says: no router"
     ]
+    troubles = [BAD_MENU, Trouble("jobs", "", 165.0)]
+    assert complaints(seen, troubles=troubles, calls=FAILED_CALLS) == []
+
+
+@pytest.mark.parametrize(
+    ("at", "kind", "records", "is_fault"),
+    [
+        (350.0, "errors", {"troubles": [BAD_MENU]}, False),
+        (370.0, "errors", {"troubles": [BAD_MENU]}, True),
+        (1050.0, "errors", {"troubles": [NODE_LOSS]}, True),
+        (1300.0, "errors", {"promises": [failed(REPLICA_LOST, 999.0, 1020.0)]}, False),
+        (1500.0, "errors", {"promises": [failed(REPLICA_LOST, 999.0, 1020.0)]}, True),
+        (1050.0, "start", {"troubles": [NODE_LOSS]}, False),
+        (1200.0, "start", {"troubles": [NODE_LOSS]}, True),
+        (1050.0, "jobs", {"troubles": [NODE_LOSS], "jobs": [lost_job()]}, True),
+        (9000.0, "jobs", {"jobs": [Job("a", "menu", "lost", ended=1020.0)]}, False),
+    ],
+)
+def test_an_alarm_of_ls_needs_a_cause_in_the_ledger(at, kind, records, is_fault) -> None:
+    expected = [f"menu: nothing is wrong, but it says: {kind}"] if is_fault else []
+    assert complaints(listing(at, ("bad", kind)), **records) == expected
+
+
+def test_a_lasting_false_alarm_is_one_fault() -> None:
+    alarm = ("bad", "errors")
+    seen = [listing(10.0, alarm), listing(20.0, alarm), listing(30.0), listing(40.0, alarm)]
+    assert len(complaints(*seen)) == 2
+
+
+# Leaks
+
+
+def life(module, resource, amount, replicas=lambda _: 0, pid=lambda _: 1):
+    """Return a sample for every 10 s of 20 minutes. The functions get the seconds."""
+    nothing = dict.fromkeys(SLACK, 0.0)
+    return [
+        Usage(at, module, pid(at), replicas(at), {**nothing, resource: amount(at)})
+        for at in range(0, 1200, 10)
+    ]
+
+
+def rising(at):
+    return at // 60
+
+
+@pytest.mark.parametrize(
+    ("samples", "is_leak"),
+    [
+        pytest.param(life(ROUTER, "descriptors", rising), True, id="one a minute"),
+        pytest.param(life(ROUTER, "descriptors", rising, rising), False, id="one a replica"),
+        pytest.param(life(AGENT, "descriptors", lambda at: 3 * rising(at), rising), False),
+        pytest.param(life(AGENT, "descriptors", lambda at: 4 * rising(at), rising), True),
+        pytest.param(
+            life(ROUTER, "descriptors", lambda _: 50, lambda at: 20 - rising(at)),
+            True,
+            id="kept after the replicas have left",
+        ),
+        pytest.param(
+            life(ROUTER, "descriptors", lambda at: at % 300 / 10, pid=lambda at: at // 300),
+            True,
+            id="freed by each restart",
+        ),
+        pytest.param(life(JOBS, "rss", rising), True, id="a megabyte a minute"),
+        pytest.param(life(JOBS, "rss", lambda at: min(at, 400) / 20), False, id="a cache fills"),
+        pytest.param(life(JOBS, "rss", lambda at: 9 * (at > 900)), False, id="a single step"),
+        pytest.param(
+            life(ROUTER, "descriptors", lambda at: rising(at) * bool(at % 30)),
+            False,
+            id="more requests, which all end",
+        ),
+    ],
+)
+def test_a_leak_is_steady_growth_that_replicas_do_not_explain(samples, is_leak) -> None:
+    assert any(trend.is_leak for trend in trends(samples)) == is_leak
+
+
+def test_the_report_names_processes_that_ended_before_a_memory_leak_could_show() -> None:
+    killed = life(JOBS, "rss", rising, pid=lambda at: at // 300)
+    assert report.unmeasured([*killed, *life(ROUTER, "rss", rising)]).endswith(f": {JOBS}")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import time
 
+from tests.journeys.day.judge import BAD_VERSION
 from tests.journeys.day.user import User
 
 #: Seconds until the previous version has to be back: three crashes, and the rollback.
@@ -35,7 +37,7 @@ class Crasher(User):
             self.deploy("kiosk", STABLE.format(answer=answer), *options)
         if release.error:
             return
-        with self.trouble("crash loop", "kiosk"), self.promise(runs=None):
+        with self.trouble(BAD_VERSION, "kiosk"), self.promise(runs=None):
             self.deploy("kiosk", CRASHING, *options)
             give_up_at = time.monotonic() + ROLLBACK_S
             while "crash loop" not in (note := self._rollback_note()):
@@ -48,6 +50,6 @@ class Crasher(User):
 
     def _rollback_note(self) -> str:
         """Return what `funker ls` says about an automatic rollback, or nothing."""
-        functions = self.day.place.funker.ok("ls", "-o", "json").json
+        functions = json.loads(self.run("ls", "-o", "json"))
         (troubles,) = (each["troubles"] for each in functions if each["name"] == "kiosk")
         return "".join(each["says"] for each in troubles if each["kind"] == "rollback")

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import signal
+import time
 
-from tests.journeys.day.judge import SAID_S
+from funker.function_names import canary_of
+from tests.journeys.day import symptoms
+from tests.journeys.day.judge import BAD_VERSION, REPORT_DELAY_S
 from tests.journeys.day.user import User
 
 QUICK = ("--isolation", "process")
@@ -30,8 +34,7 @@ class Developer(User):
             return
         with self.promise(runs=None):
             source = self.source("till", "raise SystemError('no database')")
-            done = self.day.place.funker("deploy", source, *QUICK)
-            assert done.code == 1, f"a failing release: {done}"
+            self.run("deploy", source, *QUICK, exit_code=1)
             assert self.call("till") == str(self._release), "a failing release serves"
 
 
@@ -42,7 +45,8 @@ class Customer(User):
 
     def turn(self) -> None:
         with self.promise(runs=None):
-            self.call("till")
+            answer = self.call("till")
+            assert answer.isdecimal(), answer
 
 
 class Regretter(User):
@@ -58,10 +62,14 @@ class Regretter(User):
             self.deploy("menu", "def handle(): raise KeyError('soup')", *QUICK)
         if release.error:
             return
-        with self.trouble("ails", "menu"), self.promise(runs=None):
-            for _ in range(int(SAID_S) + 15):  # `funker ls` is asked meanwhile
-                self.ask("/function/menu", {}, status=500)
+        with self.trouble(BAD_VERSION, "menu") as bad_version:
+            # The watcher runs `funker ls` at least twice while it has to report the failures.
+            while time.time() < bad_version.began + REPORT_DELAY_S + 30:
+                with self.promise(runs=None):
+                    self.ask("/function/menu", {}, statuses=(500,))
                 self.pause(1)
+                if self.day.interrupted.is_set():
+                    return
         with self.promise(runs=None):
             self.run("rollback", "menu")
             for _ in range(25):
@@ -82,12 +90,17 @@ class Careful(User):
         fails = self._turns % 2 == 0
         code = f"def handle(): return {'1 / 0' if fails else repr(f'v{self._turns}')}"
         source = self.source("tax", code)
-        with self.promise(runs=None):
+        trouble = self.trouble(BAD_VERSION, canary_of("tax")) if fails else contextlib.nullcontext()
+        with trouble, self.promise(runs=None) as release:
             with self.day.place.start("deploy", source, *QUICK, "--canary", "50%") as deploy:
                 while deploy.poll() is None:
-                    self.day.place.ask("/function/tax", "{}", token=self.day.place.token)
+                    with self.promise(runs=None):
+                        self.ask("/function/tax", {}, statuses=(200, 500) if fails else (200,))
                     self.pause(0.2)
-                assert deploy.returncode == int(fails), deploy.communicate()[0]
+                output = deploy.communicate()[0]
+            if deploy.returncode != int(fails):
+                symptom = symptoms.of_command(deploy.returncode, output)
+                raise symptoms.Failure(symptom, output, release.at)
             answer = self.call("tax")
             assert (answer == f"v{self._turns}") != fails, answer
 
@@ -100,6 +113,7 @@ class Reviewer(User):
     def arrive(self) -> None:
         self._branches: set[str] = set()
         self._turns = 0
+        self._has_failed = False
         source = self.source("site", "import os\ndef handle(): return os.environ['BRANCH']")
         (source / "funker.yaml").write_text(PREVIEWS)
 
@@ -108,17 +122,24 @@ class Reviewer(User):
         branch = ("red", "green", "blue")[self._turns % 3]
         words = ("--environment", f"preview/{branch}")
         options = {"cwd": self.day.place.sources / "site"}
-        with self.promise(runs=None):
+        with self.promise(runs=None) as change:
+            if self._has_failed:  # the failed command may have had its effect
+                self._branches = self._listed()
             if branch in self._branches:
                 self.run("rm", "-y", *words, **options)
                 self._branches.remove(branch)
             else:
                 self.run("deploy", *words, **options)
                 self._branches.add(branch)
-            there = {name for name in self.run("ls", "-q").split() if name.startswith("site-")}
-            assert there == {f"site-{branch}" for branch in self._branches}, there
+            listed = self._listed()
+            assert listed == self._branches, f"previews of {listed}, not of {self._branches}"
             for branch in self._branches:
                 assert self.call(f"site-{branch}") == branch
+        self._has_failed = bool(change.error)
+
+    def _listed(self) -> set[str]:
+        names = self.run("ls", "-q").split()
+        return {name.removeprefix("site-") for name in names if name.startswith("site-")}
 
 
 PREVIEWS = """
@@ -147,7 +168,9 @@ class Commuter(User):
                     if "0 of 1" in line:
                         deploy.send_signal(signal.SIGHUP)
             self.pause(8)
-            if self.call("train") == new:
+            answer = self.call("train")
+            assert answer in (old, new), answer
+            if answer == new:
                 self.run("deploy", source, *self.day.place.noted, *QUICK)
                 self.run("rollback", "train")
                 assert self.call("train") == old

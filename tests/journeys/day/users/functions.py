@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 
+from tests.journeys.day import symptoms
 from tests.journeys.day.user import User
 
 #: `order` calls `price`. For members, `price` asks `order` for the last order.
@@ -59,5 +60,9 @@ class Model(User):
         for seconds in (0, 0, 65 if self.day.seconds >= 600 else 6):
             with self.promise() as promise:
                 params = {"name": "research", "arguments": {"key": promise.key, "seconds": seconds}}
-                told = self.ask("/mcp", {"id": 1, "method": "tools/call", "params": params})
-                assert '"isError": false' in told, told
+                request = {"id": 1, "method": "tools/call", "params": params}
+                response = self.ask("/mcp", request, timeout=120)
+                if '"isError": true' in response:
+                    raise symptoms.Failure(symptoms.of_tool_error(response), response, promise.at)
+                assert '"isError": false' in response, response
+                assert '"text": "ok"' in response, response

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 import time
-from typing import Any
 
-from tests.journeys.day.ledger import Trouble
+from tests.journeys.day.judge import BAD_VERSION
+from tests.journeys.day.ledger import Call, Trouble
 from tests.journeys.day.user import User
 
 NOTE = """
@@ -23,19 +23,22 @@ class Newsletter(User):
 
     every = 240.0
     jobs = 500
+    #: Seconds that the function may run. The client waits longer.
+    timeout = 120
 
     def arrive(self) -> None:
         self.deploy("letter", NOTE, "--isolation", "process")
-        self.deploy("newsletter", SUBMIT, "--isolation", "process", "--timeout", "2m")
+        self.deploy("newsletter", SUBMIT, "--isolation", "process", f"--timeout={self.timeout}s")
 
     def turn(self) -> None:
         key, due = f"{self.name}-{time.time():.0f}", time.time() + 30
         for _ in range(5):  # until it is sure that all jobs were accepted
             with self.promise(runs=None) as asked:
-                self.call("newsletter", key=key, due=due, jobs=self.jobs)
+                order = {"key": key, "due": due, "jobs": self.jobs}
+                self.ask("/function/newsletter", order, timeout=self.timeout + 60)
                 break
         for number in range(self.jobs):
-            self.accept(f"{key}.{number}", due=due, ended=asked.ended)
+            self.accept(f"{key}.{number}", due=due, ended=asked.ended, optional=bool(asked.error))
 
 
 SUBMIT = """
@@ -54,31 +57,57 @@ def handle(key, due, jobs):
 
 
 class Accountant(User):
-    """Submits jobs that fail for some seconds, and fetches the results later."""
+    """Submits jobs whose first attempt fails, and fetches the results later."""
 
     every = 15.0
 
     def arrive(self) -> None:
         self._jobs: list[tuple[str, str]] = []
-        code = NOTE.replace("return", "assert time.time() > others['open']\n    return")
-        self.deploy("invoice", "import time" + code, "--isolation", "process")
+        self.deploy("invoice", INVOICE, "--isolation", "process")
+        self.day.troubles.append(Trouble(BAD_VERSION, "invoice", time.time()))
 
     def turn(self) -> None:
-        if not self._jobs:  # the first job is about to fail
-            self.day.troubles.append(Trouble("ails", "invoice", time.time()))
-        with self.promise(idempotent=True) as promise:
-            words = (f"key={promise.key}", f"open={time.time() + 4}", "--retries", "9")
-            self._jobs.append((self.run("submit", "invoice", *words), promise.key))
+        with self.promise(runs=2, idempotent=True) as promise:
+            job = self.run("submit", "invoice", f"key={promise.key}", "--retries", "9")
+            promise.jobs.append(job)
+            self._jobs.append((job, promise.key))
         if len(self._jobs) > 3:
             self._fetch(*self._jobs.pop(0))
 
     def leave(self) -> None:
         for job in self._jobs:
             self._fetch(*job)
+        attempted: set[str] = set()
+        for run in self.day.place.ground.ledger().started:
+            if run.key.startswith(f"{self.name}-"):
+                self.day.calls.append(Call("invoice", run.at, failed=run.key not in attempted))
+                attempted.add(run.key)
 
     def _fetch(self, job: str, key: str) -> None:
         with self.promise(runs=None):
             assert self.run("jobs", "result", job) == key
+
+
+INVOICE = """
+import os
+from notes import begin
+
+# Opened while the module loads, because a call may have no permission to open the file.
+RUNS = os.open(os.environ["LEDGER"] + "/runs.jsonl", os.O_RDONLY)
+
+def handle(key):
+    is_retry = f'"{key}"'.encode() in os.pread(RUNS, os.fstat(RUNS).st_size, 0)
+    begin(key)
+    assert is_retry, "the first attempt fails"
+    return key
+"""
+SHIPPED = """
+from notes import begin
+
+def handle(state, value=None, **others):
+    if state == "done":
+        begin(value[0])
+"""
 
 
 class Shipper(User):
@@ -86,12 +115,12 @@ class Shipper(User):
 
     def arrive(self) -> None:
         self.deploy("ship", NOTE.replace("return key", "return [key]"), "--isolation", "process")
-        shipped = NOTE.replace('key=""', "value").replace("key", "value[0]")
-        self.deploy("shipped", shipped, "--isolation", "process")
+        self.deploy("shipped", SHIPPED, "--isolation", "process")
 
     def turn(self) -> None:
         with self.promise(runs=2) as promise:
-            self.run("submit", "ship", f"key={promise.key}", "--callback", "shipped")
+            job = self.run("submit", "ship", f"key={promise.key}", "--callback", "shipped")
+            promise.jobs.append(job)
 
 
 class Clock(User):
@@ -133,8 +162,10 @@ class Publisher(User):
 
     def turn(self) -> None:
         with self.promise(runs=2) as promise:
-            told: Any = json.loads(self.ask("/events/parcel.new", {"key": promise.key}, status=202))
-            assert {*told[0]["jobs"]} == {"packer", "greeter"}, told
+            response = self.ask("/events/parcel.new", {"key": promise.key}, statuses=(202,))
+            (event,) = json.loads(response)
+            promise.jobs += event["jobs"].values()
+            assert {*event["jobs"]} == {"packer", "greeter"}, event
 
 
 class Approver(User):
@@ -149,7 +180,8 @@ class Approver(User):
     def turn(self) -> None:
         with self.promise() as promise:
             key = promise.key
-            self.run("submit", "purchase", f"key={key}", "--idempotency-key", key, "--share", "me")
+            words = (f"key={key}", "--idempotency-key", key, "--share", "me")
+            promise.jobs.append(self.run("submit", "purchase", *words))
             self._orders.append(key)
         if len(self._orders) > 10:
             self._approve(self._orders.pop(0))

@@ -30,18 +30,19 @@ class Treasurer(User):
             old = self._new_token()
             with self.promise(idempotent=True) as payout:
                 submit = {"function": "payout", "value": {"key": payout.key}, "idempotent": True}
-                status, answer = self._ask(old, do="submit", **submit)
-                assert status == 200, answer
+                job = json.loads(self._ask(old, do="submit", **submit))["id"]
+                payout.jobs.append(job)
             if payout.error:
                 return
-            job = json.loads(answer)["id"]
+            payout.optional = True  # until the approval is accepted
             try:
                 new = self._new_token()
             finally:
                 self.run("jobs", "answer", job, "approved")
-            assert self._ask(old, do="status", id=job)[0] == 403
+                payout.optional = False
+            self._ask(old, status=403, do="status", id=job)
             assert self.run("jobs", "result", job) == payout.key
-            assert self._ask(new, do="status", id=job)[0] == 200
+            self._ask(new, do="status", id=job)
 
     def leave(self) -> None:
         self.day.place.funker("keys", "rm", "treasurer")
@@ -50,6 +51,5 @@ class Treasurer(User):
         words = ("--replace", "--call", "payout,funker.jobs", "--json")
         return str(json.loads(self.run("keys", "create", "treasurer", *words))["token"])
 
-    def _ask(self, token: str, **fields: object) -> tuple[int, str]:
-        body = json.dumps(fields)
-        return self.day.place.ask("/function/funker.jobs", body, "application/json", token=token)
+    def _ask(self, token: str, status: int = 200, **fields: object) -> str:
+        return self.ask("/function/funker.jobs", fields, statuses=(status,), token=token)

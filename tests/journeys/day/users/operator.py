@@ -26,12 +26,12 @@ class Killer(User):
 
     every = 50.0
     backends = ("local",)
+    injects_faults = True
 
     def arrive(self) -> None:
         self._turns = 0
 
     def turn(self) -> None:
-        self.pause(25)
         module = (ROUTER, JOBS, RECONCILER, GATEWAY, AGENT)[self._turns % 5]
         self._turns += 1
         # On a busy machine, the search takes longer than the trouble may cost.
@@ -50,6 +50,7 @@ class Weather(User):
     """
 
     backends = ("swarm",)
+    injects_faults = True
 
     @property
     def every(self) -> float:  # type: ignore[override]

@@ -34,8 +34,7 @@ class PasswordChanger(User):
         self._turns += 1
         password = f"password-{self._turns}"
         with self.promise() as promise:
-            mistyped = self.day.place.funker(*replace, stdin=b"typo")
-            assert mistyped.code == 1, mistyped
+            self.run(*replace, stdin=b"typo", exit_code=1)
             assert "password-" in self.call("vault", key=promise.key)
         with self.promise() as promise:
             self.run(*replace, stdin=password.encode())

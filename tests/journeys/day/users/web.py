@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import random
-import socket
 import time
+from collections.abc import Iterator
+from http.client import HTTPResponse
 
-from tests.journeys.day.user import User
+from tests.journeys.day.user import User, unexpected
 from tests.journeys.hosting import CATALOGUE
-from tests.journeys.website import PATIENCE
+from tests.journeys.website import PATIENCE, Website
 
 PHOTOS = random.Random(2).randbytes(1 << 20) * 100
 PHOTOS_SUM = hashlib.sha256(PHOTOS).hexdigest()
@@ -41,13 +43,12 @@ class Notebook(User):
         self._site = self.app("notebook", "--timeout", "10s")
 
     def turn(self) -> None:
-        site = self.at(self._site)
-        with self.promise(runs=None), site.chat() as kernel:
+        with self.promise(runs=None), self.at(self._site).chat() as kernel:
             for _ in range(3):
                 kernel.send("cell")
                 assert kernel.recv(PATIENCE) == "cell"
-                answer = site.ask("GET", "/catalogue.bin")
-                assert (answer.status, answer.body == CATALOGUE) == (200, True)
+                answer = self.visit(self._site, "GET", "/catalogue.bin")
+                assert answer.body == CATALOGUE, "the download has other bytes"
                 self.pause(5)
 
 
@@ -61,8 +62,8 @@ class Photographer(User):
 
     def turn(self) -> None:
         with self.promise(runs=None):
-            answer = self.at(self._site).ask("PUT", "/upload", PHOTOS)
-            assert (answer.status, answer.body.decode()) == (200, PHOTOS_SUM)
+            answer = self.visit(self._site, "PUT", "/upload", PHOTOS)
+            assert answer.body.decode() == PHOTOS_SUM, "the upload has other bytes"
 
 
 class SlowLine(User):
@@ -72,15 +73,14 @@ class SlowLine(User):
         self._site = self.app("films", "--max-stream", "15s")
 
     def turn(self) -> None:
-        seconds, received = 40, 0
-        with self.promise(runs=None), self.at(self._site).socket() as line:
-            # A small buffer, or the kernel would take most of the file at once.
-            line.sendall(f"GET /catalogue.bin HTTP/1.1\r\nHost: {self._site.host}\r\n\r\n".encode())
+        per_second, received = len(CATALOGUE) // 40, 0
+        with self.promise(runs=None), _stream(self.at(self._site), "/catalogue.bin") as download:
             while received < len(CATALOGUE):
-                part = line.recv(len(CATALOGUE) // (10 * seconds))
-                assert part, f"the download ended after {received} of {len(CATALOGUE)} bytes"
+                if not (part := download.read1(per_second // 10)):
+                    raise ConnectionError(f"the download ended after {received} bytes")
+                assert CATALOGUE.startswith(part, received), f"other bytes after {received}"
                 received += len(part)
-                time.sleep(0.1 * len(part) / (len(CATALOGUE) // (10 * seconds)))
+                time.sleep(len(part) / per_second)
 
 
 class Reader(User):
@@ -90,20 +90,18 @@ class Reader(User):
         self._site = self.app("news", "--max", "1")
 
     def turn(self) -> None:
-        site = self.at(self._site)
-        with self.promise(runs=None) as promise, site.socket() as line:
-            line.sendall(f"GET /events HTTP/1.1\r\nHost: {site.host}\r\n\r\n".encode())
-            self._read_until(line, b"welcome")
+        with self.promise(runs=None) as promise, _stream(self.at(self._site), "/events") as news:
+            self._read_until(news, b"welcome")
             for pause in (1, 35):
                 self.pause(pause)
-                assert site.ask("POST", "/events", promise.key.encode()).status == 200
-                self._read_until(line, promise.key.encode())
+                self.visit(self._site, "POST", "/events", promise.key.encode())
+                self._read_until(news, promise.key.encode())
 
-    def _read_until(self, line: socket.socket, text: bytes) -> None:
+    def _read_until(self, news: HTTPResponse, text: bytes) -> None:
         read = b""
         while text not in read:
-            part = line.recv(9999)
-            assert part, f"the news ended instead of {text!r}"
+            if not (part := news.read1(9999)):
+                raise ConnectionError(f"the news ended instead of {text!r}")
             read += part
 
 
@@ -116,9 +114,11 @@ class LateVisitor(User):
         self._site = self.app("museum", "--min", "0", "--idle", "5s", "-e", "RELEASE=1")
 
     def turn(self) -> None:
-        with self.promise(runs=None):
+        with self.promise(runs=None) as promise:
             while (page := self.at(self._site).ask("GET", "/", Accept="text/html")).status != 200:
-                assert page.body.endswith(b"<script>location.reload()</script>"), page.body[-300:]
+                if not page.body.endswith(b"<script>location.reload()</script>"):
+                    raise unexpected(page.status, page.body, promise.at)
+            assert page.body == b"release 1", page.body[-300:]
 
 
 class Colleague(User):
@@ -133,14 +133,28 @@ class Colleague(User):
         self.day.place.funker("keys", "rm", "colleague")  # of a turn that has failed
         with self.promise(runs=None):
             code = self.run("invite", "colleague", "--call", "intranet").partition("#")[2]
-            door = self.at(self._site).ask("GET", "/.funker/sign-in", Funker_Sign_In=code)
+            sign_in = (self._site, "GET", "/.funker/sign-in")
+            door = self.visit(*sign_in, statuses=(204,), Funker_Sign_In=code)
             cookie = door.headers["set-cookie"].partition(";")[0]
             for _ in range(8):
-                answer = self.at(self._site).ask(
-                    "GET", "/catalogue.bin", Cookie=cookie, Range="bytes=0-9"
+                headers = {"Cookie": cookie, "Range": "bytes=0-9"}
+                answer = self.visit(
+                    self._site, "GET", "/catalogue.bin", statuses=(200, 206), **headers
                 )
-                assert answer.status in (200, 206), answer
+                assert answer.body[:10] == CATALOGUE[:10], "the download has other bytes"
                 self.pause(4)
             self.run("keys", "rm", "colleague")
             self.pause(4)
-            assert self.at(self._site).ask("GET", "/", Cookie=cookie).status == 401
+            self.visit(self._site, "GET", "/", statuses=(401,), Cookie=cookie)
+
+
+@contextlib.contextmanager
+def _stream(site: Website, path: str) -> Iterator[HTTPResponse]:
+    """Yield a successful response whose body is still to be read."""
+    began = time.time()
+    with contextlib.closing(site.connection()) as connection:
+        connection.request("GET", path, headers={"Host": site.host})
+        with connection.getresponse() as response:
+            if response.status != 200:
+                raise unexpected(response.status, response.read(), began)
+            yield response

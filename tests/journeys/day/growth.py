@@ -1,0 +1,69 @@
+"""Finds leaks in the measured resources of processes. Does no I/O.
+
+A leak is growth within one process that goes on, and that the number of replicas doesn't explain.
+A restart frees what has leaked, so processes are never compared with their predecessors.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from statistics import quantiles
+from typing import NamedTuple
+
+from tests.faults.ground import AGENT, ROUTER
+from tests.journeys.day.ledger import Usage
+
+#: By resource, how much more a process may hold in the last third of its life than in the first.
+#: Memory and files are in MB. The jobs' process keeps the history of calls for a week.
+SLACK = {"rss": 3.0, "descriptors": 4.0, "threads": 2.0, "disk": 50.0}
+#: The engine keeps some thousands of the swarm's changes, and has descriptors for each container.
+ENGINES, ENGINE_SLACK = ("dockerd", "containerd"), 50.0
+#: For each replica, the router has a connection, and the agent has a socket and two pipes.
+PER_REPLICA = {(ROUTER, "descriptors"): 1, (AGENT, "descriptors"): 3}
+#: Seconds at the beginning of a process that don't count. Memory grows until the caches of SQLite
+#: and SQLAlchemy, and the statistics of the last six minutes, are full.
+WARM_UP_S = {"rss": 360.0}
+#: Samples that each third needs.
+MIN_SAMPLES = 5
+
+
+class Trend(NamedTuple):
+    """A resource of one process in each third of its life, without the share of replicas."""
+
+    module: str
+    resource: str
+    first: float
+    middle: float
+    last: float
+
+    @property
+    def is_leak(self) -> bool:
+        """Whether the growth exceeds the slack and isn't a single step."""
+        slack = ENGINE_SLACK if self.module in ENGINES else SLACK[self.resource]
+        smaller_step = min(self.middle - self.first, self.last - self.middle)
+        return self.last - self.first > slack and smaller_step > slack / 4
+
+    def __str__(self) -> str:
+        amounts = f"{self.first:.0f} to {self.middle:.0f} to {self.last:.0f}"
+        return f"{self.resource} of {self.module} grew from {amounts}"
+
+
+def trends(samples: Iterable[Usage]) -> Iterator[Trend]:
+    """Yield the trend of each resource of each process that has lived long enough."""
+    lives: defaultdict[tuple[str, int], list[Usage]] = defaultdict(list)
+    for sample in samples:
+        lives[sample.module, sample.pid].append(sample)
+    for (module, _), life in lives.items():
+        for resource in SLACK:
+            warm_at = life[0].at + WARM_UP_S.get(resource, 0.0)
+            share = PER_REPLICA.get((module, resource), 0)
+            held = [one.held[resource] - share * one.replicas for one in life if one.at >= warm_at]
+            if (third := len(held) // 3) >= MIN_SAMPLES:
+                parts = held[:third], held[third:-third], held[-third:]
+                yield Trend(module, resource, *map(_baseline, parts))
+
+
+def _baseline(amounts: list[float]) -> float:
+    """Return the lower quartile. Open requests add to some samples, but a leak adds to all."""
+    return quantiles(amounts, n=4, method="inclusive")[0]

@@ -1,0 +1,84 @@
+"""Classifies what went wrong for a user, so that the judge can compare it with the manual. Pure.
+
+A symptom is one of the constants here, a code of docs/reference/errors.md, `exit N` for a command
+that names no code, or `HTTP N` for a response that names none.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import http.client
+import json
+import re
+import urllib.error
+
+from websockets.exceptions import ConnectionClosed, InvalidMessage
+
+#: The product reported success, but the result is wrong. No fault excuses this.
+WRONG = "wrong result"
+#: An HTTP connection was refused, reset, or closed too early, or its gateway was stopping.
+DISCONNECTED = "broken connection"
+#: An HTTP connection stayed open without data until the client's timeout.
+TIMEOUT = "client timeout"
+REPLICA_LOST = "replica_lost"
+#: A function failed because its own call of another function ended with `replica_lost`.
+CALLEE_LOST = "callee lost"
+#: A command exited with 125: the engine, the network or the controller is unavailable.
+UNAVAILABLE = "exit 125"
+
+#: The hint of `replica_lost`. Error pages and errors in plain text have the hint, but not the code.
+_LOST_HINT = "The function may have run. Call it again"
+_GATEWAY_STOPS = "the gateway is shutting down"
+_BROKEN = (ConnectionError, ConnectionClosed, InvalidMessage, http.client.IncompleteRead)
+
+
+class Failure(Exception):
+    """An operation failed. `since` is the earliest Unix time at which the cause can have hit it."""
+
+    def __init__(self, symptom: str, message: str, since: float) -> None:
+        super().__init__(message)
+        self.symptom, self.since = symptom, since
+
+
+def of_exception(error: BaseException) -> str:
+    """Return the symptom of an exception. Failed assertions and unknown exceptions are `WRONG`."""
+    if isinstance(error, Failure):
+        return error.symptom
+    if isinstance(error, urllib.error.URLError) and isinstance(error.reason, OSError):
+        return of_exception(error.reason)
+    if isinstance(error, TimeoutError):
+        return TIMEOUT
+    is_unreachable = isinstance(error, OSError) and error.errno == errno.EHOSTUNREACH
+    return DISCONNECTED if is_unreachable or isinstance(error, _BROKEN) else WRONG
+
+
+def of_response(status: int, body: str) -> str:
+    """Return the symptom of a response with an unexpected status."""
+    if status < 400:
+        return WRONG
+    if _GATEWAY_STOPS in body:
+        return DISCONNECTED
+    with contextlib.suppress(ValueError, KeyError, TypeError):
+        fields = json.loads(body)
+        return _of_code(fields["error"], fields["message"])
+    return REPLICA_LOST if _LOST_HINT in body else f"HTTP {status}"
+
+
+def of_command(exit_code: int, output: str) -> str:
+    """Return the symptom of a command with an unexpected exit code."""
+    if exit_code == 0:
+        return WRONG
+    if found := re.search(r"^error: ([a-z]+_[a-z_]+): (.*)", output, re.MULTILINE):
+        return _of_code(found[1], found[2])
+    return f"exit {exit_code}"
+
+
+def of_tool_error(text: str) -> str:
+    """Return the symptom of an MCP result with `isError`, which has a message but no code."""
+    is_lost = "The function may have run" in text and re.search("replica|router", text)
+    return REPLICA_LOST if is_lost else "tool error"
+
+
+def _of_code(code: str, message: str) -> str:
+    return CALLEE_LOST if code == "function_error" and "ReplicaLost" in message else code
