@@ -69,6 +69,7 @@ export function useAnswer(part, fields, seconds = 0) {
     let timer;
     const load = async () => {
       clearTimeout(timer);
+      if (!key.get()) return; // after a sign-out, Preact runs the cleanup only after the next paint
       try {
         const ahead = early.get(what);
         early.delete(what);

@@ -10,7 +10,7 @@ export function Controller({ me }) {
   const [problems, setProblems] = useState([]);
   useEffect(() => {
     const look = async () => {
-      if (document.hidden) return;
+      if (document.hidden || !key.get()) return;
       const request = { headers: { authorization: `Bearer ${key.get()}` } };
       const response = await fetch("/page/controller", request).catch(() => null); // the page's frame says so
       if (response?.ok) setProblems(await response.json());

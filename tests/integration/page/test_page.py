@@ -231,6 +231,22 @@ def test_a_removed_key_ends_the_session(
     console.refused = (403,)
 
 
+#: Returns the requests of a poll that becomes due before the page is rendered again.
+SIGN_OUT_AND_POLL = """(button) => {
+    const requested = [], original = fetch;
+    window.fetch = (url, options) => (requested.push(url), original(url, options));
+    button.click();
+    document.dispatchEvent(new Event("visibilitychange"));
+    return requested;
+}"""
+
+
+def test_polling_stops_immediately_at_sign_out(shop: Shop, enter: Enter, token: str) -> None:
+    page = enter(shop, token)
+    page.locator(".functions .row").first.wait_for()
+    assert page.get_by_role("button", name="Sign out").evaluate(SIGN_OUT_AND_POLL) == []
+
+
 def test_a_form_sends_what_was_typed(shop: Shop, enter: Enter, token: str) -> None:
     code = (
         "def handle(id, price: str | None = None, sizes: list[int] = []): return [id, price, sizes]"
