@@ -38,8 +38,9 @@ def pytest_configure() -> None:
     engines = os.environ.get(engine_guard.APPROVED, "").split()
     if len(engines) > 1 and (worker := os.environ.get("PYTEST_XDIST_WORKER")):
         os.environ["DOCKER_HOST"] = engines[int(worker.removeprefix("gw"))]
-        with contextlib.suppress(OSError):  # like the engines: see ENGINES_FIRST in scripts/test
-            Path("/proc/self/autogroup").write_text("-8")
+        if "FUNKER_LAB_GOES_FIRST" in os.environ:  # the same priority as the engines
+            with contextlib.suppress(OSError):
+                Path("/proc/self/autogroup").write_text("-8")
 
 
 @pytest.hookimpl(trylast=True)  # after the hooks of suites, which mark tests, too

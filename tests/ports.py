@@ -18,7 +18,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-_FIRST, _BLOCK, _BLOCKS = 17_000, 950, 16
+_FIRST, _BLOCK, BLOCKS = 17_000, 950, 16
 
 
 def free_port() -> int:
@@ -41,7 +41,7 @@ def _ports() -> Iterator[int]:
 
 def _free_block() -> int:
     """Lock a block for as long as this process runs, and return its number."""
-    for number in range(_BLOCKS):
+    for number in range(BLOCKS):
         path = Path(tempfile.gettempdir(), f"funker-test-ports-{os.getuid()}-{number}")
         lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
@@ -50,4 +50,4 @@ def _free_block() -> int:
             os.close(lock)
         else:
             return number
-    raise AssertionError(f"more than {_BLOCKS} processes run tests")
+    raise AssertionError(f"more than {BLOCKS} processes run tests")

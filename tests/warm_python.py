@@ -4,7 +4,8 @@ Importing modules takes most of the time until a program works, and the tests st
 fork has the modules already. Otherwise the process is like any child: with its own ID, environment,
 command line, files and exit status.
 
-For a release, `Popen` starts each program as users do. The local backend always does so with its
+Forks hide faults of imports and of the interpreter's exit. So plain `scripts/test` and
+`scripts/test release` start each program as users do. The local backend always does so with its
 replicas.
 """
 
@@ -31,7 +32,9 @@ from pathlib import Path
 from subprocess import DEVNULL
 from typing import Any, NoReturn
 
-__all__ = ["DEVNULL", "FUNKER", "Popen"]
+__all__ = ["DEVNULL", "FUNKER", "IS_ENABLED", "Popen"]
+
+IS_ENABLED = os.environ.get("FUNKER_TESTS") not in ("quick", "release")
 
 _ROOT = Path(__file__).resolve().parent.parent
 #: The installed command.
@@ -114,7 +117,7 @@ def _is_ours(words: list[str], environ: Mapping[str, str]) -> bool:
     is_our_path = path == os.environ.get("PYTHONPATH", "") or all(
         each.startswith(str(_ROOT)) for each in path.split(os.pathsep) if each
     )
-    if not is_our_path or os.environ.get("FUNKER_TESTS") == "release":
+    if not (IS_ENABLED and is_our_path):
         return False
     return words[0] == str(FUNKER) or (words[0] == sys.executable and bool({"-m", "-c"} & {*words}))
 

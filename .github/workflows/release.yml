@@ -11,7 +11,16 @@ env:
   TOKEN: ${{ github.token }}
 
 jobs:
+  test:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0  # the upgrade tests unpack earlier releases
+      - run: sudo --preserve-env=CI scripts/test release
+
   image:
+    needs: test
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
@@ -36,7 +45,7 @@ jobs:
       - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
       - run: docker swarm init --advertise-addr 127.0.0.1
       - run: scripts/release package "$GITHUB_REF_NAME" "$REPOSITORY" amd64 arm64
-      - run: FUNKER_WHEEL=$(realpath dist/*.whl) scripts/test --engine unix:///var/run/docker.sock tests/swarm/test_wheel.py
+      - run: FUNKER_WHEEL=$(realpath dist/*.whl) scripts/test release tests/swarm/test_wheel.py --engine unix:///var/run/docker.sock
       - uses: actions/upload-artifact@v4
         with:
           name: dist

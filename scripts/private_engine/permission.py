@@ -45,7 +45,7 @@ def require(*, private_engine: bool) -> None:
     if os.geteuid() != 0:
         raise NotPossible(
             "starting an engine and installing packages need root",
-            hint="run it as root, or name a swarm without Funker: scripts/test --engine ADDRESS",
+            hint="run it with sudo, or name a swarm without Funker: scripts/test --engine ADDRESS",
         )
     if private_engine or in_ci():
         return

@@ -14,7 +14,7 @@ from types import TracebackType
 from typing import NamedTuple
 
 from tests.docs.pages import Run, Step, Type, Write, shows
-from tests.warm_python import FUNKER, loaded
+from tests.warm_python import FUNKER, IS_ENABLED, loaded
 
 #: Seconds until a test gives up waiting. No step takes nearly as long.
 PATIENCE = 60.0
@@ -51,11 +51,14 @@ class Reader:
         programs = place / "programs"
         for directory in (self.directory, self._notes, programs):
             directory.mkdir()
-        typed = Path(__file__).with_name("typed_funker.py")
-        funker = f'#!/bin/sh\nexec "{sys.executable}" -IS "{typed}" "$@"\n'
-        (programs / "funker").write_text(funker)
-        (programs / "funker").chmod(0o755)
-        orders = loaded(()).fileno()
+        warm, orders = {}, []
+        if IS_ENABLED:
+            typed = Path(__file__).with_name("typed_funker.py")
+            funker = f'#!/bin/sh\nexec "{sys.executable}" -IS "{typed}" "$@"\n'
+            (programs / "funker").write_text(funker)
+            (programs / "funker").chmod(0o755)
+            orders = [loaded(()).fileno()]
+            warm = {"LOADED_FUNKER": str(orders[0]), "INSTALLED_FUNKER": str(FUNKER)}
         steps, self._steps = os.pipe()
         self._ended, ended = os.pipe()
         self._shell = subprocess.Popen(
@@ -64,12 +67,11 @@ class Reader:
             env={
                 **environ,
                 "PATH": f"{programs}:{Path(sys.executable).parent}:{environ['PATH']}",
-                "LOADED_FUNKER": str(orders),
-                "INSTALLED_FUNKER": str(FUNKER),
+                **warm,
                 "NO_COLOR": "1",
                 "COLUMNS": "120",
             },
-            pass_fds=(steps, ended, orders),
+            pass_fds=(steps, ended, *orders),
             stdin=subprocess.DEVNULL,
         )
         os.close(steps)

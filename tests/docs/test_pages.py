@@ -16,6 +16,7 @@ from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.ports import free_port
 
 PROGRAM = (ROOT / "funker", ROOT / "runtime" / "python")
+FIRST_PAGES = (ROOT / "README.md", ROOT / "docs" / "quickstart.md")
 STREAMS = ROOT / "docs" / "guides" / "streams.md"
 TROUBLESHOOTING = ROOT / "docs" / "guides" / "troubleshooting.md"
 
@@ -45,7 +46,11 @@ def place(machine: Machine) -> Iterator[Path]:
     shutil.rmtree(place)
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+@pytest.mark.parametrize(
+    "page",
+    [pytest.param(page, marks=pytest.mark.smoke if page in FIRST_PAGES else ()) for page in PAGES],
+    ids=lambda page: page.stem,
+)
 def test_a_page_works_as_it_is_written(page: Path, machine: Machine, place: Path) -> None:
     parts = sections(page.read_text("utf-8"))
     steps = [

@@ -28,9 +28,8 @@ def main() -> int:
     with open(ours) as status:
         pid = int(status.readline())
 
-        def pass_on(*_: Any) -> None:
-            """Send SIGTERM, because a test run in the background ignores SIGINT."""
-            os.kill(pid, signal.SIGTERM)
+        def pass_on(number: int, _: Any) -> None:
+            os.kill(pid, number)
 
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, pass_on)

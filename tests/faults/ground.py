@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from funker.backends.base import Backend, Prepared
+from funker.backends.local.process import remove_tree
 from funker.images.source import read_source
 from funker.rpc.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionSpec
@@ -257,7 +258,7 @@ class Ground(ABC):
             threading.Event().wait(0.02)
 
     def close(self) -> None:
-        shutil.rmtree(self.directory)
+        remove_tree(self.directory)
 
 
 def python(*words: str) -> list[str]:

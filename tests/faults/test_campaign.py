@@ -35,6 +35,7 @@ def campaign(
     assert not verdict.problems, f"FUNKER_FAULT_SEED={seed}: {verdict}"
 
 
+@pytest.mark.smoke
 def test_no_call_is_lost_whatever_fails(
     ground: Ground, seed: int, say: Callable[[str], None]
 ) -> None:

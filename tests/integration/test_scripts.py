@@ -2,14 +2,46 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 import subprocess
 from pathlib import Path
 
-TEST = Path(__file__).resolve().parents[2] / "scripts" / "test"
+import pytest
+
+ROOT = Path(__file__).resolve().parents[2]
+#: The arguments of each `scripts/test` in CI and in the workflows.
+COMMANDS = sorted(
+    {
+        arguments.strip()
+        for file in (ROOT / ".ci/run", *ROOT.glob(".github/workflows/*.yml"))
+        for arguments in re.findall(r"^[^#\n]*scripts/test\b(.*)", file.read_text(), re.MULTILINE)
+    }
+)
+
+
+def script(*words: str) -> subprocess.CompletedProcess[str]:
+    command = [ROOT / "scripts/test", *words]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
 def test_behind_an_option_the_name_of_a_suite_is_that_options_value():
-    words = ["tests/unit/router/core/test_queue.py", "-m", "swarm"]
-    done = subprocess.run([TEST, *words], capture_output=True, text=True, check=False)
+    done = script("tests/unit/router/core/test_queue.py", "-m", "swarm")
     assert "0 selected" in done.stdout, done.stdout + done.stderr
     assert done.returncode == 5  # pytest's exit code if no test is selected
+
+
+def test_ci_and_the_release_workflow_run_all_tiers():
+    assert {"--user nobody", "rest", "release"} <= {*COMMANDS}
+
+
+# Without `--user`, the same tests are selected.
+@pytest.mark.parametrize("arguments", [each for each in COMMANDS if each != "--user nobody"])
+def test_each_test_command_of_ci_and_the_workflows_selects_tests(arguments):
+    done = script(*shlex.split(arguments), "--list")
+    assert done.returncode == 0, done.stdout[-2000:] + done.stderr
+    assert re.search(r"^tests/\S+::test_", done.stdout, re.MULTILINE)
+
+
+def test_a_list_without_any_test_is_a_failure():
+    assert script("tests/swarm/test_lab.py", "--list").returncode == 5  # all are marked `release`

@@ -42,6 +42,7 @@ def test_a_second_deploy_says_what_it_takes_away_or_keeps_it(home: Home) -> None
 
 
 @pytest.mark.release(on="swarm")
+@pytest.mark.smoke
 def test_whatever_curl_sends_is_the_handlers_argument(home: Home) -> None:
     hello = 'def handle(name="world"): return f"Hello, {name}!"'
     shop = "def handle(title, photo): return [title, photo.name, len(photo)]"
@@ -70,6 +71,7 @@ def handle(net):
 
 
 @pytest.mark.release(on="swarm")
+@pytest.mark.smoke
 def test_a_front_calls_functions_that_call_others_and_promises_a_job(home: Home) -> None:
     functions = {
         "vat": ("def handle(net): return net * 19 // 100", "process"),
@@ -89,6 +91,7 @@ def test_a_front_calls_functions_that_call_others_and_promises_a_job(home: Home)
 
 
 @pytest.mark.release(on="swarm")
+@pytest.mark.smoke
 def test_a_release_that_fails_is_noticed_and_one_that_cant_load_never_serves(home: Home) -> None:
     home.funker.ok("deploy", "--public", home.write("def handle(): return 'good'", "page"))
     broken = home.funker("deploy", "--public", home.write("import nothing_like_it", "page"))
@@ -103,6 +106,7 @@ def test_a_release_that_fails_is_noticed_and_one_that_cant_load_never_serves(hom
 
 
 @pytest.mark.release(on="swarm")
+@pytest.mark.smoke
 def test_a_colleague_has_a_key_for_one_function(home: Home) -> None:
     for name in ("invoice", "salary"):
         home.funker.ok("deploy", home.write(f"def handle(): return '{name}'", name))

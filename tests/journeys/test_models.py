@@ -100,6 +100,7 @@ def test_the_official_client_lists_and_calls_tools(local_home, told, client, way
     assert f"mcp:{told['name']}" in local_home.funker.ok("calls", "weather").stdout
 
 
+@pytest.mark.smoke
 def test_a_key_neither_sees_nor_calls_other_functions(local_home, told):
     assert "Unknown tool: pay" in answer(send(told, "tools/call", name="pay"))[1]
     assert answer(send({**told, "token": "funker_wrong"}, "initialize"))[0] == 401

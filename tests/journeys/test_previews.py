@@ -156,6 +156,7 @@ def shop(home: Home) -> Iterator[Shop]:
     shop.run("secret", "rm", "-y", "stripe", "shop-preview-stripe")
 
 
+@pytest.mark.smoke
 def test_previews_come_and_go_beside_production(shop: Shop, tmp_path):
     before = shop.names()
     assert before == {"database", "send-mail", "web", "pay", "web-staging", "pay-staging"}

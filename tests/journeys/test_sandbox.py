@@ -83,6 +83,7 @@ def run(home: Home, examples) -> Callable[..., dict]:
     return call
 
 
+@pytest.mark.smoke
 def test_code_gets_files_and_gives_output_a_value_and_files(run):
     code = (
         "import asyncio, os\nprint(open('given').read())\n"

@@ -160,6 +160,7 @@ def effects(home: Home, job: str) -> Counter[str]:
 
 
 @pytest.mark.release(on="swarm")
+@pytest.mark.smoke
 def test_an_order_waits_for_a_person_and_goes_on_in_the_next_version(home: Home) -> None:
     deploy(home, "order")
     job = submit(home, "order", "order", idempotency_key="order-17")

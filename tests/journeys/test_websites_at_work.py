@@ -50,6 +50,7 @@ def assert_served_once(site: Website, customers: Customers) -> None:
     assert {o: received.get(o) for o in customers.outcomes if len(received.get(o, ())) != 1} == {}
 
 
+@pytest.mark.smoke
 def test_a_request_wakes_a_sleeping_app(home: Home, nap: Website) -> None:
     assert nap.ask("GET", "/").body == b"release 1"
     until_status(home, "nap", lambda nap: nap.running == 0)
@@ -74,6 +75,7 @@ def test_scaling_loses_no_request(host: Hosting, site: Website) -> None:
     assert_served_once(site, customers)
 
 
+@pytest.mark.smoke
 def test_more_open_requests_get_more_replicas(host: Hosting, site: Website) -> None:
     with site.closed(2 * SLOTS + 1) as orders:
         until_status(host.home, site.name, lambda status: (status.running or 0) > 2)

@@ -2,13 +2,7 @@
 
 from __future__ import annotations
 
-import sys
-from pathlib import Path
-
 import pytest
-
-sys.path.append(str(Path(__file__).resolve().parents[2] / "scripts"))
-
 from reference_pages import variables
 from reference_pages.pages import PAGES, is_current
 from reference_pages.rows import Row, rows

@@ -147,6 +147,7 @@ def test_every_answer_has_one_date(gateway):
         assert [date[-3:] for date in answer.headers.get_all("date")] == ["GMT"]
 
 
+@pytest.mark.smoke
 def test_requests_in_a_row_are_answered_in_order_until_an_invalid_one(gateway):
     """RFC 9112, 9.3.2, with both ways of answering."""
     own = b"GET /healthz HTTP/1.1\r\nHost: a\r\n\r\n"

@@ -54,6 +54,7 @@ def typed(machine: Machine, *words: str) -> str:
     return machine.funker.ok(*words).stdout.strip()
 
 
+@pytest.mark.smoke
 async def test_a_job_has_a_result_a_state_and_a_callback(place: Path) -> None:
     note = funker.function("note")
     job = note.later(callback="note").submit(place=str(place), n=7)

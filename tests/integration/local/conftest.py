@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import shutil
 import signal
 import subprocess
 import tempfile
@@ -282,7 +281,7 @@ class MachineOfItsOwn:
             log = machine.state.agent_log
             print(log.read_text() if log.exists() else "no log")
             machine.kill_all()
-            shutil.rmtree(self._place)
+            remove_tree(self._place)
         assert clear, f"left behind: {left}"
 
 
@@ -337,4 +336,4 @@ def command() -> Iterator[Command]:
         yield command
     finally:
         command.clear()
-        shutil.rmtree(place)
+        remove_tree(place)

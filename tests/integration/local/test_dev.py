@@ -20,6 +20,7 @@ def source(command: Any) -> Path:
     return place
 
 
+@pytest.mark.smoke
 def test_an_edit_is_served_and_a_broken_edit_leaves_the_last_good_version(command, source):
     process = command.start("dev", source)
     handler = source / "handler.py"

@@ -41,6 +41,7 @@ def _write(machine: Any, name: str, **files: str) -> Path:
     return place
 
 
+@pytest.mark.smoke
 def test_a_handler_in_javascript_serves_and_its_log_tells_its_call(with_node: Any) -> None:
     source = _write(
         with_node,

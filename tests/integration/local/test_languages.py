@@ -20,7 +20,7 @@ from tests.ports import free_port
 from tests.waiting import until
 
 ACTS = Path(__file__).parent / "languages"
-#: The program that each language needs. `scripts/test` installs the programs in Debian.
+#: The program that each language needs. `scripts/test release` installs the programs in Debian.
 PROGRAMS = {
     "python": "python3",
     "javascript": "node",

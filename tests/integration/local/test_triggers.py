@@ -55,6 +55,7 @@ def funker(machine: Machine, *words: str | Path) -> str:
     return machine.funker.ok(*words).stdout
 
 
+@pytest.mark.smoke
 def test_each_subscriber_has_a_job_for_each_event(up: Machine) -> None:
     funker(up, "deploy", up.write(NOTE, "note"))
     up.deploy("def handle(order): return order", "bill", triggers=Triggers(subscribe="orders.*"))

@@ -4,22 +4,18 @@ from __future__ import annotations
 
 import ast
 import re
-import sys
 from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
 
 import pytest
+from reference_pages import sources
+from reference_pages.rows import rows
 
 import funker
 from funker import packaged
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from tests.unit.backends.controllers import CONTROLLERS, controller_of
-
-sys.path.append(str(Path(__file__).resolve().parents[3] / "scripts"))
-
-from reference_pages import sources
-from reference_pages.rows import rows
 
 PREFIXES = ("FUNKER_", "OTEL_")
 #: The controller's processes, and their headings in docs/reference/variables.md.
