@@ -26,13 +26,13 @@ def watch(backend: Backend, before: Mapping[str, int], share: float) -> int:
 
     `before` has each function's version before the deploy. Return the exit code.
     """
-    from funker.spec.canary import CALLS, ERRORS, PATIENCE_S
+    from funker.spec.canary import CALLS, PATIENCE_S
 
     left, code, seen_at = dict.fromkeys(before, ""), exit_codes.OK, time.monotonic()
     output.note(
         f"{share:.0%} of the calls go to the new version. The controller decides after "
-        f"{CALLS} calls, {ERRORS} errors or {PATIENCE_S / 60:.0f} minutes. Ctrl-C ends "
-        "only this command"
+        f"{CALLS} calls or {PATIENCE_S / 60:.0f} minutes, or earlier if it fails more often. "
+        "Ctrl-C ends only this command"
     )
     try:
         with output.progress() as show:

@@ -143,6 +143,8 @@ def preview(deployer: Deployer, wanted: Sequence[Wanted], left: Sequence[str], f
                 code = code or change.exit_code
             else:
                 changes.append(change)
+                for warning in change.warnings:
+                    output.warn(f"after this deploy: {warning}")
     changes += [Change(name, "remove") for name in left]
     if form is Format.TABLE:
         for change in changes:

@@ -54,6 +54,8 @@ class Change(NamedTuple):
     differences: tuple[Difference, ...] = ()
     #: Why a deploy would keep the old version.
     reason: str = ""
+    #: What the deploy would warn of, such as a takeover from another environment.
+    warnings: tuple[str, ...] = ()
 
 
 class Plan(NamedTuple):
@@ -275,17 +277,17 @@ class Deployer:
             secrets=_with_new(after.secrets, spec.secrets, new),
             configs=_with_new(after.configs, spec.configs, new),
         )
-        self._require_names(spec, wanted.config.checks)
+        warnings = self._require_names(spec, wanted.config.checks)
         if before is None:
             return Change(name, "create", compared(None, after))
         found = compared(before, after)
         if not found:
-            return Change(name, "unchanged")
+            return Change(name, "unchanged", warnings=warnings)
         try:
             self._check(spec, Seen(before))
         except TakenBack as error:
             return Change(name, "keep", found, reason=f"{error.message}. {error.hint}")
-        return Change(name, "update", found)
+        return Change(name, "update", found, warnings=warnings)
 
     def with_image(self, wanted: Wanted) -> FunctionConfig:
         """Return the function with an image instead of a source, for stack files."""

@@ -19,8 +19,8 @@ from funker.spec.trigger_settings import Triggers
 from funker.spec.values import MAX_NAME, SpecError
 from funker.spec.version_history import NOTHING_SAID, About
 
-#: A canary succeeds after so many calls, and fails after so many errors or seconds.
-CALLS, ERRORS, PATIENCE_S = 50, 3, 600.0
+#: A canary is released after so many calls, and withdrawn if it hasn't had them in so many seconds.
+CALLS, PATIENCE_S = 50, 600.0
 
 #: Looks like a user's label: earlier releases keep such labels.
 LABEL = "io.funker.canary"

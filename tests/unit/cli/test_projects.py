@@ -595,6 +595,7 @@ def test_the_environment_variable_doesn_t_replace_production_either(typed, shop,
     typed("deploy")
     monkeypatch.setenv("FUNKER_ENVIRONMENT", "staging")
     assert "thumb belongs to the project shop" in typed("deploy")[2]
+    assert "now belongs to the environment staging" in typed("deploy", "thumb", "--dry-run")[2]
     assert shop.deployed()["thumb"].env == {}
     assert "and now belongs to the environment staging" in typed("deploy", "thumb")[2]
 
