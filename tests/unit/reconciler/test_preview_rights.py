@@ -72,7 +72,7 @@ def test_a_branch_with_slashes_may_live_for_90_days():
         ({"secrets": ["old-shop-preview-stripe"]}, "secrets", "for previews"),
         ({"secrets": ["shop-preview-missing"]}, "secrets", "for previews"),
         ({"secrets": ["shop-preview-stripe", "stripe"]}, "secrets", "for previews"),
-        ({"may_call": ("*",)}, "may-call", r"only its own functions, not \*"),
+        ({"may_call": ("*",)}, "may-call", "only its own functions, not [*]"),
         ({"may_call": ("cart", "billing")}, "may-call", "not billing"),
         ({"may_call": ("funker.fleet",)}, "may-call", "not funker.fleet"),
         ({"http_host": "shop.example.com"}, "http-host", "the operator chooses"),

@@ -111,3 +111,11 @@ def test_a_function_may_call_those_of_its_environment_that_its_deploy_has_listed
     others = [Key("cart-staging", "p", call=written), function_key("cart", "p", written)]
     own, *same = with_own_names([function_key("cart-staging", "p", written), *others], found)
     assert (own.call, same) == (meant, others)
+
+
+def test_a_preview_may_call_only_those_of_its_names_that_it_has_deployed() -> None:
+    """With the branch `mail`, the name `send` must not grant another project's `send-mail`."""
+    preview = OwnNames("shop", "preview/mail", "-mail", ("web", "cart", "send"), branch="mail")
+    labels = {"web-mail": preview.label(), "cart-mail": preview.label(), "send-mail": {}}
+    (key,) = with_own_names([function_key("web-mail", "p", ("cart", "send"))], environments(labels))
+    assert key.call == ("cart-mail",)
