@@ -14,6 +14,8 @@ from pathlib import Path
 import docker
 import pytest
 
+from tests.swarm import shared_images
+
 LAB = Path(__file__).resolve().parent.parent / "scripts" / "lab"
 
 
@@ -54,12 +56,15 @@ def another_lab(
 ) -> Iterator[Cluster]:
     """Start another swarm, or skip the test if the engine under test isn't from `scripts/lab`.
 
-    On a user's machine, tests start no further engines.
+    On a user's machine, tests start no further engines. The new manager gets the images of the
+    controller and the runtime from `engine`, which saves building them again.
     """
     labels = engine.info().get("Labels") or []
     if not any(label.startswith("funker.lab=") for label in labels):
         pytest.skip("needs another engine, and only a lab's may have others beside it")
     with new_lab(nodes=nodes, registry=registry) as cluster:
+        with contextlib.closing(docker.DockerClient(cluster.hosts[0], timeout=300)) as manager:
+            shared_images.share(engine, manager)
         yield cluster
 
 

@@ -17,6 +17,7 @@ from funker.backends.local.process import remove_tree
 from tests.command_line import Funker
 from tests.integration.local.conftest import PATIENCE, Machine
 from tests.ports import free_port
+from tests.swarm import kept_controller
 
 
 class Home:
@@ -59,7 +60,10 @@ def local_home() -> Iterator[LocalHome]:
         yield home
 
 
-@pytest.fixture(scope="module", params=["local", pytest.param("swarm", marks=pytest.mark.swarm)])
+@pytest.fixture(
+    scope="module",
+    params=["local", pytest.param("swarm", marks=[pytest.mark.swarm, pytest.mark.controller])],
+)
 def home(request: pytest.FixtureRequest) -> Iterator[Home]:
     """Each backend in turn."""
     with {"local": _local, "swarm": _swarm}[request.param]() as home:
@@ -96,11 +100,13 @@ def _swarm() -> Iterator[Home]:
         pytest.skip("functions have the names that people give them, which others here may have")
     home = Home()
     home.funker = Funker({**os.environ, "FUNKER_BACKEND": "swarm"})
-    with tempfile.TemporaryDirectory() as place, contextlib.closing(connect()) as engine:
+    with (
+        tempfile.TemporaryDirectory() as place,
+        contextlib.closing(connect()) as engine,
+        kept_controller.running(),
+    ):
         home.sources, home.backend = Path(place), Swarm(engine)
-        home.funker.ok("up", "--http", str(free_port()))
         home.url = f"http://{home.backend.gateway()}"
         yield home
         if left := home.funker.ok("ls", "-q").stdout.split():
             home.funker.ok("rm", "-y", *left)
-        home.funker.ok("down", "-y")

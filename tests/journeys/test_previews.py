@@ -28,8 +28,6 @@ from tests.journeys.conftest import Home
 from tests.ports import free_port
 from tests.waiting import until
 
-pytestmark = pytest.mark.release(on="swarm")
-
 CI = Path(__file__).resolve().parents[2] / "examples/ci"
 PROJECT = """
 name: shop
@@ -127,7 +125,8 @@ class Shop:
 
 
 @pytest.fixture(scope="module")
-def shop(home: Home) -> Iterator[Shop]:
+def empty_shop(home: Home) -> Iterator[Shop]:
+    """The project's sources, secrets, database and key. No environment is deployed."""
     shop, options = Shop(home), ["--remote-deploy", "--preview-host", "preview.example.com"]
     if home.backend.name == "swarm":
         options += ["--publish", str(free_port())]
@@ -141,22 +140,44 @@ def shop(home: Home) -> Iterator[Shop]:
     home.write("", "web", app_py=WEB)
     home.write(IN_DATABASE + PAY, "pay")
     home.write(IN_DATABASE + "def handle(): run('DROP TABLE IF EXISTS %s')", "drop")
-    other = ("--isolation", "none", "--public", "--replicas", "1")
+    other = ["--isolation", "none", "--public", "--replicas", "1"]
+    if home.backend.name == "swarm":  # or each function of a preview would push the base image
+        other += ["--registry", shop.registry]
     home.funker.ok("deploy", home.write(DATABASE, "database"), *other)
-    mail = home.write("def handle(): return 'sent'", "send-mail")
-    home.funker.ok("deploy", mail, "--isolation", "none", "--subscribe", "order.made")
     for name, value in (("stripe", b"real"), ("shop-preview-stripe", b"for tests")):
         shop.run("secret", "create", name, "-", stdin=value)
     shop.key.write_text(shop.run("keys", "create", "previews", "--call", PREVIEW).stdout)
-    shop.run("deploy")
-    shop.run("deploy", "--environment", "staging")
     yield shop
     shop.run("keys", "rm", "previews")
     shop.run("rm", "-y", *shop.names())
     shop.run("secret", "rm", "-y", "stripe", "shop-preview-stripe")
 
 
+@pytest.fixture(scope="module")
+def shop(empty_shop: Shop) -> Shop:
+    """The shop with production, staging, and a function of somebody else."""
+    mail = empty_shop.home.write("def handle(): return 'sent'", "send-mail")
+    empty_shop.run("deploy", mail, "--isolation", "none", "--subscribe", "order.made")
+    empty_shop.run("deploy")
+    empty_shop.run("deploy", "--environment", "staging")
+    return empty_shop
+
+
 @pytest.mark.smoke
+def test_a_preview_has_its_own_host_name_and_secret_until_ci_removes_it(empty_shop: Shop):
+    shop, before = empty_shop, empty_shop.names()
+    assert "http://web-5.preview.example.com:" in shop.deploy(5).stderr
+    until(lambda: _page_or_none(shop, "web-5.preview.example.com") == "shop_5", "the preview")
+    assert shop.run("call", "pay-5").stdout.strip() == "for tests"
+    assert "shop_5" in shop.run("call", "database").json
+
+    shop.run("rm", "--key", shop.key, "--environment", "shop/preview/5")
+
+    assert shop.names() == before
+    assert "shop_5" not in shop.run("call", "database").json
+
+
+@pytest.mark.release(on="swarm")
 def test_previews_come_and_go_beside_production(shop: Shop, tmp_path):
     before = shop.names()
     assert before == {"database", "send-mail", "web", "pay", "web-staging", "pay-staging"}
@@ -239,6 +260,7 @@ def of_branch(branch):
     return {"project": f"shop/preview/{branch}", "own": own}
 
 
+@pytest.mark.release(on="swarm")
 def test_the_key_can_do_nothing_else(shop: Shop):
     environ = getattr(shop.home, "environ", os.environ)
     ci = KeyDeployer(str(shop.key), workshop=lambda: None, environ=environ)
@@ -273,6 +295,7 @@ def test_the_key_can_do_nothing_else(shop: Shop):
     assert shop.names() == before
 
 
+@pytest.mark.release(on="swarm")
 @pytest.mark.parametrize(
     "forge",
     [
@@ -306,6 +329,7 @@ def test_the_jobs_of_a_forge_deploy_and_remove_a_preview(shop: Shop, forge, tmp_
         assert ("one-7" in shop.names()) == is_there
 
 
+@pytest.mark.release(on="swarm")
 def test_a_push_to_a_bare_repository_deploys_its_branch(shop: Shop, tmp_path):
     script = f"""
         export GIT_CONFIG_GLOBAL=$PWD/gitconfig

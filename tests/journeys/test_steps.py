@@ -159,7 +159,6 @@ def effects(home: Home, job: str) -> Counter[str]:
     return Counter(key.partition(":")[2] for key in keys if key.startswith(job))
 
 
-@pytest.mark.release(on="swarm")
 @pytest.mark.smoke
 def test_an_order_waits_for_a_person_and_goes_on_in_the_next_version(home: Home) -> None:
     deploy(home, "order")

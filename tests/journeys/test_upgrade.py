@@ -126,28 +126,58 @@ def test_jobs_that_wait_between_steps_go_on(machine: Machine, tmp_path: Path) ->
         assert approval == {"by": "ann"}
 
 
+@pytest.fixture
+def swarm() -> Iterator[Mapping[str, str]]:
+    """The variables for a new swarm, which has nothing that a later release has stored."""
+    if reason := os.environ.get("FUNKER_NO_ENGINE", ""):
+        pytest.skip(reason)
+    with (
+        contextlib.closing(docker.from_env(timeout=COMMAND_TIMEOUT)) as engine,
+        another_lab(engine, nodes=1) as cluster,
+    ):
+        yield {**os.environ, **cluster.env, "FUNKER_BACKEND": "swarm"}
+
+
+def written(handler: str, directory: Path) -> Path:
+    directory.mkdir()
+    (directory / "handler.py").write_text(handler)
+    return directory
+
+
+@pytest.mark.swarm
+def test_a_job_of_a_swarm_that_waits_between_steps_goes_on(
+    swarm: Mapping[str, str], tmp_path: Path
+) -> None:
+    before, funker = partial(of_release, unpacked(PREVIOUS, tmp_path), swarm), Funker(swarm)
+    before("up")
+    before("deploy", written(WITH_STEPS, tmp_path / "order"), "--isolation", "process")
+    job = before("submit", "order", "nap=0").stdout.strip()
+    until(lambda: "approval" in before("jobs", "steps", job).stdout, "the wait")
+    charged_by = time.time()
+
+    assert "updated the service funker_jobs" in funker.ok("up").stdout
+
+    funker.ok("jobs", "answer", job, "approval", '{"by": "ann"}')
+    charged_at, approval = funker.ok("jobs", "result", job).json
+    assert charged_at < charged_by, "the step ran again"
+    assert approval == {"by": "ann"}
+
+
 @pytest.mark.release
 @pytest.mark.swarm
 @pytest.mark.parametrize("commit", [FIRST, *RELEASES])
-def test_functions_and_jobs_of_a_swarm_go_on(commit: str, tmp_path: Path) -> None:
-    if reason := os.environ.get("FUNKER_NO_ENGINE", ""):
-        pytest.skip(reason)
-    release, source = unpacked(commit, tmp_path), tmp_path / "greet"
-    source.mkdir()
-    (source / "handler.py").write_text(SOURCE)
-    with (
-        contextlib.closing(docker.from_env()) as engine,
-        another_lab(engine, nodes=1) as cluster,
-    ):
-        environ = {**os.environ, **cluster.env, "FUNKER_BACKEND": "swarm"}
-        before, funker = partial(of_release, release, environ), Funker(environ)
-        before("up")
-        before("deploy", source, "--isolation", "process", "-e", "GREETING=hello")
-        waiting = [
-            before("submit", "greet", f"x={number}", "--delay", "90s").stdout.strip()
-            for number in range(3 if commit != FIRST else 0)  # the first release has no jobs
-        ]
-        funker.ok("up")
-        assert funker.ok("call", "greet", "x=5").stdout == "hello 5\n"
-        for number, job in enumerate(waiting):
-            assert funker.ok("jobs", "result", job).stdout == f"hello {number}"
+def test_functions_and_jobs_of_a_swarm_go_on(
+    commit: str, swarm: Mapping[str, str], tmp_path: Path
+) -> None:
+    before, funker = partial(of_release, unpacked(commit, tmp_path), swarm), Funker(swarm)
+    before("up")
+    source = written(SOURCE, tmp_path / "greet")
+    before("deploy", source, "--isolation", "process", "-e", "GREETING=hello")
+    waiting = [
+        before("submit", "greet", f"x={number}", "--delay", "90s").stdout.strip()
+        for number in range(3 if commit != FIRST else 0)  # the first release has no jobs
+    ]
+    funker.ok("up")
+    assert funker.ok("call", "greet", "x=5").stdout == "hello 5"
+    for number, job in enumerate(waiting):
+        assert funker.ok("jobs", "result", job).stdout == f"hello {number}"

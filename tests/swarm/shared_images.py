@@ -17,7 +17,8 @@ from funker.images.source import read_source
 ADD = Path(__file__).resolve().parents[2] / "examples" / "add"
 
 
-def main(first: DockerClient, *others: DockerClient) -> None:
+def share(first: DockerClient, *others: DockerClient) -> None:
+    """Build the images on `first` unless it has them, and load them into the other engines."""
     base = os.environ["FUNKER_BASE"]
     add = builder.planned(read_source(ADD), docker=first, base=base)
     builder.build_planned(add, docker=first)
@@ -30,4 +31,4 @@ def main(first: DockerClient, *others: DockerClient) -> None:
 
 
 if __name__ == "__main__":
-    main(*(DockerClient(address, timeout=300) for address in sys.argv[1:]))
+    share(*(DockerClient(address, timeout=300) for address in sys.argv[1:]))

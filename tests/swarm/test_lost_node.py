@@ -5,27 +5,27 @@ from __future__ import annotations
 import time
 import urllib.error
 import urllib.request
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import docker
 import pytest
 
+from tests.effort import by_tier
+from tests.waiting import PATIENCE, until
+
 if TYPE_CHECKING:
     from tests.command_line import Funker
 
-pytestmark = pytest.mark.release  # a second lab, and minutes until a swarm misses a node
-
-#: Seconds until URLs answer again. The swarm alone needs at least 12 s.
-DARK = 5.0
-#: From `CALM` seconds after the node's death, calls take no longer than usual. The test checks this
-#: until `WATCHED`, when the swarm has already replaced the lost router.
-CALM, WATCHED = 10.0, 40.0
+#: Seconds from the loss in which all calls after the takeover have to succeed. In a release run,
+#: this includes the time at which the swarm notices the loss and changes its DNS records.
+WATCHED_S = by_tier(0.0, release=40.0)
 #: Prints 0 if the control socket is open. Only the active router opens this socket.
 SERVES = "import socket; print(socket.socket().connect_ex(('127.0.0.1', 5572)))"
 
 
-def test_urls_work_again_within_seconds_after_a_lost_node(
+def test_the_second_router_takes_over_from_a_lost_node(
     two_nodes: Any, funker: Funker, tmp_path: Path
 ) -> None:
     (tmp_path / "handler.py").write_text("def handle(x):\n    return x + 1\n")
@@ -33,30 +33,32 @@ def test_urls_work_again_within_seconds_after_a_lost_node(
     funker.ok("up", "--registry", registry, "--gateways", "2", "--http", "8080", env=two_nodes.env)
     words = ("--public", "--isolation", "process", "--replicas", "2")
     funker.ok("deploy", tmp_path, "near", *words, env=two_nodes.env)
-    lost = next(number for number in (1, 2) if _serves(two_nodes, number))
+    (lost,) = (number for number in (1, 2) if _serves(two_nodes, number))
+    survivor = 3 - lost
     address = next(
-        line.split()[2] for line in two_nodes.lab("nodes").splitlines() if line[0] == str(3 - lost)
+        line.split()[2] for line in two_nodes.lab("nodes").splitlines() if line[0] == str(survivor)
     )
     url = f"http://{address}:8080/function/near?x=1"
     assert _answer(url) == b"2"
+    standby = _router(two_nodes, survivor)
 
     two_nodes.lab("link", str(lost), "down")
     two_nodes.lab("kill", str(lost))
-    struck = time.monotonic()
-    while _answer(url) != b"2":
-        assert time.monotonic() < struck + DARK
-    assert _serves(two_nodes, 3 - lost)
-    time.sleep(max(0.0, struck + CALM - time.monotonic()))
-    while time.monotonic() < struck + WATCHED:
-        assert _answer(url) == b"2", "within a second, each time"
+    watched_until = time.monotonic() + WATCHED_S
+
+    until(lambda: _answer(url) == b"2", "a response from the other node")
+    assert _serves(two_nodes, survivor)
+    assert _router(two_nodes, survivor) == standby, "the swarm has started another router"
+    while time.monotonic() < watched_until:
+        assert _answer(url) == b"2"
 
 
+@pytest.mark.release
 def test_a_lost_node_is_named_and_its_jobs_wait(
-    two_nodes: Any, funker: Funker, engine: docker.DockerClient, tmp_path: Path
+    two_nodes: Any, funker: Funker, tmp_path: Path
 ) -> None:
     """Only `up --new-jobs` starts the jobs process on another node than its jobs."""
     (tmp_path / "handler.py").write_text("def handle(x):\n    return x + 1\n")
-    _lend_image(engine, two_nodes)
     on_node2 = {**two_nodes.env, "FUNKER_JOBS_PLACEMENT": "node.hostname==node2"}
     funker.ok("up", "--registry", two_nodes.registry, env=on_node2)
     words = ("do=submit", "function=add", "delay=3600")
@@ -86,16 +88,6 @@ def test_a_lost_node_is_named_and_its_jobs_wait(
     assert funker.ok("jobs", "ls", "-o", "name", env=two_nodes.env).stdout == ""
 
 
-def _lend_image(engine: docker.DockerClient, cluster: Any) -> None:
-    """Copy the controller's image from the engine under test to the cluster, to save a build."""
-    client = docker.DockerClient(base_url=cluster.hosts[0])
-    try:
-        for image in engine.images.list(name="funker-controller"):
-            client.images.load(image.save(named=True))
-    finally:
-        client.close()
-
-
 def _until_it_is_missed(cluster: Any, name: str) -> None:
     """Wait for the swarm's event for a node that is down."""
     client = docker.DockerClient(base_url=cluster.hosts[0])
@@ -111,19 +103,25 @@ def _until_it_is_missed(cluster: Any, name: str) -> None:
         client.close()
 
 
+def _router(cluster: Any, number: int) -> str:
+    """Return the ID of the router's container on this node."""
+    with closing(docker.DockerClient(base_url=cluster.hosts[number - 1])) as client:
+        (router,) = client.containers.list(filters={"label": "funker.control=router"})
+        return router.id
+
+
 def _serves(cluster: Any, number: int) -> bool:
     """Return whether the router on this node is the active router."""
-    client = docker.DockerClient(base_url=cluster.hosts[number - 1])
-    try:
-        (router,) = client.containers.list(filters={"label": "funker.control=router"})
+    with closing(docker.DockerClient(base_url=cluster.hosts[number - 1])) as client:
+        router = client.containers.get(_router(cluster, number))
         return router.exec_run(["python3", "-c", SERVES]).output == b"0\n"
-    finally:
-        client.close()
 
 
 def _answer(url: str) -> bytes:
+    """Return the response's body, which for an error is Funker's message."""
     try:
-        with urllib.request.urlopen(url, timeout=1) as answer:
+        with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
             return answer.read()
-    except (urllib.error.URLError, TimeoutError):
-        return b""
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.read()

@@ -23,8 +23,6 @@ from funker.images.language_versions import DEFAULT_BASE
 from tests.cluster import Cluster
 from tests.ports import free_port
 
-pytestmark = pytest.mark.release
-
 ROOT = Path(__file__).resolve().parents[2]
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 CONSTRAINTS = ROOT / "constraints.txt"
@@ -92,7 +90,11 @@ class Environment:
         return {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
 
     def pip_install(self, *arguments: str | Path) -> None:
-        self("python", "-m", "pip", "install", "--disable-pip-version-check", *arguments)
+        """Install with the tests' own pip. Python compiles only the modules that it imports."""
+        pip = [sys.executable, "-m", "pip", "--python", self.directory / "bin" / "python"]
+        options = ("--disable-pip-version-check", "--no-compile")
+        command = [*pip, "install", *options, *arguments]
+        subprocess.run(command, env=self.variables, timeout=PATIENCE, check=True)
 
 
 @pytest.fixture(scope="module")
@@ -116,7 +118,8 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def new_environment(tmp_path_factory: pytest.TempPathFactory) -> Callable[[], Environment]:
     def make() -> Environment:
         directory = tmp_path_factory.mktemp("environment")
-        subprocess.run([sys.executable, "-m", "venv", directory], timeout=PATIENCE, check=True)
+        command = [sys.executable, "-m", "venv", "--without-pip", directory]
+        subprocess.run(command, timeout=PATIENCE, check=True)
         return Environment(directory)
 
     return make
@@ -159,6 +162,7 @@ def test_the_wheel_makes_builds_deploys_and_calls_a_function(
     assert installed("funker", "call", hello, "name=Ada") == "Hello, Ada!"
 
 
+@pytest.mark.release
 def test_the_wheel_has_what_the_controller_is_made_of(installed: Environment) -> None:
     try:
         assert "created the service funker_router\n" in installed("funker", "up")
@@ -166,6 +170,7 @@ def test_the_wheel_has_what_the_controller_is_made_of(installed: Environment) ->
         assert "removed the service funker_router\n" in installed("funker", "down", "-y")
 
 
+@pytest.mark.release
 def test_a_released_wheel_runs_the_image_that_was_published_with_it(
     cluster: Cluster, new_environment: Callable[[], Environment], tmp_path: Path
 ) -> None:
@@ -196,6 +201,7 @@ def test_a_released_wheel_runs_the_image_that_was_published_with_it(
         environment("funker", "down", "-y", **cluster.env)
 
 
+@pytest.mark.release
 def test_a_container_with_pyzmq_and_the_wheel_alone_calls_by_service_name(
     wheel: Path, hello: str, engine: DockerClient, name: str
 ) -> None:
@@ -215,6 +221,7 @@ def test_a_container_with_pyzmq_and_the_wheel_alone_calls_by_service_name(
     assert json.loads(output) == "Hello, Alan!"
 
 
+@pytest.mark.release
 def test_a_caller_needs_pyzmq_and_the_wheel_alone_and_so_does_a_program_that_serves(
     bare: Environment,
 ) -> None:
