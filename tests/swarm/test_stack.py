@@ -49,7 +49,12 @@ version: "3.8"
 services:
   price:
     image: ${PRICE_IMAGE}
-    environment: {FUNKER_ISOLATION: process}
+    environment: {FUNKER_ISOLATION: process, FUNKER_FUNCTION: "{{.Service.Name}}"}
+    healthcheck:
+      test: until grep -q @funker-ready /proc/net/unix; do sleep 0.2; done
+      interval: 15s
+      timeout: 10m
+      start_period: 10m
     deploy:
       replicas: 2
       endpoint_mode: dnsrr
@@ -58,8 +63,8 @@ services:
       update_config:
         order: start-first
         failure_action: rollback
-        monitor: 2m
-        delay: 2m  # longer than the new replica takes to start and fail, also on a busy machine
+        monitor: 30s
+        delay: 10s
   front:
     image: ${FRONT_IMAGE}
     entrypoint: [sleep, infinity]

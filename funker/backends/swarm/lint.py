@@ -196,7 +196,8 @@ def _update(spec: Mapping[str, Any]) -> Iterator[Advice]:
             yield Advice(
                 f"the update order is {order}, the failure action {action} and the delay "
                 f"{delay:g}s: a broken version can replace the working version",
-                f"{lines}rollback\n    monitor: 30s\n    delay: 10s",
+                f"{lines}rollback\n    monitor: 30s\n    delay: 10s"
+                "  # without a health check, more if a replica takes over 5s to start",
             )
     elif order != "start-first" or action == "pause":
         yield Advice(
