@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
+import zmq
 
-from funker.rpc.messages import Error, Pong
+from funker.rpc.messages import Error, Pong, Result
 from tests.conformance.peers import Dial
 from tests.conformance.replica import Replica
 from tests.conformance.wire import PATIENCE, Caller
@@ -57,8 +61,25 @@ def test_an_invalid_message_gets_a_typed_error(caller: Caller, frames: list[byte
 
 
 def test_a_flood_doesn_t_hold_up_a_call(replica: Replica, dial: Dial) -> None:
+    """The flood only ends after the answer."""
     flooder, caller = dial(replica), dial(replica)
     flooder.state("idle")
+    answered = threading.Event()
+    ping = [b"PING", b'{"number": 0}']
+
+    def flood() -> None:
+        while not answered.is_set():
+            if flooder.socket.poll(10, zmq.POLLOUT):
+                flooder.socket.send_multipart(ping)
+
     for _ in range(5000):
-        flooder.socket.send_multipart([b"PING", b'{"number": 0}'])
-    caller.outcome(caller.call("null"), within=5)
+        flooder.socket.send_multipart(ping)
+    with ThreadPoolExecutor(1) as thread:
+        flooding = thread.submit(flood)
+        try:
+            answer = caller.outcome(caller.call("echo", n=1))
+        finally:
+            answered.set()
+        flooding.result()
+    assert isinstance(answer, Result), answer
+    assert json.loads(answer.body or b"") == {"n": 1}

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from funker.rpc.framed_parts import PartReader
 from funker.rpc.messages import BYTES, Cancel, Error, Message, More, Part, Result
 from funker.rpc.part_flow import WINDOW
@@ -59,7 +61,7 @@ def test_a_replica_streams_only_as_far_as_the_caller_has_room(caller: Caller) ->
 
 def test_values_come_one_by_one(caller: Caller, runtime: Runtime) -> None:
     if not runtime.typed:
-        return  # a program's output is always bytes
+        pytest.skip("a program's output is always bytes")
     caller.call("items", count=3, _stream=WINDOW)
     parts, _ = taken(caller)
     assert [json.loads(part) for part in parts] == [{"n": 0}, {"n": 1}, {"n": 2}]
@@ -67,7 +69,7 @@ def test_values_come_one_by_one(caller: Caller, runtime: Runtime) -> None:
 
 def test_values_are_the_items_of_an_array(caller: Caller, runtime: Runtime) -> None:
     if not runtime.typed:
-        return
+        pytest.skip("a program's output is always bytes")
     answer = caller.outcome(caller.call("items", count=2))
     assert isinstance(answer, Result)
     assert json.loads(answer.body or b"") == [{"n": 0}, {"n": 1}]
@@ -114,7 +116,7 @@ def test_a_handler_without_streams_refuses_a_body_above_the_limit(
     start: Start, dial: Dial, runtime: Runtime
 ) -> None:
     if runtime.name == "exec":
-        return  # which reads any body
+        pytest.skip("a program reads every body as a stream")
     caller = dial(start(FUNKER_MAX_BODY="1000"))
     call = caller.call(_upload=True, _content_type=BYTES, _body=b"")
     caller.receive(More)

@@ -64,10 +64,12 @@ def store(tmp_path: Path) -> Iterator[Store]:
     made.close()
 
 
-def follow(store: Store, traffic: Traffic, begin: int, minutes: int) -> Iterator[Pace]:
-    """Yield what is said after each minute."""
+def follow(
+    store: Store, traffic: Traffic, begin: int, minutes: int, *, paces: Paces | None = None
+) -> Iterator[Pace]:
+    """Yield what is said after each minute. Without `paces`, the jobs process has just started."""
     kept = MinutesStore(store)
-    paces = Paces(kept)
+    paces = paces or Paces(kept)
     for at in range(begin, begin + minutes * MINUTE_S, MINUTE_S):
         kept.add(traffic.minute(at), "0e" * 16)
         paces.read(at + MINUTE_S, {"shop": Present(traffic.version, created=1.0)})
@@ -93,14 +95,14 @@ def test_a_doubled_time_is_named_within_five_minutes(
     for pace in follow(store, traffic, START, 30):
         assert not pace.is_slower
     traffic.version, traffic.median_ms = 2, 2 * median_ms
-    found = [*follow(store, traffic, START + 30 * MINUTE_S, 90)]
+    paces = Paces(MinutesStore(store))
+    found = [*follow(store, traffic, START + 30 * MINUTE_S, 90, paces=paces)]
     named = [pace.slower_since == 2 for pace in found]
     assert True in named[:5]
     assert sum(named) > 80, "half an hour later, being slow isn't usual"
     traffic.version, traffic.median_ms = 3, median_ms
-    first, *_, last = follow(store, traffic, START + 120 * MINUTE_S, 6)
-    if median_ms > 20:  # else it is too close to tell for one who hasn't seen the slow version
-        assert (first.slow_version, first.mended_at) == (2, START + 120 * MINUTE_S)
+    first, *_, last = follow(store, traffic, START + 120 * MINUTE_S, 6, paces=paces)
+    assert (first.slow_version, first.mended_at) == (2, START + 120 * MINUTE_S)
     assert not last.is_slower
     assert not last.mended_at
 

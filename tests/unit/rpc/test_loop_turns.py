@@ -31,8 +31,12 @@ async def test_many_concurrent_calls_leave_time_for_other_tasks() -> None:
 
 
 async def test_sequential_calls_don_t_wait() -> None:
+    loop = asyncio.get_running_loop()
     for _ in range(10 * AT_ONCE):
+        next_pass = asyncio.Event()
+        loop.call_soon(next_pass.set)
         await take_turn()
+        assert not next_pass.is_set()
         await asyncio.sleep(0)
 
 

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import json
+import os
+import subprocess
+import sys
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -15,12 +20,19 @@ from funker.rpc.retries import BACKOFF_MAX_S, CallPolicy, delay
     st.integers(1, 2000),
     st.floats(0.001, 60),
 )
-def test_a_delay_is_below_its_bound_and_the_same_in_every_process(
-    id: str, attempt: int, backoff: float
-) -> None:
+def test_a_delay_is_below_its_bound(id: str, attempt: int, backoff: float) -> None:
     assert 0 <= delay(id, attempt, backoff) < BACKOFF_MAX_S
     assert delay(id, attempt, backoff) <= backoff * 2.0 ** min(attempt - 1, 100)
-    assert delay(id, attempt, backoff) == delay(id, attempt, backoff)
+
+
+@pytest.mark.parametrize("hash_seed", ["1", "2"])
+def test_a_delay_is_the_same_in_every_process(hash_seed: str) -> None:
+    cases = [(f"{0x1D5E * attempt:032x}", attempt, 0.2) for attempt in range(1, 10)]
+    code = f"from funker.rpc.retries import delay; print([delay(*case) for case in {cases}])"
+    printed = subprocess.check_output(
+        [sys.executable, "-c", code], env={**os.environ, "PYTHONHASHSEED": hash_seed}
+    )
+    assert json.loads(printed) == [delay(*case) for case in cases]
 
 
 def test_delays_are_spread_over_the_whole_bound() -> None:
