@@ -1,9 +1,11 @@
-"""Waits for what has no event."""
+"""Waits that fail the test when its patience runs out."""
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import Future
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -24,3 +26,23 @@ def until(condition: Callable[[], T], what: object = "", *, within: float = PATI
         time.sleep(pause_s)
         pause_s = min(1.2 * pause_s, 1.0)
     return value
+
+
+def result_of(call: Callable[[], T], *, within: float = PATIENCE) -> T:
+    """Return the result of a blocking call, or raise its exception.
+
+    Keep `within` below any time limit of the product that would end the call in the same way.
+    """
+    outcome: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            outcome.set_result(call())
+        except BaseException as error:  # noqa: BLE001 - `result` raises it again
+            outcome.set_exception(error)
+
+    thread = threading.Thread(target=run, daemon=True)  # a hung call must not keep pytest running
+    thread.start()
+    thread.join(within)
+    assert outcome.done(), f"never returned: {call}"
+    return outcome.result()

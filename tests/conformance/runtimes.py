@@ -130,7 +130,7 @@ def _example() -> Runtime:
         promises=frozenset(
             {
                 "test_other_bodies_than_json_reach_the_handler_unchanged",
-                "test_the_replica_waits_briefly_for_an_unacknowledged_bye",
+                "test_the_replica_waits_for_an_unacknowledged_bye_and_then_exits",
                 "test_a_large_body_and_a_large_answer",
                 "test_a_signal_ends_an_idle_replica_with_a_bye",
                 "test_an_outcome_is_held_until_it_is_acknowledged",

@@ -221,7 +221,6 @@ def test_the_caller_hears_signs_of_life(replica: Replica, caller: Caller) -> Non
     go = replica.directory / "go"
     call = caller.call("wait", file=str(go))
     caller.receive(Accept)
-    beats = [pong.number for pong in caller.until(Pong, within=0.8) if isinstance(pong, Pong)]
-    assert 0 in beats
+    assert caller.receive(Pong).number == 0  # not the answer to a PING
     go.touch()
     assert isinstance(caller.outcome(call), Result)

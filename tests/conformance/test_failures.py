@@ -80,12 +80,10 @@ def test_a_crash_is_reported_with_the_end_of_the_output(replica: Replica, caller
 
 @pytest.mark.parametrize("do", ["loop", "sleep"])
 def test_a_call_that_takes_too_long_is_killed(replica: Replica, caller: Caller, do: str) -> None:
-    began = time.monotonic()
     call = caller.call(do, seconds=60, _timeout_ms=300)
     caller.receive(Accept)
     error = failed(caller, call, "function_timeout")
     assert "0.3 s" in error.message
-    assert time.monotonic() - began < 5
     check_goes_on(replica, caller)
 
 
@@ -116,11 +114,11 @@ def test_a_caller_that_goes_cancels_its_call(replica: Replica, dial: Dial) -> No
     caller, other = dial(replica), dial(replica)
     caller.call("child", hang=True)
     child = int(replica.told("child"))
+    began = time.monotonic()
     caller.close()
     if replica.runtime.clears_up:
-        began = time.monotonic()
-        assert is_gone(child)
-        assert 1 < time.monotonic() - began < 5  # the caller might have come back
+        assert is_gone(child)  # the call's timeout is longer than the patience
+        assert time.monotonic() - began > 1  # the caller might have come back
     check_goes_on(replica, other)
 
 

@@ -12,7 +12,7 @@ import pytest
 from funker.rpc.messages import Accept, Ack, Busy, Bye, Result
 from tests.conformance.peers import Dial, Start
 from tests.conformance.replica import Replica
-from tests.conformance.wire import Caller, made
+from tests.conformance.wire import PATIENCE, Caller, made
 
 OF_THE_FRONT = True
 
@@ -33,14 +33,14 @@ def test_a_signal_ends_an_idle_replica_with_a_bye(
     assert replica.ran() == []
 
 
-def test_the_replica_waits_briefly_for_an_unacknowledged_bye(
+def test_the_replica_waits_for_an_unacknowledged_bye_and_then_exits(
     replica: Replica, caller: Caller
 ) -> None:
     caller.state("idle")
-    replica.signal()
     began = time.monotonic()
+    replica.signal()
     assert replica.status() == 0
-    assert 0.2 < time.monotonic() - began < 2
+    assert time.monotonic() - began > 0.2
 
 
 @pytest.mark.parametrize("state", ["running", "holding"])
@@ -80,7 +80,7 @@ def test_the_lifeline_reports_the_replica_and_ends_it(start: Start, dial: Dial) 
         theirs.close()
         dial(replica).state("idle")
         words = b""
-        ours.settimeout(10)
+        ours.settimeout(PATIENCE)
         while b'"idle"' not in words.replace(b" ", b""):
             words += ours.recv(4096)
         assert b'"worker"' in words

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
 from pathlib import Path
 
 from funker.rpc.messages import Accept, Ack, Busy, Result
@@ -11,6 +10,7 @@ from tests.conformance.peers import Dial, Routed, Start
 from tests.conformance.replica import Replica
 from tests.conformance.wire import Caller, body_of, made
 from tests.processes import is_gone
+from tests.waiting import until
 
 ISOLATION = "process"
 
@@ -68,10 +68,7 @@ def test_a_call_s_files_are_gone_with_it(replica: Replica, caller: Caller) -> No
     assert isinstance(answer, Result)
     scratch, there = (answer.body or b"").decode().split("\n")
     assert there == scratch  # its working directory and TMPDIR
-    give_up = time.monotonic() + 5
-    while Path(scratch).exists():
-        assert time.monotonic() < give_up, "the scratch directory is still there"
-        time.sleep(0.01)
+    until(lambda: not Path(scratch).exists(), "the removal of the scratch directory")
 
 
 def test_a_daemon_that_a_call_leaves_ends_with_it(caller: Caller) -> None:
@@ -79,7 +76,7 @@ def test_a_daemon_that_a_call_leaves_ends_with_it(caller: Caller) -> None:
     assert isinstance(answer, Result), answer
     daemon = int(answer.body or b"")
     assert daemon != os.getpid()
-    assert is_gone(daemon, 5)
+    assert is_gone(daemon)
 
 
 def test_a_burst_is_served_one_after_the_other(start: Start, dial: Dial) -> None:

@@ -15,7 +15,10 @@ from funker.rpc.key_files import make_keys, parse
 from funker.rpc.messages import Accept, Ack, Busy, Bye, Cancel, Error, Failed, Output, Ready, Result
 from tests.conformance.peers import Dial, Peers, Routed, Start
 from tests.conformance.runtimes import Runtime
+from tests.conformance.wire import PATIENCE
+from tests.limits import NEVER_S
 from tests.processes import is_gone
+from tests.waiting import until
 
 OF_THE_FRONT = True
 
@@ -67,22 +70,33 @@ def test_the_output_of_a_call_follows_the_answer(routed: Routed) -> None:
 
 
 def test_the_router_learns_that_a_handler_can_t_be_loaded(routed: Routed, runtime: Runtime) -> None:
-    replica, router = routed(**{runtime.handler_variable: runtime.broken})
+    _, router = routed(**{runtime.handler_variable: runtime.broken})
     failed = router.receive(Failed, Ready)
     assert isinstance(failed, Failed)
     assert (failed.function, failed.replica) == ("act", "act.1")
     assert failed.message
-    began = time.monotonic()
-    router.send(Ack(id=failed.session, wait_ms=50))
-    assert replica.status() == 1
-    assert time.monotonic() - began < 3
+
+
+def test_the_router_decides_when_a_failed_replica_exits(routed: Routed, runtime: Runtime) -> None:
+    """With a fixed wait, the replica that fails first would exit first."""
+    broken = {runtime.handler_variable: runtime.broken}
+    first, first_router = routed(secure=False, **broken)
+    first_router.send(Ack(id=first_router.receive(Failed).session, wait_ms=NEVER_S * 1000))
+    second, second_router = routed(secure=False, **broken)
+    second_router.send(Ack(id=second_router.receive(Failed).session, wait_ms=50))
+    assert second.status() == 1
+    assert first.runs()
 
 
 def test_pings_echo_the_stamp_that_came_last(routed: Routed) -> None:
     _, router = routed()
     router.ready()
-    assert not list(router.until(Ready, within=0.7))
-    assert router.stamp >= 2
+
+    def has_pinged_twice() -> bool:
+        assert not list(router.until(Ready, within=0.1))
+        return router.stamp >= 2
+
+    until(has_pinged_twice)
     assert router.echoes == [0, *range(1, router.stamp)]
 
 
@@ -131,12 +145,12 @@ def test_a_router_that_falls_silent_is_dialled_anew(routed: Routed) -> None:
     replica, router = routed(secure=False)
     ready = router.ready()
     go = replica.directory / "go"
+    began = time.monotonic()
     call = router.call(ready, "wait", file=str(go))
     router.receive(Accept)
     router.mute = True
-    began = time.monotonic()
     again = router.ready()
-    assert 1.5 < time.monotonic() - began < 5
+    assert time.monotonic() - began > 1.5
     assert (again.session, tuple(again.held)) == (ready.session, (call.id,))
     router.mute = False
     go.touch()
@@ -158,7 +172,7 @@ def test_a_router_that_refuses_the_key_is_dialled_anew(
     try:
         doorman.configure_curve(location=tmp_path)  # a directory without certificates
         start(FUNKER_ROUTER=router.address, FUNKER_KEY_FILE=str(file))
-        assert refusals.poll(10_000)
+        assert refusals.poll(int(PATIENCE * 1000))
         doorman.configure_curve(location=CURVE_ALLOW_ANY)
         router.ready()
     finally:

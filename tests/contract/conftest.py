@@ -109,13 +109,11 @@ class Function:
         return decode_value(result.content_type, result.body or b"")
 
     @contextlib.contextmanager
-    def failing(self, expected: type[errors.CallError], *, within: float) -> Iterator[Any]:
-        """Check that the block raises this error in time, and that the next call succeeds."""
-        self.until_free()  # the start of a replica doesn't count
-        started = time.monotonic()
+    def failing(self, expected: type[errors.CallError]) -> Iterator[Any]:
+        """Check that the block raises this error, and that the next call succeeds."""
+        self.until_free()  # a short deadline must not pass while a replica starts
         with pytest.raises(expected) as caught:
             yield caught
-        assert time.monotonic() - started < within
         assert caught.value.function == self.name
         self.serves()
 

@@ -1,10 +1,9 @@
-"""Each failing call raises the right type of error soon, and the next call gets its answer."""
+"""Each failing call raises the right type of error, and the next call gets its answer."""
 
 from __future__ import annotations
 
 import secrets
 import threading
-import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
@@ -13,16 +12,13 @@ import pytest
 
 from funker.rpc import errors
 from funker.rpc.messages import BYTES, JSON, MAX_BODY, Call, Error
+from tests.waiting import PATIENCE, result_of
 
 pytestmark = pytest.mark.release  # tests/conformance covers the runtime in every run
 
-#: Seconds until a caller gets the error. Much less than the default deadline, and much more than
-#: usual, because the machine may be busy.
-SOON = 20.0
-
 
 def test_an_exception_is_told_with_traceback_output_and_replica(function: Any) -> None:
-    with function.failing(errors.FunctionError, within=SOON) as caught:
+    with function.failing(errors.FunctionError) as caught:
         function(act="raise", mark="looking")
 
     error = caught.value
@@ -37,7 +33,7 @@ def test_an_exception_is_told_with_traceback_output_and_replica(function: Any) -
 
 
 def test_several_exceptions_are_all_in_the_traceback(function: Any) -> None:
-    with function.failing(errors.FunctionError, within=SOON) as caught:
+    with function.failing(errors.FunctionError) as caught:
         function(act="group")
 
     assert caught.value.exception_type == "ExceptionGroup"
@@ -51,7 +47,7 @@ def test_several_exceptions_are_all_in_the_traceback(function: Any) -> None:
 def test_a_process_that_dies_is_a_crash_with_its_last_output(
     function: Any, act: str, how: str
 ) -> None:
-    with function.failing(errors.FunctionCrashed, within=SOON) as caught:
+    with function.failing(errors.FunctionCrashed) as caught:
         function(act=act)
 
     assert how in caught.value.message
@@ -61,7 +57,7 @@ def test_a_process_that_dies_is_a_crash_with_its_last_output(
 
 
 def test_an_answer_that_cannot_be_sent_is_the_functions_error(function: Any) -> None:
-    with function.failing(errors.FunctionError, within=SOON) as caught:
+    with function.failing(errors.FunctionError) as caught:
         function(act="object")
 
     assert caught.value.exception_type == "TypeError"
@@ -70,7 +66,7 @@ def test_an_answer_that_cannot_be_sent_is_the_functions_error(function: Any) -> 
 
 @pytest.mark.parametrize("body", [b"{", b"\xff", b'"half', b"[" * 100_000])
 def test_a_body_that_is_no_json_is_the_functions_error(function: Any, body: bytes) -> None:
-    with function.failing(errors.FunctionError, within=SOON) as caught:
+    with function.failing(errors.FunctionError) as caught:
         function.send(body, JSON)
 
     assert "JSON" in caught.value.message
@@ -82,7 +78,7 @@ def test_arguments_that_the_handler_does_not_take_are_the_functions_error(limite
 
 
 def test_an_endless_loop_ends_at_its_time_out(function: Any) -> None:
-    with function.failing(errors.FunctionTimeout, within=1 + SOON) as caught:
+    with function.failing(errors.FunctionTimeout) as caught:
         function(act="loop", timeout=1)
 
     assert "1 s" in caught.value.message
@@ -91,7 +87,7 @@ def test_an_endless_loop_ends_at_its_time_out(function: Any) -> None:
 
 
 def test_an_endless_loop_ends_at_its_callers_deadline(function: Any) -> None:
-    with function.failing(errors.DeadlineExceeded, within=1 + SOON) as caught:
+    with function.failing(errors.DeadlineExceeded) as caught:
         function(act="loop", deadline=1)
 
     assert not caught.value.retry_safe
@@ -100,11 +96,9 @@ def test_an_endless_loop_ends_at_its_callers_deadline(function: Any) -> None:
 def test_a_call_that_never_ran_ends_at_its_deadline_and_may_be_made_again(platform: Any) -> None:
     function = platform.deployed(replicas=0)
 
-    started = time.monotonic()
     with pytest.raises(errors.DeadlineExceeded) as caught:
-        function(deadline=1)
+        result_of(lambda: function(deadline=1))
 
-    assert time.monotonic() - started < 1 + SOON
     assert caught.value.retry_safe
 
 
@@ -117,12 +111,12 @@ def test_a_call_that_runs_is_cancelled(
     function: Any, background: Callable[..., Future[Any]]
 ) -> None:
     cancel = threading.Event()
-    with function.failing(errors.Cancelled, within=SOON):
+    with function.failing(errors.Cancelled):
         function.until(busy=0)
         call = background(function, act="loop", cancel=cancel)
         function.until(busy=1)
         cancel.set()
-        raise call.exception(timeout=SOON) or AssertionError("it was answered")
+        raise call.exception(timeout=PATIENCE) or AssertionError("it was answered")
 
     function.until(busy=0)
 
@@ -138,14 +132,14 @@ def test_a_call_that_waits_is_cancelled_and_never_runs(
     function.until(queued=1)
     cancel.set()
 
-    assert isinstance(second.exception(timeout=SOON), errors.Cancelled)
-    assert first.result(timeout=SOON) == {"seconds": 5}
+    assert isinstance(second.exception(timeout=PATIENCE), errors.Cancelled)
+    assert first.result(timeout=PATIENCE) == {"seconds": 5}
     function.serves()
     assert "never" not in [line.text for line in platform.backend.logs(function.name)]
 
 
 def test_a_body_over_the_limit_is_not_even_sent(function: Any) -> None:
-    with function.failing(errors.PayloadTooLarge, within=SOON) as caught:
+    with function.failing(errors.PayloadTooLarge) as caught:
         function(bytes(MAX_BODY + 1))
 
     assert caught.value.retry_safe
@@ -169,7 +163,7 @@ def test_a_body_over_the_limit_that_is_sent_all_the_same_is_refused(function: An
 
 
 def test_an_answer_over_the_limit_is_an_error_instead(function: Any) -> None:
-    with function.failing(errors.PayloadTooLarge, within=SOON) as caught:
+    with function.failing(errors.PayloadTooLarge) as caught:
         function(act="bytes", count=MAX_BODY + 1)
 
     assert not caught.value.retry_safe
@@ -184,7 +178,7 @@ def test_a_function_may_have_a_limit_of_its_own(limited: Any) -> None:
 
 
 def test_output_beyond_measure_is_kept_by_its_end(function: Any) -> None:
-    with function.failing(errors.FunctionError, within=SOON) as caught:
+    with function.failing(errors.FunctionError) as caught:
         function(act="raise", mark="é" * 100_000 + "the end")
 
     assert caught.value.output_tail.endswith("the end\n")
@@ -199,9 +193,7 @@ def test_an_unknown_function_is_not_found_and_the_nearest_is_suggested(function:
         platform.backend.find(unknown)
     assert caught.value.hint == f"Did you mean {function.name}?"
 
-    started = time.monotonic()
     with pytest.raises(errors.FunctionNotFound, match=unknown) as caught:
-        platform.function(unknown)(deadline=2)
-    assert time.monotonic() - started < 2 + SOON
+        result_of(lambda: platform.function(unknown)(deadline=2))
     assert caught.value.retry_safe
     function.serves()

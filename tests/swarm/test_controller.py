@@ -405,41 +405,37 @@ def handle():
     return {version}
 """
 
-#: Makes calls until version 2 has answered. Prints the versions and the longest wait.
+#: Makes calls until version 2 has answered. Prints the versions and errors. The deadline is half
+#: of the new version's load time, so a call that waits for the load fails.
 CALL_ON = """
-import json, os, sys, threading, time
+import json, os, sys, threading
 
 os.environ["FUNKER_KEY_FILE"] = "/tmp/client-key"
 with open("/tmp/client-key", "w") as file:
     file.write(os.environ["KEY"])
 import funker
 
-name = json.loads(sys.argv[1])
-answers, longest = [], 0.0
+function = funker.function(json.loads(sys.argv[1]), deadline=30)
+answers, errors = [], []
 
 def call():
-    global longest
     while 2 not in answers[-50:]:
-        started = time.monotonic()
-        answers.append(funker.call(name))
-        longest = max(longest, time.monotonic() - started)
+        try:
+            answers.append(function())
+        except funker.CallError as error:
+            return errors.append(str(error))
 
 threads = [threading.Thread(target=call) for _ in range(2)]
 for thread in threads:
     thread.start()
 for thread in threads:
     thread.join()
-print(json.dumps([sorted(set(answers)), longest]))
+print(json.dumps([sorted(set(answers)), errors]))
 """
 
 
-@pytest.mark.parametrize(
-    ("isolation", "replicas", "load_s"),
-    [
-        pytest.param("none", 1, 5, marks=pytest.mark.release),
-        pytest.param("process", 5, 60, marks=pytest.mark.release),
-    ],
-)
+@pytest.mark.release
+@pytest.mark.parametrize(("isolation", "replicas"), [("none", 1), ("process", 5)])
 def test_no_call_waits_for_a_new_version_to_load(
     funker: Any,
     write_function: Any,
@@ -447,15 +443,14 @@ def test_no_call_waits_for_a_new_version_to_load(
     start_caller: Callable[..., Any],
     isolation: str,
     replicas: int,
-    load_s: float,
 ) -> None:
     options = ("--isolation", isolation, "--replicas", str(replicas))
     funker.ok("deploy", write_function(LOADS.format(seconds=0, version=1), name=name), *options)
     caller = start_caller("funker", KEY=funker.ok("keys", "shared").stdout)
     with ThreadPoolExecutor(1) as thread:
         called = thread.submit(caller.run, CALL_ON, name)
-        source = write_function(LOADS.format(seconds=load_s, version=2), name=name)
+        source = write_function(LOADS.format(seconds=60, version=2), name=name)
         funker.ok("deploy", source, *options)
-        versions, longest_s = called.result()
+        versions, errors = called.result()
+    assert errors == []
     assert versions == [1, 2]
-    assert longest_s < load_s / 2

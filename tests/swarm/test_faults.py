@@ -27,13 +27,12 @@ from funker.backends.swarm.engine import connect
 from funker.rpc import errors
 from funker.rpc.call_encoding import decode_value, encode_value, invoke
 from tests.command_line import FUNKER
+from tests.limits import NEVER_S
+from tests.waiting import result_of
 
 PROGRAMS = Path(__file__).parent / "programs"
 #: Seconds until a test gives up waiting. Replacing a lone replica takes about 1 s.
 PATIENCE = 60.0
-#: Seconds until a caller hears of a lost replica, and a replica of a lost caller. Much less than
-#: the deadlines here, and much more than usual, because the machine may be busy.
-SOON = 20.0
 
 #: Calls through the router if the variable KEY has a client's key file, otherwise directly.
 CALL = """
@@ -105,7 +104,7 @@ def function(
         request.getfixturevalue("control_plane")
         key = funker.ok("keys", "shared").stdout
     name = module_names("faults")
-    funker.ok("deploy", PROGRAMS / "faults", name, "--replicas", "3")
+    funker.ok("deploy", PROGRAMS / "faults", name, "--replicas", "3", "--timeout", "5m")
     with closing(connect()) as connected, Swarm(connected).transport(name) as transport:
         yield Function(name, transport, engine, key=key)
     if key:
@@ -127,7 +126,7 @@ def test_a_container_killed_in_mid_call_is_a_lost_replica(
     call = background(function, act="sleep", seconds=PATIENCE, mark="doomed")
     engine.containers.get(function.where("doomed")).kill()
 
-    error = call.exception(timeout=SOON)
+    error = call.exception(timeout=PATIENCE)
 
     assert isinstance(error, errors.ReplicaLost)
     assert not error.retry_safe
@@ -153,11 +152,12 @@ def test_a_call_ends_when_its_caller_vanishes(
     with vanishing(kind, function, start_caller) as vanish:
         container = function.where(f"{kind}'s call")
         vanish()
-    vanished = time.time()
 
-    ended = next(event for event in ends if event["id"] == container)
+    # The function's timeout and the caller's deadline would end the call much later.
+    ended = result_of(
+        lambda: next(event for event in ends if event["id"] == container), within=PATIENCE
+    )
 
-    assert ended["time"] - vanished < SOON
     assert ended["Actor"]["Attributes"]["exitCode"] == "0", "it was not left to be killed"
     function.serves_the_next_call()
 
@@ -167,7 +167,7 @@ def vanishing(
     kind: str, function: Function, start_caller: Callable[..., Any]
 ) -> Iterator[Callable[[], None]]:
     """Start a caller whose call sleeps, and yield a function that kills the caller."""
-    arguments = {"act": "sleep", "seconds": PATIENCE, "mark": f"{kind}'s call"}
+    arguments = {"act": "sleep", "seconds": NEVER_S, "mark": f"{kind}'s call"}
     if kind == "container":
         caller = start_caller("funker").container
         words = [json.dumps(word) for word in (function.name, arguments)]

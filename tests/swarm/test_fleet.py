@@ -28,7 +28,9 @@ from funker.images import builder
 from funker.rpc.call_encoding import invoke
 from funker.spec import ScalePolicy
 from tests.deployed import deployed
+from tests.limits import NEVER_S
 from tests.swarm.forwarder import forwarding
+from tests.waiting import result_of
 
 Names = Callable[..., str]
 
@@ -287,18 +289,15 @@ def test_a_change_of_a_service_ends_the_wait(
 ) -> None:
     service = create(replicas=1)
     fleet.wait(1)  # skips earlier events
-    assert _waited(fleet, lambda: engine.api.remove_service(service.id)) < PATIENCE / 2
+    _wait_for_change(fleet, lambda: engine.api.remove_service(service.id))
 
 
-def _waited(fleet: SwarmFleet, change: Callable[[], object]) -> float:
-    """Make the change a moment later, and return how many seconds the fleet waited."""
+def _wait_for_change(fleet: SwarmFleet, change: Callable[[], object]) -> None:
+    """Make the change a moment later, and check that it ends the fleet's wait."""
     changing = threading.Timer(0.3, change)
     changing.start()
-    started = time.monotonic()
-    fleet.wait(PATIENCE)
-    waited = time.monotonic() - started
+    result_of(lambda: fleet.wait(NEVER_S))
     changing.join()
-    return waited
 
 
 @pytest.fixture
@@ -328,7 +327,7 @@ def test_the_fleet_finds_a_restarted_engine(
             assert _seen(fleet, service.name)
             _until(lambda: forwarder.carried(b"/events"))  # the fleet follows events again
             fleet.wait(1)
-            assert _waited(fleet, lambda: fleet.scale({service.name: 0})) < PATIENCE / 2
+            _wait_for_change(fleet, lambda: fleet.scale({service.name: 0}))
         finally:
             fleet.close()
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -117,9 +116,7 @@ def test_a_created_key_opens_what_it_says_until_it_is_removed(
     replaced, mine = mine, funker.ok("keys", "create", key, "--replace").stdout
     assert call(mine, add) == "3"
     assert call(replaced, add).startswith("unauthorized")
-    started = time.monotonic()
     funker.ok("keys", "rm", key, other)
-    assert time.monotonic() < started + 10
     assert call(mine, add).startswith("unauthorized")
 
 

@@ -14,6 +14,7 @@ import pytest
 
 from funker.router.core.recovery import KEPT_S
 from funker.rpc.call_encoding import encode_value, invoke
+from funker.rpc.call_ledger import HOLD_S
 from funker.rpc.errors import ReplicaLost, RouterUnavailable
 from tests.integration.local.conftest import PATIENCE
 from tests.waiting import until
@@ -153,9 +154,8 @@ def test_after_killing_all_processes_down_cleans_up(up: Any) -> None:
 def test_without_the_agent_idle_replicas_and_the_router_exit(up: Any) -> None:
     up.deploy(ADD, replicas=3)
     _kill(up, _agent)
-    killed = time.monotonic()
-    until(lambda: not up.processes(), "the end of all processes")
-    assert time.monotonic() - killed < 10
+    # Only a replica with a call waits `HOLD_S` for the next router.
+    until(lambda: not up.processes(), "the end of all processes", within=0.75 * HOLD_S)
 
 
 @pytest.mark.parametrize("again", ["at once", pytest.param("later", marks=pytest.mark.release)])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import threading
-import time
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -22,6 +22,20 @@ time.sleep({seconds})
 def handle():
     return {version}
 """
+#: Finishes loading only after each caller has got more answers. So if a call waits for the load,
+#: both wait forever.
+LOADS_DURING_CALLS = """
+import os, time
+
+time.sleep({seconds})
+for counter in {counters}:
+    before = os.path.getsize(counter)
+    while os.path.getsize(counter) < before + 3:
+        time.sleep(0.01)
+
+def handle():
+    return 2
+"""
 
 
 class Callers:
@@ -30,15 +44,16 @@ class Callers:
     def __init__(self, machine: Any, threads: int) -> None:
         self._machine = machine
         self._ended = threading.Event()
-        self._threads = [threading.Thread(target=self._call) for _ in range(threads)]
+        #: A file for each thread, which grows by one byte with each answer.
+        self.counters = [str(machine.sources / f"answers-{number}") for number in range(threads)]
+        self._threads = [threading.Thread(target=self._call, args=[each]) for each in self.counters]
         self.answers: list[Any] = []
-        self.longest_s = 0.0
 
-    def _call(self) -> None:
-        while not self._ended.wait(pause(0.02)):
-            started = time.monotonic()
-            self.answers.append(self._machine.call())
-            self.longest_s = max(self.longest_s, time.monotonic() - started)
+    def _call(self, counter: str) -> None:
+        with Path(counter).open("wb", buffering=0) as file:
+            while not self._ended.wait(pause(0.02)):
+                self.answers.append(self._machine.call())
+                file.write(b".")
 
     def __enter__(self) -> Callers:
         for thread in self._threads:
@@ -65,10 +80,10 @@ def test_no_call_waits_for_a_new_version_to_load(
     wanted = {"isolation": isolation, "replicas": replicas}
     shared_up.deploy(LOADS.format(seconds=0, version=1), **wanted)
     with Callers(shared_up, threads=2) as callers:
-        shared_up.deploy(LOADS.format(seconds=load_s, version=2), **wanted)
+        code = LOADS_DURING_CALLS.format(seconds=load_s, counters=callers.counters)
+        shared_up.deploy(code, **wanted)
         until(lambda: callers.answers[-1] == 2, "an answer of the new version")
     assert set(callers.answers) == {1, 2}
-    assert callers.longest_s < load_s / 2
 
 
 @pytest.mark.parametrize("isolation", ["container", "process"])

@@ -226,7 +226,7 @@ def test_nothing_remains_after_a_kill(command):
     process.kill()
     process.wait()
 
-    until(command.is_clear, within=10)
+    until(command.is_clear)
 
 
 @pytest.mark.release

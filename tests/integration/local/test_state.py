@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import os
+import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +16,7 @@ from funker.backends.errors import BackendError
 from funker.backends.local import running
 from funker.backends.local.state import StateDirectory, StateUnusable
 from funker.rpc.key_files import _local_file
-from tests.waiting import until
+from tests.waiting import result_of, until
 
 ADD = "def handle(x, y): return x + y"
 
@@ -81,12 +81,11 @@ def test_up_ignores_files_of_an_earlier_controller(machine: Any) -> None:
     assert not list(machine.state.run.glob("add.1.000000000000*"))
 
 
-def test_running_answers_quickly_and_correctly(machine: Any) -> None:
+def test_running_needs_no_answer_from_the_agent(machine: Any) -> None:
     assert not running(machine.environ)
     machine.up()
-    started = time.perf_counter()
-    assert running(machine.environ)
-    assert time.perf_counter() - started < 0.05
+    os.kill(machine.status()["pid"], signal.SIGSTOP)
+    assert result_of(lambda: running(machine.environ))
     machine.kill_all()
     until(lambda: not running(machine.environ), "the end of its socket")
 

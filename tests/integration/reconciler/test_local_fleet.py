@@ -1,4 +1,4 @@
-"""The cost of many functions without calls."""
+"""How the reconciler watches local functions, and the cost of many functions without calls."""
 
 from __future__ import annotations
 
@@ -11,10 +11,12 @@ from pathlib import Path
 import pytest
 
 from funker.backends.local.fleet import LocalFleet, notify_agent
+from funker.keys import create_key, remove_key
 from funker.rpc.status import RouterStatus
 from funker.spec import ScalePolicy
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
-from tests.waiting import until
+from tests.limits import NEVER_S
+from tests.waiting import result_of, until
 
 SLEEPING = 200
 #: Seconds for which computing time is measured.
@@ -36,6 +38,14 @@ def test_a_look_reads_only_changed_functions(machine: Machine) -> None:
     machine.backend.scale("add", 0)
     (after,) = fleet.observe()
     assert (before.wanted, after.wanted, after.pinned) == (1, 0, True)
+
+
+def test_a_removed_key_ends_the_wait(machine: Machine) -> None:
+    create_key(machine.backend, "shop", call=["add"], serve=[])
+    fleet = LocalFleet(machine.state)
+    fleet.observe()
+    remove_key(machine.backend, "shop")
+    result_of(lambda: fleet.wait(NEVER_S))
 
 
 @pytest.mark.release

@@ -13,7 +13,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from pathlib import Path
 
 import pytest
@@ -21,6 +20,7 @@ import zmq
 import zmq.asyncio
 
 from funker.backends.errors import BackendError, ControllerFailed, EngineUnavailable
+from funker.reconciler import loop
 from funker.reconciler.loop import Reconciler
 from funker.reconciler.router_link import Link
 from funker.rpc import process_log
@@ -29,6 +29,7 @@ from funker.rpc.loop_transport import LoopTransport
 from funker.rpc.messages import Call, Ping, Query, decode, encode
 from funker.spec import ScalePolicy
 from tests.deployed import deployed
+from tests.limits import NEVER_S
 from tests.ports import free_port
 from tests.warm_python import Popen
 
@@ -132,7 +133,7 @@ class Fleet:
         self.failure = None
         self.looks = 0
         self.threads = set()
-        #: The numbers set, with their times; or an exception that scaling raises.
+        #: The numbers set; or an exception that scaling raises.
         self.scaled = []
         self.refusal = None
         self._changed = threading.Event()
@@ -154,12 +155,15 @@ class Fleet:
         self._changed.wait(seconds)
         self._changed.clear()
 
+    def wake(self):
+        self._changed.set()
+
     def scale(self, numbers):
         self.threads.add(threading.get_ident())
         if self.refusal is not None:
             return dict.fromkeys(numbers, self.refusal)
         for name, replicas in numbers.items():
-            self.scaled.append((name, replicas, time.monotonic()))
+            self.scaled.append((name, replicas))
             self.put(self.functions[name], wanted=replicas)
         return {}
 
@@ -241,6 +245,7 @@ async def said(fleet, router):
         running.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await running
+    fleet.wake()  # ends the thread that waits for changes
     link.close()
 
 
@@ -293,17 +298,16 @@ async def test_a_refused_start_holds_up_no_other_function(said, router, fleet):
     await said.hears("zip: started replicas")
 
 
-async def test_a_call_without_a_replica_starts_one_within_milliseconds(said, router, fleet):
+async def test_a_call_without_a_replica_starts_one_without_a_poll(said, router, fleet, monkeypatch):
+    monkeypatch.setattr(loop, "POLL", NEVER_S)
+    monkeypatch.setattr(loop, "ASK", NEVER_S)
     fleet.put(name="mul", wanted=0, running=0, scale=ScalePolicy(min=0, max=9), cores=2)
     await router.until("mul", wanted=0)
     async with router.caller() as call:
         looks = fleet.looks
-        called = time.monotonic()
         await call("mul")
         found = await router.until("mul", wanted=1)
-        name, replicas, at = fleet.scaled[0]
-        assert (name, replicas) == ("mul", 1)
-        assert at - called < 0.5  # even on a busy machine far sooner than any poll
+        assert fleet.scaled[0] == ("mul", 1)
         assert fleet.looks <= looks + 2
         assert found["scaling"]["reason"] == "1 call waits"
         assert found["scaling"]["wanted"] == 1
@@ -324,7 +328,7 @@ async def test_a_cold_start_wakes_no_function_that_was_called_before(said, route
         await said.hears("early: 1 → 0 replicas")
         await call("late")
         await said.hears("late: 0 → 1 replicas")
-    assert [(name, replicas) for name, replicas, _ in fleet.scaled] == [
+    assert fleet.scaled == [
         ("early", 1),
         ("early", 0),
         ("late", 1),
@@ -345,7 +349,7 @@ async def test_a_number_set_by_hand_is_reverted_and_a_refused_number_is_reported
     await said.hears("mul: its number of replicas can't be set: the service is broken")
     fleet.refusal = None
     await router.until("mul", wanted=4)
-    assert [replicas for _, replicas, _ in fleet.scaled] == [2, 4]
+    assert [replicas for _, replicas in fleet.scaled] == [2, 4]
 
 
 @pytest.mark.release
@@ -446,7 +450,7 @@ def test_sigterm_ends_the_reconciler_even_if_the_engine_hangs(start):
             connection, _ = listener.accept()  # an engine that accepts, and never answers
             with connection:
                 process.terminate()
-                process.communicate(timeout=5)
+                process.communicate(timeout=PATIENCE)  # the engine has 60 s to answer
         finally:
             path.unlink()
     assert process.returncode == 0

@@ -8,7 +8,6 @@ import json
 import secrets
 import signal
 import subprocess
-import sys
 import time
 
 import zmq
@@ -27,10 +26,13 @@ from funker.rpc.messages import (
     decode,
     encode,
 )
+from tests.limits import without_limits
 from tests.ports import free_port
 from tests.warm_python import Popen
 
 PATIENCE = 30.0
+#: Seconds by which rounding may raise an age in the router's status.
+ROUNDING_S = 0.1
 WORK = """
     import os, time
     from news import tell
@@ -83,9 +85,10 @@ class Hub:
         self.start()
         self._guest = self.guest()
 
-    def start(self):
+    def start(self, *, without=()):
+        """`without` names time limits, as for `without_limits`."""
         self.process = Popen(
-            [sys.executable, "-W", "error", "-m", "funker.router"],
+            without_limits("funker.router", *without),
             env=self._environment,
             stderr=subprocess.PIPE,
         )

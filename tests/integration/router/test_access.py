@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import time
 
 import pytest
 import zmq
@@ -24,7 +25,7 @@ from funker.rpc.messages import (
     Result,
 )
 from funker.rpc.status import Fact, RouterStatus
-from tests.integration.router.hub import key_file
+from tests.integration.router.hub import ROUNDING_S, key_file
 
 ID, OTHER_ID = "1d" * 16, "0d" * 16
 FUNCTIONS = {"add": {"names": []}, "mail": {"names": []}}
@@ -347,11 +348,12 @@ def test_only_the_jobs_process_reports_facts_and_a_key_sees_those_of_its_functio
     jobs = hub.stranger(hub.own_keys)
     jobs.send(Query(number=1, what="controller", facts="no list"))
     assert jobs.receive(Error).code == "protocol_error"
+    started = time.monotonic()
     jobs.ask("controller", facts=told)
 
     def seen(guest):
         status = RouterStatus.from_json(guest.ask("status"))
-        assert status.jobs_age_s < 30
+        assert status.jobs_age_s <= time.monotonic() - started + ROUNDING_S
         return [(each.kind, each.function) for each in status.facts if each.age_s >= 40]
 
     assert seen(shop) == [("due", "add")]

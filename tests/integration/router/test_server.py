@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import contextlib
 import json
 import os
 import secrets
@@ -18,6 +19,7 @@ import pytest
 import zmq
 
 import funker
+from funker.router.server import DEMAND_S
 from funker.rpc.key_files import Keys
 from funker.rpc.messages import (
     MAX_HEADER,
@@ -36,10 +38,13 @@ from funker.rpc.messages import (
     Snapshot,
 )
 from tests.integration.conftest import answers_while
-from tests.integration.router.hub import PATIENCE, WORK, Hub, key_file
+from tests.integration.router.hub import PATIENCE, ROUNDING_S, WORK, Hub, key_file
 from tests.warm_python import Popen
 
 QUIET = "def handle(**kwargs): return kwargs"
+#: The limits after which the router gives up a silent peer, and a disconnected caller.
+LOST = "funker.router.core.liveness:LOST_S"
+RETURN = "funker.router.core.liveness:Peer.return_s"
 
 
 @pytest.fixture
@@ -133,29 +138,28 @@ def test_a_call_waits_for_a_replica_and_ends_by_its_deadline(pool, hub, news, th
 
 
 def test_of_2000_calls_at_once_each_is_answered_or_sent_away_in_time(serve, hub):
-    """The deadline leaves a busy machine seconds to send most calls away after half of the time."""
+    """The deadline leaves a busy machine seconds to send most calls away after half of the time.
+
+    A call that the router hasn't ended by its deadline raises `DeadlineExceeded` in the caller.
+    """
     deadline, run_s = 15, 0.05
     code = f"import time\ndef handle(n):\n    time.sleep({run_s})\n    return n"
     serve(code, name="work", FUNKER_ISOLATION="none", FUNKER_SLOTS="1", **hub.variables)
-    call, seconds = funker.function("work", deadline=deadline), []
+    hub.until("work", free=1)
+    call, answered_at = funker.function("work", deadline=deadline), []
 
     async def one(n):
-        begin = time.monotonic()
-        try:
+        with contextlib.suppress(funker.QueueFull):
             assert await call.aio(n=n) == n
-        except funker.QueueFull:
-            return False
-        else:
-            return True
-        finally:
-            seconds.append(time.monotonic() - begin)
+            answered_at.append(time.monotonic())
 
     async def all_at_once():
-        return await asyncio.gather(*map(one, range(2000)))
+        await asyncio.gather(*map(one, range(2000)))
 
-    answered = sum(asyncio.run(all_at_once()))
-    assert answered > 0.1 * deadline / run_s, "the replica was busy, even on a busy machine"
-    assert max(seconds) < deadline + PATIENCE / 10
+    started = time.monotonic()
+    asyncio.run(all_at_once())
+    # How many calls fit depends on the machine. The scheduler's unit test counts them.
+    assert answered_at[-1] - started > 0.5 * deadline, "the replica had calls most of the time"
     assert call(n=1) == 1
 
 
@@ -279,10 +283,11 @@ def test_a_router_that_dies_again_and_again_loses_no_call(pool, hub, threads):
     assert ledger(replicas) == once(range(30))
 
 
-def test_a_router_that_is_asked_to_stop_does_so_at_once(hub):
-    started = time.monotonic()
+def test_a_router_that_is_asked_to_stop_doesn_t_wait_for_its_peers(hub):
+    hub.stop()
+    hub.start(without=[LOST, RETURN])
+    hub.guest().attach()
     assert hub.stop(signal.SIGTERM) == 0
-    assert time.monotonic() - started < 3
 
 
 def test_a_router_without_keys_says_how_to_make_them(environment, tmp_path):
@@ -328,13 +333,14 @@ def test_many_replicas_that_are_gone_are_passed_over(pool, hub):
 
 @pytest.mark.parametrize("idempotent", [False, pytest.param(True, marks=pytest.mark.release)])
 def test_a_replica_that_is_killed_with_its_call_is_lost(pool, hub, news, threads, idempotent):
+    hub.stop()
+    hub.start(without=[LOST])
     replicas = pool(2, code=WORK.replace('f"started {n}"', "os.getppid()"))
     hub.until("work", free=2)
     calling = threads.submit(work(idempotent=idempotent), n=1, wait_for="go")
     front = int(news.wait())
     (served,) = [replica for replica in replicas if replica.front == front]
     served.restarts = False
-    killed = time.monotonic()
     os.kill(served.front, signal.SIGKILL)
     if idempotent:
         assert int(news.wait()) != front
@@ -346,7 +352,6 @@ def test_a_replica_that_is_killed_with_its_call_is_lost(pool, hub, news, threads
             calling.result()
         assert not caught.value.retry_safe
         assert ledger(replicas) == {1: 1}
-    assert time.monotonic() - killed < 6
 
 
 @pytest.mark.release
@@ -514,13 +519,28 @@ def test_a_dead_callers_queued_calls_never_run_and_running_ones_stop(
     assert ledger(replicas) == {1: 1, 3: 1}
 
 
-def test_a_process_acknowledges_its_answer_before_exiting(pool, caller):
+def test_a_caller_that_exits_after_its_answer_frees_the_replica(pool, hub, caller):
+    """The exit may overtake the ACK. The router then notices the closed connection."""
+    hub.stop()
+    hub.start(without=[LOST])
     (served,) = pool()
     for n in range(5):
         assert caller(n=n).communicate(timeout=PATIENCE)[0] == f"{n}\n".encode()
-        answered = time.monotonic()
         assert served.next_exit().status == 0
-        assert time.monotonic() - answered < 5
+
+
+def test_a_client_acknowledges_its_answer_before_closing(pool, hub):
+    hub.stop()
+    hub.start(without=[LOST, RETURN])  # else the router acknowledges for a caller that is gone
+    (served,) = pool()
+
+    async def call_and_close(n):
+        async with funker.aio.Client() as client:
+            return await client.call("work", n=n)
+
+    for n in range(5):
+        assert asyncio.run(call_and_close(n)) == n
+        assert served.next_exit().status == 0
 
 
 @pytest.mark.release
@@ -623,11 +643,12 @@ def test_a_snapshot_tells_names_and_is_answered_with_the_status(hub, threads):
     assert hub.ask("status")["snapshot_age_s"] is None
     told = {"wanted": 3, "running": 2, "image": "shop/work:1", "routed": True, "problem": "slow"}
     other = {"names": ["works"], "from": "a newer reconciler"}
+    started = time.monotonic()
     answer = hub.learn(shop_work={"names": ["work"], **told}, shop_works=other)
     assert answer["functions"]["shop_work"]["free"] == 1
     assert "image" not in answer["functions"]["shop_work"], "who has told it knows it"
     status = hub.ask("status")
-    assert 0 <= status["snapshot_age_s"] < 5
+    assert 0 <= status["snapshot_age_s"] <= time.monotonic() - started + ROUNDING_S
     work_status, other_status = (status["functions"][n] for n in ("shop_work", "shop_works"))
     assert {key: work_status[key] for key in told} == told
     (replica,) = work_status["replicas"]
@@ -641,11 +662,12 @@ def test_a_snapshot_tells_names_and_is_answered_with_the_status(hub, threads):
     assert guest.serves().function == "shop_work"
     assert calling.result() == 1
     with pytest.raises(funker.FunctionNotFound, match="no function 'wrk'") as caught:
-        funker.function("wrk", deadline=10)(n=1)
+        funker.function("wrk")(n=1)
     assert "did you mean 'shop_work'?" in caught.value.hint
 
 
 def test_the_reconciler_hears_at_once_of_calls_without_replicas(hub):
+    """The reconciler doesn't ask again, so the router must speak first."""
     earlier, reconciler, caller = hub.reconciler(), hub.reconciler(), hub.guest()
     body = json.dumps({"functions": {"work": {"names": [], "wanted": 0}}}).encode()
     for number, guest in enumerate((earlier, reconciler)):
@@ -658,8 +680,7 @@ def test_the_reconciler_hears_at_once_of_calls_without_replicas(hub):
     told = []
     while not told or told[-1]["queued"] < 20:
         told.append(json.loads(reconciler.receive(Demand).body)["functions"]["work"])
-    assert time.monotonic() - called_at < 1
-    assert len(told) <= 3, "one for the first, and one for those that came within 100 ms of it"
+    assert len(told) <= 1 + (time.monotonic() - called_at) / DEMAND_S
     assert (told[0]["starting"], told[0]["free"]) == (0, 0)
     assert told[-1]["arrivals_fast"] > 0
     assert earlier.gets_nothing(), "who has spoken last is told"
@@ -813,14 +834,14 @@ def test_a_replica_with_a_huge_name_does_no_harm(hub):
     guest.send(Ready(function="work", replica=name, node=name[1000:], session="5e" * 16))
     hub.until("work", free=1)
     caller.attach()
-    call = Call(id=secrets.token_hex(16), function="work", body=b"{}", deadline_ms=5000)
+    call = Call(id=secrets.token_hex(16), function="work", body=b"{}", deadline_ms=60_000)
     caller.send(call)
     assert guest.receive(Call).id == call.id
 
 
 def test_a_client_process_sees_a_huge_header_at_once(hub):
     with pytest.raises(funker.PayloadTooLarge):
-        funker.function("x" * (MAX_HEADER + 1), deadline=10)()
+        funker.function("x" * (MAX_HEADER + 1))()
 
 
 def test_open_calls_end_when_the_client_is_closed(hub, threads):

@@ -18,6 +18,7 @@ import zmq
 
 from funker.router.core.takeover_decision import SILENCE_S
 from tests.integration.router.hub import key_file
+from tests.limits import NEVER_S
 from tests.ports import free_port
 from tests.warm_python import Popen
 
@@ -28,6 +29,7 @@ PATIENCE = 30.0
 PROGRAM = """
 import functools, os
 from funker.router import server, standby
+from funker.router.core import takeover_decision
 
 own, public, control = os.environ["OWN"], int(os.environ["PUBLIC"]), int(os.environ["CONTROL"])
 os.environ["FUNKER_LISTEN"] = f"tcp://{own}:{public}"
@@ -37,6 +39,8 @@ standby.Forwarder = functools.partial(standby.Forwarder, own, public)
 replies = standby.replies
 standby.replies = lambda *asked: (reply._replace(own=own) for reply in replies(*asked))
 standby.all_routers = lambda: ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
+if "SILENCE_S" in os.environ:
+    takeover_decision.SILENCE_S = takeover_decision.MUTE_S = float(os.environ["SILENCE_S"])
 server.main()
 """
 WAITS, SERVES = "this router waits", "serving"
@@ -63,11 +67,11 @@ class Routers:
         }
         self._started: list[subprocess.Popen[str]] = []
 
-    def start(self, number: int) -> Router:
+    def start(self, number: int, **variables: str) -> Router:
         own = {"OWN": f"127.0.0.{number}", "FUNKER_HANDOUTS": str(self._place / str(number))}
         process = Popen(
             [sys.executable, "-c", PROGRAM],
-            env=self._environment | own,
+            env=self._environment | own | variables,
             stderr=subprocess.PIPE,
             text=True,
         )
@@ -142,12 +146,11 @@ def test_no_standby_takes_over_while_all_cores_are_busy(routers: Routers, second
 def test_a_standby_replaces_a_dead_router(routers: Routers) -> None:
     first = routers.start(2)
     assert first.says(SERVES)
-    standbys = [routers.start(3), routers.start(4)]
+    # A closed port is enough: the standbys don't wait as they do for a silent node.
+    standbys = [routers.start(number, SILENCE_S=str(NEVER_S)) for number in (3, 4)]
     assert all(standby.says(WAITS) for standby in standbys)
     first.process.kill()
-    struck = time.monotonic()
     assert standbys[0].says(SERVES)
-    assert time.monotonic() < struck + SILENCE_S
     assert not standbys[1].says("", within=1), "one serves, the other goes on waiting"
 
 

@@ -7,7 +7,6 @@ import json
 import shutil
 import signal
 import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -15,6 +14,7 @@ import pytest
 from funker.reconciler.router_link import Link
 from funker.rpc import direct
 from funker.rpc.key_files import make_keys, router_keys
+from tests.limits import without_limits
 from tests.warm_python import Popen
 
 WORK = """
@@ -58,9 +58,10 @@ class Hub:
         }
         self.process = None
 
-    def start(self, *, is_told=True):
+    def start(self, *, is_told=True, without=()):
+        """`without` names time limits, as for `without_limits`."""
         self.process = Popen(
-            [sys.executable, "-W", "error", "-m", "funker.router"],
+            without_limits("funker.router", *without),
             env=self.environment,
             stderr=subprocess.PIPE,
         )

@@ -15,6 +15,8 @@ from funker.backends.local import paths
 from funker.rpc import jobs, loop_transport, shared_transports
 from funker.rpc.call_encoding import request
 from funker.rpc.key_permissions import FLEET, JOBS
+from tests.limits import NEVER_S
+from tests.waiting import result_of
 
 DEADLINE_S = 0.6
 
@@ -70,19 +72,15 @@ def test_a_call_without_a_direct_way_waits_until_its_deadline(
 def test_a_stopped_controller_and_a_deploy_to_a_wrong_address_fail_early(
     router_address, function, begin
 ):
-    started = time.monotonic()
-    outcome = begin(request(function, b"", deadline=60), None)
-    assert time.monotonic() - started < 30
+    outcome = result_of(lambda: begin(request(function, b"", deadline=NEVER_S), None))
     assert outcome.code == "router_unavailable"
 
 
 @pytest.mark.parametrize("router_address", ["remote"], indirect=True)
 def test_the_timeout_for_a_result_limits_the_wait_for_a_router(router_address, monkeypatch):
     monkeypatch.setattr(jobs, "LATE_ANSWER_S", 0.1)
-    started = time.monotonic()
     with pytest.raises(funker.RouterUnavailable):
-        funker.Job("any").result(timeout=0.1)
-    assert time.monotonic() - started < 30
+        result_of(lambda: funker.Job("any").result(timeout=0.1), within=jobs.ANSWER_S / 2)
 
 
 def test_an_upload_that_waited_for_the_next_router_is_complete(pool, hub, impatient, monkeypatch):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import time
 from pathlib import Path
 
 import pytest
@@ -13,7 +12,7 @@ import uvloop
 
 import funker
 from funker.rpc import loop_transport
-from funker.rpc.transport import NEWS_S
+from tests.limits import NEVER_S
 
 GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "calling.md"
 PATIENCE = 30.0
@@ -53,7 +52,7 @@ def test_concurrent_calls_of_a_loop_share_one_connection(pool, hub, run):
             await until_free(client, "work")
             answers = await asyncio.gather(*(client.call("work", n=n) for n in range(40)))
             assert answers == list(range(40))
-            assert await client.call(funker.function("work", timeout=5), n=41) == 41
+            assert await client.call(funker.function("work", timeout=PATIENCE), n=41) == 41
             assert await client.call("work", {"n": 42}) == 42
             assert (await client.query("status"))["functions"]["work"]["calls"] == 42
         async with asyncio.TaskGroup() as tasks:
@@ -158,8 +157,9 @@ def test_without_a_router_calls_go_directly(pool, hub, monkeypatch):
         asyncio.run(own())
 
 
-def test_news_of_calls_comes_when_a_call_ends(pool, hub):
-    hub.start()
+def test_news_of_calls_comes_when_a_call_ends(pool, hub, monkeypatch):
+    monkeypatch.setattr(loop_transport, "NEWS_S", NEVER_S)
+    hub.start(without=["funker.router.core.long_polls:WAIT_S"])
     pool(**EIGHT)
 
     async def main():
@@ -168,11 +168,9 @@ def test_news_of_calls_comes_when_a_call_ends(pool, hub):
             news = client.news("calls", function="work")
             assert await anext(news) == []
             waiting = asyncio.ensure_future(anext(news))
-            started = time.monotonic()
             assert await client.call("work", n=1) == 1
-            (record,) = await waiting
+            (record,) = await asyncio.wait_for(waiting, PATIENCE)
             assert record["outcome"] == "ok"
-            assert time.monotonic() - started < NEWS_S
             await news.aclose()
 
     asyncio.run(main())
@@ -203,9 +201,7 @@ def test_closing_a_connection_ends_its_open_calls(pool, hub, news):
         client.close()
         with pytest.raises(funker.RouterUnavailable, match="the connection was closed"):
             await waiting
-        started = time.monotonic()
-        with contextlib.suppress(funker.CallError):
+        with pytest.raises(funker.RouterUnavailable, match="the connection was closed"):
             await client.query("status")
-        assert time.monotonic() - started < 1
 
     asyncio.run(main())

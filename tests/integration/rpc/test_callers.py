@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import collections
 import os
+import re
 import signal
 import subprocess
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -17,6 +17,7 @@ import funker
 from funker.rpc import direct
 from tests.effort import tries
 from tests.integration.conftest import answers_while
+from tests.waiting import result_of
 
 ENTER = """
     import os, time
@@ -104,11 +105,11 @@ def test_a_replica_killed_during_a_call_is_reported_as_lost(pool, news, replaced
         news.wait()
         if not replaced:
             served.restarts = False
-        started = time.monotonic()
         os.kill(served.front, signal.SIGKILL)
         with pytest.raises(funker.ReplicaLost, match="may have run") as caught:
             calling.result()
-        assert time.monotonic() - started < 5
+    # The closed connection ends the call. A silent replica would have "no sign of life".
+    assert re.search("doesn't answer any more|another replica has its address", str(caught.value))
     assert not caught.value.retry_safe
     assert served.next_exit().status == -signal.SIGKILL
     assert ledger(replicas) == {1: 1}
@@ -160,16 +161,14 @@ def test_a_name_that_fits_two_functions_is_ambiguous(serve, peer, monkeypatch):
 
 def test_an_unknown_name_is_reported_by_the_deadline(pool):
     pool(1)
-    started = time.monotonic()
     with pytest.raises(funker.FunctionNotFound, match="no function 'exit' on this network"):
-        funker.function("exit", deadline=0.4)()
-    assert time.monotonic() - started < 3
+        result_of(funker.function("exit", deadline=0.4))
 
 
 def test_another_function_at_the_address_is_never_called(pool):
     replicas = pool(1)
     with pytest.raises(funker.FunctionNotFound, match="is a replica of 'enter', not of 'other'"):
-        funker.function("other", address=replicas[0].address, deadline=5)(n=1)
+        funker.function("other", address=replicas[0].address)(n=1)
     assert not (replicas[0].directory.parent / "ledger").exists()
 
 

@@ -7,8 +7,7 @@ import zmq
 from funker.rpc import direct
 from funker.rpc.direct_call import ConnectedTo, DisconnectedFrom, HeardFrom
 from funker.rpc.messages import Bye, Ping, encode
-
-PATIENCE_S = 10
+from tests.integration.conftest import PATIENCE
 
 
 def test_the_last_messages_of_a_replica_are_read_after_its_end():
@@ -21,10 +20,10 @@ def test_the_last_messages_of_a_replica_are_read_after_its_end():
         sock = replica.socket(zmq.ROUTER)
         address = f"127.0.0.1:{sock.bind_to_random_port('tcp://127.0.0.1')}"
         links.connect(address)
-        assert links.poll(PATIENCE_S) == [ConnectedTo(address)]
+        assert links.poll(PATIENCE) == [ConnectedTo(address)]
         links.send(address, Ping(number=1, function="add"))
         peer, *_ = sock.recv_multipart()
         sock.send_multipart([peer, *encode(bye)])
-        sock.close(linger=PATIENCE_S * 1000)
-        assert links._monitors[address].poll(PATIENCE_S * 1000), "the connection should end"
+        sock.close(linger=int(PATIENCE * 1000))
+        assert links._monitors[address].poll(int(PATIENCE * 1000)), "the connection should end"
         assert links.poll(0) == [HeardFrom(address, bye), DisconnectedFrom(address)]

@@ -18,7 +18,7 @@ import pytest
 import zmq
 
 import funker
-from funker.rpc import shared_transports
+from funker.rpc import fallback, router_session, shared_transports
 from funker.rpc.connection import UNWELCOME
 from funker.rpc.fallback import RoutedOrDirect, open_transport
 from funker.rpc.key_files import make_keys, parse
@@ -35,6 +35,8 @@ from funker.rpc.messages import (
     encode,
 )
 from funker.rpc.relay import Unpacker, pack
+from tests.limits import NEVER_S
+from tests.waiting import result_of, until
 from tests.warm_python import Popen
 
 PATIENCE = 30.0
@@ -53,7 +55,7 @@ def status():
     return ways.query("status")["functions"]
 
 
-def until(function, **expected):
+def until_status(function, **expected):
     """Wait for this status of a function."""
     give_up, found = time.monotonic() + PATIENCE, {}
     while time.monotonic() < give_up:
@@ -109,7 +111,7 @@ def test_a_router_that_starts_later_gets_the_next_calls(pool, hub):
     (served,) = pool()
     assert funker.call("work", n=1) == 1
     hub.start()
-    until("work", free=1)
+    until_status("work", free=1)
     assert funker.call("work", n=2) == 2
     assert status()["work"]["calls"] == 1
     assert ledger(served) == [1, 2]
@@ -135,6 +137,7 @@ def test_a_router_that_stops_between_calls_costs_no_call(pool, hub):
 def test_a_call_of_a_dead_router_is_not_made_again(pool, hub, news):
     hub.start()
     (served,) = pool()
+    until_status("work", free=1)  # the start of the replica must not use up the deadline
     with ThreadPoolExecutor() as threads:
         calling = threads.submit(funker.function("work", deadline=4), n=1, wait=True)
         worker_of(news, 1)
@@ -155,18 +158,19 @@ def test_an_error_without_router_and_function_names_both(pool, hub):
 
 
 @pytest.mark.usefixtures("impatient")
-def test_a_question_without_a_router_fails_within_seconds(hub):
+def test_a_question_without_a_router_fails_after_the_router_wait(hub, monkeypatch):
+    monkeypatch.setattr(fallback, "ROUTER_WAIT_S", NEVER_S)  # the default
+    monkeypatch.setattr(router_session, "QUERY_S", NEVER_S)
     ways = open_transport(os.environ)
-    started = time.monotonic()
     with pytest.raises(funker.RouterUnavailable, match="no router at"):
-        ways.query("status")
-    assert time.monotonic() - started < 3
+        result_of(lambda: ways.query("status"))
     ways.close()
 
 
-def test_a_call_with_a_short_deadline_leaves_time_for_the_direct_way(pool, hub, monkeypatch):
-    monkeypatch.setenv("FUNKER_ROUTER_WAIT", "30")
-    pool()
+def test_a_call_with_a_short_deadline_leaves_time_for_the_direct_way(pool, hub, peer, monkeypatch):
+    monkeypatch.setenv("FUNKER_ROUTER_WAIT", str(NEVER_S))
+    (served,) = pool()
+    peer(served).state("idle")  # the start of the replica must not use up the deadline
     assert funker.function("work", deadline=6)(n=1) == 1
 
 
@@ -187,7 +191,7 @@ def test_a_wrong_key_is_an_error_soon_and_never_a_direct_call(
 ):
     hub.start()
     pool()
-    until("work", free=1)
+    until_status("work", free=1)
     right = dict(line.split("=", 1) for line in hub.client_file.read_text().split())
     wrong = dict(line.split("=", 1) for line in make_keys()[1].split())
     if which == "unknown client":
@@ -202,10 +206,8 @@ def test_a_wrong_key_is_an_error_soon_and_never_a_direct_call(
     monkeypatch.setenv("FUNKER_ROUTER_WAIT", "1")
     ways = shared_transports.transport()
     for _ in range(2):
-        started = time.monotonic()
         with pytest.raises(funker.Unauthorized, match=says) as caught:
-            funker.call("work", n=1)
-        assert time.monotonic() - started < 2
+            result_of(lambda: funker.function("work", deadline=NEVER_S)(n=1))
         assert caught.value.retry_safe
         assert "funker-client-key" in caught.value.hint
         with pytest.raises(funker.Unauthorized, match=says):
@@ -224,7 +226,7 @@ def test_a_refused_caller_can_call_once_the_router_knows_its_key(pool, hub, tmp_
     (tmp_path / "router-key").write_text(known)
     hub.start()
     pool()
-    until("work", free=1)
+    until_status("work", free=1)
     assert funker.call("work", n=1) == 1
 
 
@@ -258,10 +260,7 @@ def test_a_replica_with_a_wrong_key_reports_it_and_serves_direct_calls(
         wrong["CLIENT_PUBLIC"], wrong["CLIENT_SECRET"] = (key.decode() for key in client_pair)
     other.write_text("".join(f"{name}={value}\n" for name, value in wrong.items()))
     (served,) = pool(FUNKER_KEY_FILE=str(other))
-    give_up = time.monotonic() + PATIENCE
-    while "won't have this replica" not in served.stderr():
-        assert time.monotonic() < give_up
-        time.sleep(0.01)
+    until(lambda: "won't have this replica" in served.stderr(), "the refusal")
     assert says in served.stderr()
     assert served(n=1) == 1
     assert served.stderr().count("won't have") <= 2  # once for each process
@@ -274,14 +273,11 @@ def test_clients_rarely_retry_a_router_with_another_key(hub, monkeypatch):
     hub.client_file.write_text("".join(f"{name}={value}\n" for name, value in fields.items()))
     ways = open_transport(os.environ)
     connection = ways._routed._session.connection
-    give_up = time.monotonic() + PATIENCE
-    while connection.hang_ups < UNWELCOME:
-        assert time.monotonic() < give_up
-        time.sleep(0.01)
-    before, until = connection.hang_ups, time.monotonic() + 1.5
-    while time.monotonic() < until:
-        time.sleep(0.1)
-    assert connection.hang_ups - before <= 3
+    until(lambda: connection.hang_ups >= UNWELCOME, "the first attempts")
+    started, before = time.monotonic(), connection.hang_ups
+    time.sleep(1.5)
+    attempts = connection.hang_ups - before
+    assert attempts <= 2 * (time.monotonic() - started), "at most two a second"
     ways.close()
 
 

@@ -11,10 +11,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import funker
+from tests.integration.conftest import PATIENCE
 
 
 def function(name="work", **options):
-    return funker.function(name, **{"deadline": 20, **options})
+    return funker.function(name, **{"deadline": PATIENCE, **options})
 
 
 @pytest.fixture
@@ -54,18 +55,17 @@ def test_empty_file(behind):
 
 
 def test_pipe_at_once(behind):
-    behind("""
+    served = behind("""
         import subprocess
 
         def handle():
-            script = "echo one; sleep 3; echo two"
+            script = "echo one; until [ -e go ]; do sleep 0.01; done; echo two"
             return subprocess.Popen(["sh", "-c", script], stdout=subprocess.PIPE).stdout
     """)
-    function()()
-    begun = time.monotonic()
-    first = next(iter(function().stream()))
-    assert first == b"one\n"
-    assert time.monotonic() - begun < 2
+    parts = iter(function().stream())
+    assert next(parts) == b"one\n"
+    (served.directory / "go").touch()
+    assert list(parts) == [b"two\n"]
 
 
 @pytest.mark.parametrize("isolation", ["container", "process", "none"])
@@ -120,15 +120,13 @@ def test_time_out_of_a_function_that_reads_no_body(behind):
         from typing import BinaryIO
 
         def handle(file: BinaryIO):
-            time.sleep(15)
+            time.sleep(3600)
             return "late"
     """,
         FUNKER_TIMEOUT="2s",
     )
-    begun = time.monotonic()
     with pytest.raises(funker.FunctionTimeout):
         function()(io.BytesIO(bytes(30_000_000)))
-    assert time.monotonic() - begun < 10
 
 
 SERVER = """
@@ -163,7 +161,6 @@ def test_server_answers_while_it_reads(behind, tmp_path, isolation):
         FUNKER_COMMAND=f'["{sys.executable}", "{tmp_path}/server.py"]',
         FUNKER_SERVER_PORT="5000",
         FUNKER_ISOLATION=isolation,
-        FUNKER_TIMEOUT="5s",
     )
     for _ in range(2):
         parts = function().stream(io.BytesIO(bytes(30_000_000)))
@@ -192,7 +189,6 @@ def test_async_function_beside_a_slow_body(behind):
             return len(await asyncio.to_thread(file.read))
     """,
         FUNKER_ISOLATION="none",
-        FUNKER_TIMEOUT="3s",
     )
     assert function()(b"123") == 3
     go_on = threading.Event()
@@ -202,7 +198,7 @@ def test_async_function_beside_a_slow_body(behind):
 
         def read(self, size):
             if self.left <= 10_000_000:
-                go_on.wait(20)
+                go_on.wait()
             size = min(self.left, size)
             self.left -= size
             return bytes(size)
@@ -224,7 +220,7 @@ def test_deadline_of_a_call_with_a_large_body(behind):
 
         def handle(file: BinaryIO):
             file.read()
-            time.sleep(6)
+            time.sleep(3600)
     """)
     with pytest.raises(funker.DeadlineExceeded):
         function(deadline=2)(io.BytesIO(bytes(30_000_000)))

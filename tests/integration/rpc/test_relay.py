@@ -24,6 +24,8 @@ from funker.rpc.messages import (
     encode,
 )
 from funker.rpc.relay import Unpacker, pack
+from tests.limits import NEVER_S
+from tests.waiting import result_of
 from tests.warm_python import Popen
 
 #: The relay, with the addresses in its arguments instead of the network's DNS.
@@ -208,13 +210,12 @@ def test_ping_tells_the_state_of_a_function(relay, serve, peer, news):
 
 @pytest.mark.parametrize("reading", [True, False])
 def test_the_end_of_input_cancels_open_calls(relay, serve, news, is_gone, reading):
-    talk = relay(serve(ECHO))
-    running = talk.call("echo", b'{"wait": true}')
+    talk = relay(serve(ECHO, FUNKER_TIMEOUT=f"{NEVER_S}s"))
+    running = talk.call("echo", b'{"wait": true}', deadline_ms=NEVER_S * 1000)
     worker = int(news.wait())
-    waiting = talk.call("echo", b'{"value": 1}')
-    started = time.monotonic()
+    waiting = talk.call("echo", b'{"value": 1}', deadline_ms=NEVER_S * 1000)
     if reading:
-        assert talk.end() == 0
+        assert result_of(talk.end) == 0
         outcomes = [talk.receive() for _ in range(2)]
         assert {outcome.id for outcome in outcomes} == {running.id, waiting.id}
         assert {outcome.code for outcome in outcomes} == {"cancelled"}
@@ -222,7 +223,6 @@ def test_the_end_of_input_cancels_open_calls(relay, serve, news, is_gone, readin
         talk.process.stdout.close()
         talk.process.stdin.close()
         assert talk.process.wait(30) == 0
-    assert time.monotonic() - started < 8
     assert is_gone(worker)
     assert talk.process.stderr.read() == b""
 

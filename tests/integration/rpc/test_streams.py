@@ -10,7 +10,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -20,6 +19,8 @@ from funker.rpc import shared_transports
 from funker.rpc.call_encoding import request
 from funker.rpc.fallback import open_transport
 from funker.rpc.messages import BYTES
+from tests.limits import NEVER_S
+from tests.waiting import result_of
 from tests.warm_python import Popen
 
 PATIENCE = 30.0
@@ -273,13 +274,13 @@ funker.function("digest")(endless())
 
 def test_a_caller_s_deadline_covers_the_whole_stream(pool, hub, tmp_path):
     hub.start()
-    pool(1, COUNT, name="count")
+    pool(1, COUNT, name="count", FUNKER_ISOLATION="none", FUNKER_TIMEOUT=f"{NEVER_S}s")
+    # The start of the replica must not use up the deadline.
+    assert next(iter(funker.function("count").stream(until=str(tmp_path)))) == 0
     parts = iter(funker.function("count", deadline=1.5).stream(until=str(tmp_path / "never")))
     assert next(parts) == 0
-    began = time.monotonic()
     with pytest.raises(funker.DeadlineExceeded):
-        next(parts)
-    assert time.monotonic() - began < 3
+        result_of(lambda: next(parts))
 
 
 def test_another_thread_can_read_the_parts(pool, hub):

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from datetime import UTC, datetime
 
 import pytest
 
 import funker
 from funker.rpc.messages import Ack, Error, Result
+from tests.waiting import until
 
 
 def lines(text):
@@ -33,6 +33,7 @@ def test_each_line_tells_which_call_printed_it(serve, peer):
         FUNKER_LOG="json",
     )
     caller = peer(served)
+    before = datetime.now(UTC).replace(microsecond=0)
     call = caller.call()
     error = caller.receive(Error)
     caller.send(Ack(id=call.id))
@@ -49,7 +50,7 @@ def test_each_line_tells_which_call_printed_it(serve, peer):
     assert out[0]["text"] == "loading"
     assert out[0]["call"] is None
     written = datetime.fromisoformat(mine[0]["time"])
-    assert abs((datetime.now(UTC) - written).total_seconds()) < 60
+    assert before <= written <= datetime.now(UTC)
     assert error.output_tail.startswith('loading\na "quoted"')
 
 
@@ -70,16 +71,12 @@ def test_a_gigabyte_of_output_is_counted_and_cut_off(serve, isolation):
         FUNKER_ISOLATION=isolation,
     )
     chunks, size = 1024**3 // 65536, 99 * 661 + 97
-    started = time.monotonic()
     with pytest.raises(funker.FunctionError) as caught:
-        served.function(timeout=20)(chunks=chunks)
-    assert time.monotonic() - started < 20
+        served(chunks=chunks)
     assert caught.value.output_tail.endswith("the end\n")
     if isolation == "container":
         served.next_exit()
-    give_up = time.monotonic() + 30
-    while "funker: " not in served.stderr() and time.monotonic() < give_up:
-        time.sleep(0.02)
+    until(lambda: "funker: " in served.stderr(), "the number of dropped bytes")
     kept = lines(served.stdout())
     newlines = sum(line["text"] == "" for line in kept)
     assert newlines < 200

@@ -7,7 +7,6 @@ import json
 import os
 import signal
 import sys
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -17,6 +16,7 @@ import pytest
 import funker
 from funker.rpc.messages import Accept, Cancel, Error, Result
 from tests.integration.conftest import PATIENCE
+from tests.limits import NEVER_S, without_limits
 from tests.ports import free_port
 from tests.processes import is_gone, keep_terminating
 from tests.waiting import until
@@ -221,23 +221,36 @@ def test_a_crash_ends_exactly_the_calls_that_it_had(shared):
     assert (count, another != pid) == (1, True)
 
 
-@pytest.mark.parametrize(
-    ("slots", "do"), [("1", "sleep"), ("1", "loop"), ("3", "loop"), ("3", "sleep")]
-)
-def test_a_time_out_reaches_the_caller_on_time_and_stops_the_call_if_possible(
-    shared, news, slots, do
-):
-    served = shared(HANDLER, FUNKER_SLOTS=slots)
+#: After a timeout, the caller gets the error by these limits even if the handler hasn't stopped.
+DEATH = "funker_runtime.replica:DEATH_S"
+STOP = "funker_runtime.isolation.no_isolation:STOP_S"
+STUCK = "funker_runtime.isolation.process_replacement:STUCK_S"
+
+
+@pytest.mark.parametrize(("slots", "do"), [("1", "sleep"), ("1", "loop"), ("3", "loop")])
+def test_a_timeout_stops_the_call_and_keeps_the_process(shared, news, slots, do):
+    command = without_limits("funker_runtime", DEATH, STOP, STUCK)
+    served = shared(HANDLER, command=command, FUNKER_SLOTS=slots)
     pid = served()[1]
-    begun = time.monotonic()
     with pytest.raises(funker.FunctionTimeout, match=r"its time-out of 0.5 s"):
-        served.function(timeout=0.5)(do=do, seconds=60)
-    assert time.monotonic() - begun < 1.5
+        served.function(timeout=0.5)(do=do, seconds=NEVER_S)
     assert news.wait() == f"{do}ing"
-    if (slots, do) != ("3", "sleep"):
-        assert served()[1] == pid
-        return
-    until(lambda: served()[1] != pid, within=30)  # only the end of the process stops this
+    assert served()[1] == pid
+
+
+def test_a_timeout_reaches_the_caller_while_the_call_can_t_be_stopped(shared):
+    command = without_limits("funker_runtime", DEATH, STUCK)
+    served = shared(HANDLER, command=command, FUNKER_SLOTS="3")
+    with pytest.raises(funker.FunctionTimeout, match=r"its time-out of 0.5 s"):
+        served.function(timeout=0.5)(do="sleep", seconds=NEVER_S)
+
+
+def test_a_process_is_replaced_if_its_call_can_t_be_stopped(shared):
+    served = shared(HANDLER, FUNKER_SLOTS="3")
+    pid = served()[1]
+    with pytest.raises(funker.FunctionTimeout):
+        served.function(timeout=0.5)(do="sleep", seconds=NEVER_S)
+    until(lambda: served()[1] != pid, "another process")
 
 
 def test_each_call_s_output_is_kept_apart(shared):
@@ -319,52 +332,51 @@ def test_a_shared_process_ends_in_order(shared, news):
     assert served.next_exit().status == 0
 
 
-def test_a_loop_that_hangs_holds_up_nobody_for_long(shared, news):
+def test_a_loop_that_hangs_after_a_stop_is_killed_with_all_its_calls(shared, peer, news):
     code = """
     import time
     from news import tell
     async def handle(hang=False):
         if hang:
             tell("hanging")
-            time.sleep(60)
+            time.sleep(3600)
         return "fine"
     """
     served = shared(code)
-    hanging = threading.Thread(target=at_once, args=(served, {"hang": True}), kwargs={"timeout": 1})
-    hanging.start()
+    first, second = peer(served), peer(served)
+    hanging = first.call(b'{"hang": true}')
     news.wait()
-    begun = time.monotonic()
-    (outcome,) = at_once(served, {})
-    assert isinstance(outcome, funker.FunctionCrashed)
-    assert "hung and was killed" in outcome.message
+    second.call()
+    second.receive(Accept)
+    first.send(Cancel(id=hanging.id))
+    error = second.receive(Error)
+    assert error.code == "function_crashed"
+    assert "hung and was killed" in error.message
     assert served() == "fine"
-    assert time.monotonic() - begun < 10
-    hanging.join()
 
 
 def test_a_process_that_takes_no_more_calls_holds_up_nobody(shared, peer, news):
     """The calls have more bytes than the sockets between the processes."""
     code = """
-    import time
+    import os, time
     from news import tell
     async def handle(filling, hang=False):
         if hang:
             tell("hanging")
-            time.sleep(3)
+            while not os.path.exists("go"):
+                time.sleep(0.01)
         return "fine"
     """
     served = shared(code)
-    hanging = peer(served)
-    hanging.call(b'{"filling": "", "hang": true}')
+    caller = peer(served)
+    caller.call(b'{"filling": "", "hang": true}')
     news.wait()
-    given = [{"filling": "x" * 15_000}] * 90
-    with ThreadPoolExecutor(1) as thread:
-        outcomes = thread.submit(at_once, served, *given)
-        while not outcomes.done():
-            began = time.monotonic()
-            hanging.state("idle", "busy")
-            assert time.monotonic() - began < 1
-    assert outcomes.result() == ["fine"] * 90
+    for _ in range(90):
+        call = caller.call(json.dumps({"filling": "x" * 15_000}).encode())
+        assert caller.receive(Accept).id == call.id
+    caller.state("idle")
+    (served.directory / "go").touch()
+    assert [caller.receive(Result, Error).body for _ in range(91)] == [b"fine"] * 91
 
 
 def test_javascript_runs_many_at_once(serve, tmp_path):
@@ -380,9 +392,7 @@ export async function handle({n, all, hang}, {signal}) {
 }
 """
     node = str(Path(sys.executable).with_name("node"))
-    served = serve(
-        "", FUNKER_ISOLATION="none", FUNKER_JAVASCRIPT=node, FUNKER_LOG="json", FUNKER_TIMEOUT="5s"
-    )
+    served = serve("", FUNKER_ISOLATION="none", FUNKER_JAVASCRIPT=node, FUNKER_LOG="json")
     (served.directory / "handler.mjs").write_text(code)
     answers = at_once(served, *[{"n": n, "all": 20} for n in range(20)])
     assert [n for n, _ in answers] == [*range(20)]

@@ -89,7 +89,7 @@ def test_a_call_that_answers_after_it_was_stopped_leaves_its_slot(shared):
         FUNKER_SLOTS="1",
     )
     assert "FunctionTimeout" in told(served, {"slow": True}, timeout=0.3)
-    assert told(served, deadline=8) == "fine"
+    assert told(served) == "fine"
 
 
 def test_output_of_a_forked_process_affects_no_call(shared, news):
@@ -168,7 +168,7 @@ def test_a_process_that_hangs_while_loading_is_killed(shared):
         FUNKER_LOAD_TIMEOUT="1s",
     )
     told(served, {"die": True})
-    assert told(served, deadline=10) == "fine"
+    assert told(served) == "fine"
 
 
 def test_a_dead_process_is_given_no_calls(shared, peer, news):
@@ -213,7 +213,6 @@ def test_a_call_fails_if_no_descriptor_is_left_for_its_answer(shared):
     """,
         FUNKER_SLOTS="2",
         FUNKER_ULIMITS="nofile=64",
-        FUNKER_TIMEOUT="5s",
     )
     assert "Too many open files" in told(served)
 
@@ -250,7 +249,6 @@ def test_calls_end_with_what_starts_their_process(shared, news):
     def handle():
         tell("here"); time.sleep(60)
     """,
-        FUNKER_TIMEOUT="6s",
     )
     with ThreadPoolExecutor(1) as thread:
         outcome = thread.submit(told, served)

@@ -12,6 +12,7 @@ import pytest
 
 import funker
 from tests.ports import free_port
+from tests.waiting import until
 
 SERVER = """
 import os, pathlib, signal, socket, threading, time
@@ -38,7 +39,9 @@ def serve(c):
             c.sendall(b"HTTP/1.1 200 OK\\r\\ncontent-length: 1000\\r\\n\\r\\nthe beginning")
             return c.shutdown(2)
         if do == "long":
-            time.sleep(20)
+            pathlib.Path("began").touch()
+            while not os.path.exists("go"):
+                time.sleep(0.01)
         answer(c, do or str(os.getpid()))
 s = socket.create_server(("127.0.0.1", int(os.environ["FUNKER_SERVER_PORT"])), backlog=99)
 while True:
@@ -91,7 +94,7 @@ def test_an_answer_that_is_cut_off_is_an_error(server):
 @pytest.mark.parametrize("slots", ["1", "100"])
 def test_a_server_with_one_thread_keeps_connections(server, slots):
     served = server(ONE="1", FUNKER_SLOTS=slots)
-    assert [told(served, "a", deadline=5) for _ in range(5)] == ["a"] * 5
+    assert [told(served, "a") for _ in range(5)] == ["a"] * 5
 
 
 def test_a_long_request_holds_up_a_renewal_and_nobody_else(server):
@@ -99,8 +102,9 @@ def test_a_long_request_holds_up_a_renewal_and_nobody_else(server):
     told(served, "a")
     with ThreadPoolExecutor(1) as thread:
         long = thread.submit(told, served, "long")
-        time.sleep(0.3)
-        assert [told(served, "a", deadline=10) for _ in range(4)] == ["a"] * 4
+        until((served.directory / "began").exists, "the long request")
+        assert [told(served, "a") for _ in range(4)] == ["a"] * 4
+        (served.directory / "go").touch()
         assert long.result() == "long"
 
 
@@ -127,9 +131,9 @@ export async function handle(odd) {{
   return 'fine'
 }}""")
     with ThreadPoolExecutor(1) as thread:
-        other = thread.submit(told, served, 0, deadline=5)
+        other = thread.submit(told, served, 0)
         time.sleep(0.7)
-        assert "FunctionError" in told(served, 1, deadline=5)
+        assert "FunctionError" in told(served, 1)
         assert other.result() == "fine"
 
 

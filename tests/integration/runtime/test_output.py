@@ -173,7 +173,8 @@ def test_a_blocked_log_stops_neither_signs_of_life_nor_the_outcome(
         FUNKER_LOG=form,
     )
     caller = peer(served)
-    call = caller.call(b'{"ends": "%s"}' % ends.encode(), timeout_ms=2000)
+    limit = {"timeout_ms": 2000} if ends == "hangs" else {}
+    call = caller.call(b'{"ends": "%s"}' % ends.encode(), **limit)
     caller.receive(Accept)
     assert caller.receive().state == "busy"
     outcome = caller.receive(Result, Error)

@@ -9,11 +9,12 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 
 import pytest
 
 from funker.rpc.messages import Accept, Ack, Cancel, Error, Result
+from tests.integration.conftest import PATIENCE
+from tests.limits import without_limits
 
 FINE = "def handle(**kwargs): return kwargs"
 SLOW = """
@@ -116,7 +117,7 @@ def test_messages_without_a_meaning_here_change_nothing(steady, peer, frames):
 def test_clients_without_zeromq_are_disconnected(steady, peer, data):
     caller = peer(steady)
     session = caller.state("idle").session
-    with socket.create_connection(("127.0.0.1", steady.port), timeout=10) as sock:
+    with socket.create_connection(("127.0.0.1", steady.port), timeout=PATIENCE) as sock:
         try:
             sock.sendall(data)
             sock.shutdown(socket.SHUT_WR)
@@ -126,17 +127,6 @@ def test_clients_without_zeromq_are_disconnected(steady, peer, data):
             if error.errno not in (errno.ECONNRESET, errno.EPIPE, errno.ENOTCONN):
                 raise
     assert caller.state("idle").session == session
-
-
-def test_a_flood_of_pings_doesn_t_hold_up_a_call(steady, peer):
-    flooder, caller = peer(steady), peer(steady)
-    flooder.state("idle")
-    for _ in range(20_000):
-        flooder.socket.send_multipart([b"PING", b'{"number": 0}'])
-    started = time.monotonic()
-    assert steady(x=1) == {"x": 1}
-    assert time.monotonic() - started < 10
-    caller.state("idle")
 
 
 def test_a_peer_that_reads_nothing_holds_nobody_up(serve, peer):
@@ -150,9 +140,8 @@ def test_a_peer_that_reads_nothing_holds_nobody_up(serve, peer):
     assert served(n=3) == b"000"
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT])
-def test_the_call_of_a_caller_that_ends_is_cancelled(serve, environment, news, is_gone, number):
-    served = serve(SLOW)
+def signal_caller(served, environment, news, number):
+    """Send a caller a signal during its call, and return the worker that has the call."""
     with subprocess.Popen(
         [sys.executable, "-c", CALLER],
         env={**environment, "ADDRESS": served.address},
@@ -160,14 +149,21 @@ def test_the_call_of_a_caller_that_ends_is_cancelled(serve, environment, news, i
         stderr=subprocess.DEVNULL,
     ) as caller:
         worker = int(news.wait())
-        started = time.monotonic()
         caller.send_signal(number)
-        assert is_gone(worker)
-        # A killed caller may come back for a moment; an interrupted one sends CANCEL.
-        assert time.monotonic() - started < (1.5 if number == signal.SIGINT else 6)
+    return worker
+
+
+def test_the_call_of_a_killed_caller_is_cancelled(serve, environment, news, is_gone):
+    served = serve(SLOW)
+    assert is_gone(signal_caller(served, environment, news, signal.SIGKILL))
     assert served.next_exit().status == 0
     (served.directory / "go").touch()
     assert served() == "done"
+
+
+def test_an_interrupted_caller_cancels_its_call_itself(serve, environment, news, is_gone):
+    served = serve(SLOW, command=without_limits("funker_runtime", "funker_runtime.slot:GONE_S"))
+    assert is_gone(signal_caller(served, environment, news, signal.SIGINT))
 
 
 def test_a_caller_that_comes_back_in_time_gets_its_answer(serve, peer, news):

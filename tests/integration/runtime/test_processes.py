@@ -15,6 +15,7 @@ import pytest
 
 import funker
 from funker.rpc.messages import Accept, Ack, Busy, Bye, Call, Error, Pong, Result
+from tests.limits import without_limits
 from tests.processes import PATIENCE, keep_terminating
 from tests.waiting import until
 
@@ -272,14 +273,18 @@ def test_sigterm_lets_calls_end_and_takes_no_more(replica, peer, news, tmp_path,
 
 
 def test_an_idle_replica_leaves_at_once_with_all_its_processes_and_directories(replica, is_gone):
-    served = replica(TMPDIR="", FUNKER_SLOTS="4")
+    command = without_limits(
+        "funker_runtime",
+        "funker_runtime.replica:DEATH_S",
+        "funker_runtime.replica:ROUTER_S",
+        "funker_runtime.isolation.process_isolation:_END_S",
+    )
+    served = replica(command=command, TMPDIR="", FUNKER_SLOTS="4")
     processes = Tree(served).all()
     places = {str(Path(f"/proc/{pid}/cwd").readlink()) for pid in processes}
     assert len(processes) == 2 + 4 + 8
-    started = time.monotonic()
     os.kill(served.front, signal.SIGTERM)
     assert served.next_exit().status == 0
-    assert time.monotonic() - started < 2
     assert all(is_gone(pid) for pid in processes)
     assert [place for place in places if "/funker-" in place and Path(place).exists()] == []
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import sys
-import time
 
 import pytest
 
@@ -70,7 +69,11 @@ def test_a_program_has_the_call_s_header_in_its_environment(program, peer):
     served = program("env | grep ^FUNKER_CALL_ | sort", FUNKER_CONTENT_TYPE="text/plain")
     caller = peer(served)
     call = caller.call(
-        content_type="text/csv", timeout_ms=9000, deadline_ms=8000, traceparent="00-a\0b", attempt=2
+        content_type="text/csv",
+        timeout_ms=50_000,
+        deadline_ms=40_000,
+        traceparent="00-a\0b",
+        attempt=2,
     )
     result = caller.receive(Result)
     caller.send(Ack(id=call.id))
@@ -78,10 +81,10 @@ def test_a_program_has_the_call_s_header_in_its_environment(program, peer):
     assert result.body.decode().splitlines() == [
         "FUNKER_CALL_ATTEMPT=2",
         "FUNKER_CALL_CONTENT_TYPE=text/csv",
-        "FUNKER_CALL_DEADLINE_MS=8000",
+        "FUNKER_CALL_DEADLINE_MS=40000",
         "FUNKER_CALL_FUNCTION=echo",
         f"FUNKER_CALL_ID={call.id}",
-        "FUNKER_CALL_TIMEOUT_MS=9000",
+        "FUNKER_CALL_TIMEOUT_MS=50000",
         "FUNKER_CALL_TRACEPARENT=00-ab",
     ]
 
@@ -184,7 +187,7 @@ def test_a_misspelled_setting_is_an_error(program):
 def sleeper(tmp_path):
     """A command that writes its pid, makes the file `told`, and sleeps."""
     (tmp_path / "sleeper.py").write_text(
-        f"{NEWS}\nimport time\n\ntell(os.getpid())\nopen('told', 'w').close()\ntime.sleep(60)\n"
+        f"{NEWS}\nimport time\n\ntell(os.getpid())\nopen('told', 'w').close()\ntime.sleep(3600)\n"
     )
     return f"{sys.executable} {tmp_path / 'sleeper.py'}"
 
@@ -203,9 +206,7 @@ def test_a_time_out_ends_all_that_it_started(program, peer, news, is_gone, sleep
 
 def test_children_that_keep_stdout_open_hold_no_answer_up(program, is_gone, news, sleeper):
     served = program(f"{sleeper} & echo answer; until [ -e told ]; do sleep 0.01; done")
-    started = time.monotonic()
     assert served() == "answer\n"
-    assert time.monotonic() - started < 30
     assert is_gone(int(news.wait()))
 
 

@@ -10,7 +10,10 @@ import time
 import pytest
 
 import funker
+from funker.rpc.defaults import FAILED_S
 from funker.rpc.messages import Bye
+from tests.limits import NEVER_S, without_limits
+from tests.waiting import result_of
 
 FINE = "def handle(**kwargs): return kwargs"
 
@@ -34,32 +37,31 @@ FINE = "def handle(**kwargs): return kwargs"
     ],
 )
 def test_callers_learn_why_a_handler_can_t_be_loaded(serve, code, variables, message, traceback):
-    served = serve(code, **variables)
-    started = time.monotonic()
+    command = without_limits("funker_runtime", "funker_runtime.replica:FAILED_S")
+    served = serve(code, command=command, **variables)
     for _ in range(2):
         with pytest.raises(funker.InitFailed) as caught:
-            served()
+            result_of(served.function(deadline=NEVER_S))
         assert message in caught.value.message
         assert traceback in caught.value.traceback
         assert "funker_runtime" not in caught.value.traceback
         assert "importlib" not in caught.value.traceback
         assert caught.value.retry_safe
         assert caught.value.function == served.name
-    assert time.monotonic() - started < 5
     os.kill(served.front, signal.SIGTERM)
     assert served.next_exit().status == 1
 
 
 def test_a_broken_replica_lingers_then_exits_for_a_fresh_try(serve, peer):
+    started = time.monotonic()
     served = serve("raise OSError('no database')")
     prober = peer(served)
     failed = prober.state("failed")
-    started = time.monotonic()
     assert failed.message == "OSError: no database"
     assert "raise OSError('no database')" in failed.traceback
     (served.directory / "handler.py").write_text(FINE)
     assert served.next_exit().status == 1
-    assert 4 < time.monotonic() - started < 10
+    assert time.monotonic() - started >= FAILED_S
     assert served(x=1) == {"x": 1}
     assert "raise OSError('no database')" in served.stderr()
 
@@ -139,11 +141,11 @@ def test_a_front_killed_while_it_waits_takes_its_worker_along(serve, peer, is_go
 def test_a_taken_endpoint_is_an_error_after_a_wait(serve, peer):
     first = serve(FINE)
     peer(first).state("idle")
+    started = time.monotonic()
     second = serve(FINE, FUNKER_LISTEN=f"tcp://{first.address}")
     third = serve(FINE, FUNKER_LISTEN="somewhere")
-    started = time.monotonic()
     assert second.next_exit().status == third.next_exit().status == 1
-    assert 4 < time.monotonic() - started < 10
+    assert time.monotonic() - started >= FAILED_S
     assert f"can't listen on tcp://{first.address}: Address already in use" in second.stderr()
     assert "can't listen on somewhere" in third.stderr()
     assert first(x=1) == {"x": 1}

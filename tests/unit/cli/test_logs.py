@@ -13,6 +13,7 @@ from funker.cli.commands import logs
 from funker.cli.exit_codes import UsageError
 from funker.spec import FunctionSpec
 from tests.unit.cli.fake_backend import ID, IMAGE, OTHER, printed, record
+from tests.waiting import PATIENCE
 
 
 def test_a_log_line_looks_like_docker_s():
@@ -107,7 +108,7 @@ def test_a_call_that_is_open_is_told_as_such(typed, memory):
 
     def wait() -> None:
         started.set()
-        release.wait(10)
+        release.wait(PATIENCE)
 
     memory.handlers["wait"] = wait
     memory.deploy(FunctionSpec(name="wait", image=IMAGE))
@@ -115,7 +116,7 @@ def test_a_call_that_is_open_is_told_as_such(typed, memory):
     caller = threading.Thread(target=memory.call, args=("wait",))
     caller.start()
     try:
-        assert started.wait(10)
+        assert started.wait(PATIENCE)
         (id,) = memory.router.running("wait")
         assert typed("logs", "wait", "--call", id) == (
             0,

@@ -8,10 +8,11 @@ import pytest
 
 from funker.cli.side_by_side import AT_ONCE, side_by_side
 from funker.rpc.errors import FunctionNotFound
+from tests.waiting import PATIENCE
 
 
 def test_many_wait_together_and_one_s_error_is_its_own():
-    together = threading.Barrier(AT_ONCE, timeout=10)
+    together = threading.Barrier(AT_ONCE, timeout=PATIENCE)
 
     def do(name):
         together.wait()

@@ -21,6 +21,7 @@ from funker.jobs.store_thread import StoreThread
 from funker.rpc.errors import FunkerError, QueueFull
 from funker.spec import SpecError
 from tests.postgres import Postgres
+from tests.waiting import PATIENCE
 
 NOW = 1_000_000.0
 
@@ -68,7 +69,7 @@ def test_a_lease_expires_even_if_the_database_s_clock_was_set_back(
     with gone.transaction() as connection:
         connection.exec_driver_sql("UPDATE runners SET leased_until = leased_until + 3600")
     gone.close()
-    give_up = time.monotonic() + 10
+    give_up = time.monotonic() + PATIENCE
     while not (held := other.renew_lease()):
         assert time.monotonic() < give_up, "nobody takes the job over"
         time.sleep(0.05)

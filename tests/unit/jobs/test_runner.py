@@ -14,6 +14,7 @@ from funker.jobs.runner import MAX_BYTES, MAX_PER_FUNCTION, Runner, choose
 from funker.jobs.store import Due, NewJob, State, Store
 from funker.jobs.store_thread import StoreThread
 from funker.rpc.messages import Call, Error, Result
+from tests.waiting import PATIENCE
 
 
 class Router:
@@ -62,7 +63,7 @@ async def test_a_job_cancelled_during_its_failure_is_not_retried(store: Store) -
     runner = Runner(store_thread, Router(fail))  # type: ignore[arg-type]
     with runner.end_of(id) as end:
         running = asyncio.create_task(runner.run())
-        await asyncio.wait_for(end, 10)
+        await asyncio.wait_for(end, PATIENCE)
     running.cancel()
     (job,) = await store_thread.run(Store.ls)
     assert (job.state, job.attempt) == (State.CANCELLED, 1)
@@ -89,7 +90,7 @@ async def test_the_current_router_is_recorded_for_jobs_taken_over_from_another_p
     running = asyncio.create_task(runner.run())
     for _ in range(2):
         with runner.end_of(ids[-1]) as end:
-            await asyncio.wait_for(end, 10)
+            await asyncio.wait_for(end, PATIENCE)
         # As if the previous process and its router had disappeared.
         ids += await store_thread.run(take)
     running.cancel()
@@ -118,7 +119,7 @@ async def test_a_busy_runner_does_not_poll_for_jobs(
     now = time.time()
     await run(lambda store: store.add([NewJob("add"), NewJob("add", due_at=now + 1)], now))
     running = asyncio.create_task(runner.run())
-    await asyncio.wait_for(runs.wait(), 10)
+    await asyncio.wait_for(runs.wait(), PATIENCE)
     monkeypatch.setattr(store_thread, "run", counted)
     await asyncio.sleep(now + 1.5 - time.time())
     running.cancel()

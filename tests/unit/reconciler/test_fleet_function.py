@@ -31,6 +31,7 @@ from funker.spec.canary import LABEL
 from funker.spec.own_names import PROJECT_LABEL, OwnNames
 from funker.spec.version_history import About, Version
 from tests.deployed import deployed
+from tests.waiting import PATIENCE
 
 DIGEST = f"sha256:{'ab' * 32}"
 
@@ -90,7 +91,7 @@ class Backend:
         if self.trouble is not None:
             raise self.trouble
         self.trying.set()
-        assert self.may_write.wait(10)
+        assert self.may_write.wait(PATIENCE)
         with permit():
             self.made.append(spec)
         return Deployment(
@@ -140,7 +141,7 @@ class Fleet:
 
     def until_deployed(self) -> None:
         if begun := self.service.deploys.get("sub"):
-            assert not wait([begun.replicas], timeout=10).not_done
+            assert not wait([begun.replicas], timeout=PATIENCE).not_done
 
 
 @pytest.fixture
@@ -343,7 +344,7 @@ def test_a_function_is_listed_while_its_image_is_built(
 ) -> None:
     monkeypatch.setattr(fleet_function, "IMAGE_S", 0.01)
     pulled = threading.Event()
-    monkeypatch.setattr(fleet.backend, "ready", lambda: pulled.wait(10))
+    monkeypatch.setattr(fleet.backend, "ready", lambda: pulled.wait(PATIENCE))
     fleet.deploy(env={"A": "b"})
     (_, told) = fleet.ask("ls")
     assert (told["name"], told["image"], told["env"]) == ("sub", "sub:1", {"A": "b"})
@@ -363,10 +364,10 @@ def test_a_function_removed_during_its_deploy_stays_removed(fleet: Fleet) -> Non
     fleet.backend.may_write.clear()
     fleet.deploy(env={"A": "b"})
     begun = fleet.service.deploys["sub"]
-    assert fleet.backend.trying.wait(10)
+    assert fleet.backend.trying.wait(PATIENCE)
     fleet.ask("rm", name="sub")
     fleet.backend.may_write.set()
-    assert isinstance(begun.replicas.exception(10), Overtaken)
+    assert isinstance(begun.replicas.exception(PATIENCE), Overtaken)
     assert fleet.backend.made == []
     fleet.deploy(env={"A": "c"})
     fleet.until_deployed()
@@ -392,17 +393,17 @@ def test_a_caller_waiting_for_a_deploy_hears_that_another_replaced_it(
 
     def ready() -> None:
         asked.set()
-        pulled.wait(10)
+        pulled.wait(PATIENCE)
 
     monkeypatch.setattr(fleet.backend, "ready", ready)
     with ThreadPoolExecutor(1) as pool:
         config = {"name": "sub", "image": "sub:1"}
         first = pool.submit(fleet.ask, "deploy", config=config, wait=True)
-        assert asked.wait(10)
+        assert asked.wait(PATIENCE)
         fleet.deploy(env={"A": "b"})
         pulled.set()
         with pytest.raises(Overtaken, match="deployed again"):
-            first.result(10)
+            first.result(PATIENCE)
 
 
 def test_a_failed_deploy_is_reported(fleet: Fleet) -> None:

@@ -15,6 +15,7 @@ import pytest
 from funker.router.standby import Forwarder
 from funker.rpc.router_choice import first_listening
 from tests.ports import free_port
+from tests.waiting import PATIENCE
 
 HERE, THERE = "127.0.0.1", "127.0.0.2"
 
@@ -36,7 +37,7 @@ def port() -> Iterator[int]:
 def test_clients_of_a_standby_reach_the_serving_router(port: int) -> None:
     with Forwarder(HERE, port) as forwarder:
         forwarder.forward_to(THERE)
-        with socket.create_connection((HERE, port), timeout=10) as client:
+        with socket.create_connection((HERE, port), timeout=PATIENCE) as client:
             client.sendall(b"ping\n")
             assert client.makefile("rb").read() == b"ping\n"
     assert first_listening([HERE], port) == "", "the port is free for the router itself"
@@ -45,8 +46,8 @@ def test_clients_of_a_standby_reach_the_serving_router(port: int) -> None:
 def test_while_none_serves_connections_are_held_and_then_let_go_to_choose(port: int) -> None:
     with Forwarder(HERE, port) as forwarder:
         forwarder.forward_to("")
-        with socket.create_connection((HERE, port), timeout=10) as client:
-            give_up = time.monotonic() + 10
+        with socket.create_connection((HERE, port), timeout=PATIENCE) as client:
+            give_up = time.monotonic() + PATIENCE
             while not forwarder.held:
                 assert time.monotonic() < give_up
                 time.sleep(0.01)  # without an event to wait for
@@ -61,7 +62,7 @@ def test_a_standby_holds_connections_while_the_serving_router_is_unreachable(por
         with socket.create_connection((HERE, port), timeout=0.5) as client:
             with pytest.raises(TimeoutError):
                 client.recv(1)
-            client.settimeout(10)
+            client.settimeout(PATIENCE)
             forwarder.forward_to(THERE)
             assert client.recv(1) == b""
 

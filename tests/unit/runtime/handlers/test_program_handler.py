@@ -10,6 +10,7 @@ import pytest
 
 from funker_runtime.handlers.program_handler import NotStarted, Program
 from funker_runtime.replica_settings import Settings
+from tests.waiting import PATIENCE
 
 
 def test_a_program_that_can_t_start_leaves_no_body_open(tmp_path: Path) -> None:
@@ -22,7 +23,7 @@ def test_a_program_that_can_t_start_leaves_no_body_open(tmp_path: Path) -> None:
     with ours:
         with pytest.raises(NotStarted):
             program.answer({"content_type": "text/plain", "source": theirs.detach()}, b"")
-        ours.settimeout(5)
+        ours.settimeout(PATIENCE)
         assert ours.recv(1) == b"", "the other end is closed"
 
 
@@ -37,6 +38,6 @@ def test_a_program_that_has_ended_is_not_stopped_when_its_body_breaks_off(
         program = Program(["head", "-c", "1"], Settings(max_body=100))
         assert program.answer(call, b"")[1] == b"a"
         (writer,) = (thread for thread in threading.enumerate() if "_write_body" in thread.name)
-    writer.join(5)
+    writer.join(PATIENCE)
     assert not writer.is_alive()
     assert capsys.readouterr().err == ""
