@@ -111,7 +111,6 @@ class Function:
     @contextlib.contextmanager
     def failing(self, expected: type[errors.CallError]) -> Iterator[Any]:
         """Check that the block raises this error, and that the next call succeeds."""
-        self.until_free()  # a short deadline must not pass while a replica starts
         with pytest.raises(expected) as caught:
             yield caught
         assert caught.value.function == self.name
@@ -124,22 +123,13 @@ class Function:
 
     def until(self, **counts: int) -> None:
         """Wait until the controller's counts for the function match: busy=1."""
-        self._wait(
-            lambda status: all(getattr(status, key) == counts[key] for key in counts), counts
-        )
-
-    def until_free(self) -> None:
-        """Wait for a free replica."""
-        self._wait(lambda status: status.free > 0, "a free replica")
-
-    def _wait(self, condition: Callable[[FunctionStatus], bool], what: object) -> None:
         give_up = time.monotonic() + PATIENCE
         while True:
             functions = RouterStatus.from_json(self.platform.controller.query("status")).functions
             status = functions.get(self.name, FunctionStatus())
-            if condition(status):
+            if all(getattr(status, key) == count for key, count in counts.items()):
                 return
-            assert time.monotonic() < give_up, f"never came to {what}: {status}"
+            assert time.monotonic() < give_up, f"never came to {counts}: {status}"
             threading.Event().wait(0.02)
 
 

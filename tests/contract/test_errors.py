@@ -41,17 +41,12 @@ def test_several_exceptions_are_all_in_the_traceback(function: Any) -> None:
     assert "KeyError: 'two'" in caught.value.traceback
 
 
-@pytest.mark.parametrize(
-    ("act", "how"), [("abort", "was killed by SIGABRT"), ("exit", "exited with status 3")]
-)
-def test_a_process_that_dies_is_a_crash_with_its_last_output(
-    function: Any, act: str, how: str
-) -> None:
+def test_a_process_that_dies_is_a_crash_with_its_last_output(function: Any) -> None:
     with function.failing(errors.FunctionCrashed) as caught:
-        function(act=act)
+        function(act="abort")
 
-    assert how in caught.value.message
-    assert caught.value.output_tail == f"{act}\n"
+    assert "was killed by SIGABRT" in caught.value.message
+    assert caught.value.output_tail == "abort\n"
     assert caught.value.replica.startswith(f"{function.name}.")
     assert not caught.value.retry_safe
 
@@ -75,22 +70,6 @@ def test_a_body_that_is_no_json_is_the_functions_error(function: Any, body: byte
 def test_arguments_that_the_handler_does_not_take_are_the_functions_error(limited: Any) -> None:
     with pytest.raises(errors.FunctionError, match="unexpected keyword argument 'nobody'"):
         limited(nobody=1)
-
-
-def test_an_endless_loop_ends_at_its_time_out(function: Any) -> None:
-    with function.failing(errors.FunctionTimeout) as caught:
-        function(act="loop", timeout=1)
-
-    assert "1 s" in caught.value.message
-    assert caught.value.output_tail == "loop\n"
-    assert not caught.value.retry_safe
-
-
-def test_an_endless_loop_ends_at_its_callers_deadline(function: Any) -> None:
-    with function.failing(errors.DeadlineExceeded) as caught:
-        function(act="loop", deadline=1)
-
-    assert not caught.value.retry_safe
 
 
 def test_a_call_that_never_ran_ends_at_its_deadline_and_may_be_made_again(platform: Any) -> None:

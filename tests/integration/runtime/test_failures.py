@@ -1,4 +1,7 @@
-"""Every failure of a call reaches the caller as the right error, and the next call succeeds."""
+"""Failures of Python handlers reach the caller as the right error, and the next call succeeds.
+
+`tests/conformance/test_failures.py` has the failures that all runtimes share.
+"""
 
 from __future__ import annotations
 
@@ -47,9 +50,6 @@ HANDLER = """
     def raise_keyboard_interrupt():
         raise KeyboardInterrupt
 
-    def abort():
-        os.abort()
-
     def segfault():
         os.kill(os.getpid(), signal.SIGSEGV)
 
@@ -58,10 +58,6 @@ HANDLER = """
 
     def exit_hard():
         os._exit(7)
-
-    def loop():
-        while True:
-            pass
 
     def sleep():
         time.sleep(3600)
@@ -160,7 +156,6 @@ def test_an_exception_in_a_thread_is_output_and_no_outcome(served):
 @pytest.mark.parametrize(
     ("do", "keywords", "how"),
     [
-        ("abort", {}, "was killed by SIGABRT"),
         ("segfault", {}, "was killed by SIGSEGV"),
         ("exit", {"code": 3}, "exited with status 3"),
         ("exit", {"code": 0}, "exited with status 0"),
@@ -179,28 +174,13 @@ def test_a_crash_reports_the_signal_and_the_last_output(served, do, keywords, ho
         assert "said before leaving" in caught.value.output_tail
 
 
-@pytest.mark.parametrize("do", ["loop", "sleep", "ignore_everything", "stop"])
+@pytest.mark.parametrize("do", ["ignore_everything", "stop"])
 def test_a_call_beyond_its_time_out_is_killed(served, do):
     started = time.monotonic()
     with pytest.raises(funker.FunctionTimeout, match=r"time-out of 0\.4 s") as caught:
         served.function(timeout=0.4)(do=do)
     assert time.monotonic() - started >= 0.4
     assert caught.value.output_tail == f"about to {do}\n"
-
-
-def test_the_function_s_own_time_out_holds_for_all_callers(serve):
-    served = serve(HANDLER, name="victim", FUNKER_TIMEOUT="300ms")
-    with pytest.raises(funker.FunctionTimeout, match=r"time-out of 0\.3 s"):
-        served(do="loop")
-    with pytest.raises(funker.FunctionTimeout, match=r"time-out of 0\.3 s"):
-        served.function(timeout=20)(do="sleep")
-    assert served.function(timeout=20)(do="add", x=1, y=2) == 3
-
-
-def test_a_deadline_ends_a_running_call(served):
-    with pytest.raises(funker.DeadlineExceeded) as caught:
-        served.function(deadline=3)(do="sleep")
-    assert not caught.value.retry_safe
 
 
 def test_a_worker_killed_from_outside_is_a_crash(served, shared_news):
