@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 import pytest
 
 from funker.backends.errors import AddressTaken
 from funker.project.deployer import Deployer
-
-PATIENCE = 60.0
+from tests.waiting import until
 
 
 def reported(platform: Any, name: str) -> dict[str, Any]:
@@ -34,12 +32,7 @@ def test_the_first_function_at_an_address_keeps_it(platform: Any) -> None:
     found = {function.name: function for function in backend.functions()}
     assert found[first.name].http == {"host": host, "path": "/cart"}
     assert found[spec.name].warnings == (f"{host}/cart belongs to {first.name}, which is older",)
-    give_up = time.monotonic() + PATIENCE
-    while reported(platform, spec.name):
-        assert time.monotonic() < give_up
-        time.sleep(0.1)
+    until(lambda: not reported(platform, spec.name))
     assert reported(platform, first.name) == {"host": host, "path": "/cart"}
     backend.remove(first.name)
-    while not reported(platform, spec.name):
-        assert time.monotonic() < give_up
-        time.sleep(0.1)
+    until(lambda: reported(platform, spec.name))

@@ -16,6 +16,7 @@ from funker.rpc import errors
 from funker.rpc.status import CallRecord
 from funker.spec import CallPolicy, ScalePolicy
 from tests.effort import pause
+from tests.waiting import until
 
 Background = Callable[..., Future[Any]]
 
@@ -41,10 +42,7 @@ def load(function: Any, background: Background, callers: int = 3) -> Iterator[li
 
 def until_more(answers: list[Any], count: int) -> None:
     seen = len(answers)
-    give_up = time.monotonic() + 60
-    while len(answers) < seen + count:
-        assert time.monotonic() < give_up, f"only {len(answers) - seen} answers"
-        time.sleep(0.01)
+    until(lambda: len(answers) >= seen + count, f"{count} more answers")
 
 
 @pytest.mark.release(on="swarm")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import AbstractContextManager
@@ -17,6 +16,7 @@ from funker.backends.errors import DeployFailed, Overtaken, Removed
 from funker.rpc.errors import FunctionNotFound
 from funker.spec.version_history import About, is_same, rollback_target
 from tests.contract.test_changes import load, until_more
+from tests.waiting import until
 
 ANN = About(by="ann@laptop", message="a test", commit="9f3c2a1")
 SETTINGS: dict[str, Any] = {
@@ -127,11 +127,9 @@ def killed_by_a_step(platform: Any, name: str) -> AbstractContextManager[None]:
     return shown_by(kill)
 
 
-def until(function: Any, version: str) -> None:
+def until_version(function: Any, version: str) -> None:
     """Return when the function answers with this version."""
-    give_up = time.monotonic() + 60
-    while function(act="variables", names=["VERSION"])["VERSION"] != version:
-        assert time.monotonic() < give_up
+    until(lambda: function(act="variables", names=["VERSION"])["VERSION"] == version)
 
 
 def test_a_version_is_known_if_its_deploy_was_killed(platform: Any) -> None:
@@ -140,7 +138,7 @@ def test_a_version_is_known_if_its_deploy_was_killed(platform: Any) -> None:
     second = spec.changed(env={"VERSION": "2"})
     with killed_by_a_step(platform, function.name), pytest.raises(Killed):
         backend.deploy(second, about=ANN)
-    until(function, "2")
+    until_version(function, "2")
     newest, first = backend.versions(function.name)
     assert (newest.number, newest.about, first.number) == (2, ANN, 1)
     assert is_same(newest.spec, second)
@@ -152,7 +150,7 @@ def test_a_version_is_known_if_its_deploy_was_killed(platform: Any) -> None:
     target = rollback_target(function.name, versions)
     with killed_by_a_step(platform, function.name), pytest.raises(Killed):
         backend.roll_back(target, about=ANN)
-    until(function, "2")
+    until_version(function, "2")
     versions = backend.versions(function.name)
     assert (versions[0].number, versions[0].repeats, versions[0].gives_up) == (4, 2, 3)
     assert rollback_target(function.name, versions).number == 1

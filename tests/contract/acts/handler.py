@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 import tempfile
 import time
 from pathlib import Path
@@ -25,8 +24,6 @@ def handle(act: Any = "echo", **given: Any) -> Any:
             return funker.call(given["name"], **given["arguments"])
         case "abort":
             os.abort()
-        case "exit":
-            sys.exit(3)
         case "raise":
             raise LookupError("nothing is there")
         case "group":

@@ -6,16 +6,17 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from funker.router.core.handouts import NOT_HANDED_OUT, Handout
+from funker.router.core.handouts import NOT_HANDED_OUT
 from funker.router.handout_ring import HandoutRing
 from funker.router.remote_handouts import RemoteHandouts
 from funker.rpc.key_files import make_keys, router_keys
 from tests.ports import free_port
+from tests.waiting import until
 from tests.warm_python import Popen
 
 #: Seconds for an answer, far more than any test needs.
@@ -47,22 +48,13 @@ def anchor(tmp_path: Path, port: int) -> Iterator[subprocess.Popen[bytes]]:
         assert process.wait(PATIENCE) == 0
 
 
-def found(look: Callable[[], Handout | None]) -> Handout:
-    """Wait until the router has found something."""
-    until = time.monotonic() + PATIENCE
-    while (given := look()) is None:
-        assert time.monotonic() < until, "no notes came"
-        time.sleep(0.01)  # a router looks again every so often, too
-    return given
-
-
 def test_a_router_finds_notes_from_another_node(tmp_path: Path, port: int) -> None:
     first = HandoutRing(tmp_path / "one", FIRST)
     first.note(ID, REPLICA, 1)
     loans = RemoteHandouts(f"127.0.0.1:{port}", router_keys(str(tmp_path / "router")))
     second = HandoutRing(tmp_path / "two", SECOND, loans)
     asked_at = time.monotonic()
-    given = found(lambda: second.find({FIRST: 1}, ID, asked_at))
+    given = until(lambda: second.find({FIRST: 1}, ID, asked_at))
     assert given.peer == REPLICA
     assert abs(given.at - asked_at) < PATIENCE
     assert second.find({FIRST: 1}, OTHER_ID, asked_at) == NOT_HANDED_OUT
@@ -70,7 +62,7 @@ def test_a_router_finds_notes_from_another_node(tmp_path: Path, port: int) -> No
     first.note(OTHER_ID, REPLICA, 1)
     now = time.monotonic()
     assert second.find({FIRST: 1}, OTHER_ID, now) is None, "what was lent is older than this"
-    assert found(lambda: second.find({FIRST: 1}, OTHER_ID, now)).peer == REPLICA
+    assert until(lambda: second.find({FIRST: 1}, OTHER_ID, now)).peer == REPLICA
 
 
 def test_an_anchor_sends_notes_only_to_the_router(tmp_path: Path, port: int) -> None:
@@ -78,9 +70,9 @@ def test_an_anchor_sends_notes_only_to_the_router(tmp_path: Path, port: int) -> 
     (tmp_path / "wrong").write_text(make_keys()[0])
     wrong = RemoteHandouts(f"127.0.0.1:{port}", router_keys(str(tmp_path / "wrong")))
     right = RemoteHandouts(f"127.0.0.1:{port}", router_keys(str(tmp_path / "router")))
-    until = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + PATIENCE
     while right.fetch(FIRST, 0.0) is None:
         assert wrong.fetch(FIRST, 0.0) is None
-        assert time.monotonic() < until
+        assert time.monotonic() < give_up
         time.sleep(0.01)
     assert wrong.fetch(FIRST, 0.0) is None

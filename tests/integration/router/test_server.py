@@ -39,6 +39,7 @@ from funker.rpc.messages import (
 )
 from tests.integration.conftest import answers_while
 from tests.integration.router.hub import PATIENCE, ROUNDING_S, WORK, Hub, key_file
+from tests.waiting import until
 from tests.warm_python import Popen
 
 QUIET = "def handle(**kwargs): return kwargs"
@@ -551,8 +552,8 @@ def test_a_stalled_reader_holds_up_no_other_caller_and_gets_its_answer(pool, hub
     stalled.send_signal(signal.SIGSTOP)
     go(replicas)
     assert news.wait() == "ended 1"
-    until, n = time.monotonic() + 5, 2
-    while time.monotonic() < until:
+    end, n = time.monotonic() + 5, 2
+    while time.monotonic() < end:
         assert work()(n=n) == n
         n += 1
     stalled.send_signal(signal.SIGCONT)
@@ -568,8 +569,8 @@ def test_a_stalled_callers_queued_call_waits_for_the_caller(pool, hub, news, cal
     stalled = caller(n=2)
     hub.until("work", queued=1)
     stalled.send_signal(signal.SIGSTOP)
-    until = time.monotonic() + 2
-    while time.monotonic() < until:
+    end = time.monotonic() + 2
+    while time.monotonic() < end:
         hub.ask("status")
     go(replicas)
     assert first.communicate(timeout=PATIENCE)[0] == b"1\n"
@@ -609,10 +610,8 @@ def test_the_router_remembers_a_calls_outcome_and_output(pool, hub, threads):
     before = time.time()
     assert work()(n=7) == 7
     served.next_exit()
-    give_up = time.monotonic() + PATIENCE
-    while not (last := hub.ask("calls", function="work"))[0]["output"]:
-        assert time.monotonic() < give_up
-    (record,) = last
+    until(lambda: hub.ask("calls", function="work")[0]["output"], "the output")
+    (record,) = hub.ask("calls", function="work")
     assert record["output"] == "working on 7\n"
     assert (record["outcome"], record["function"], record["attempt"]) == ("ok", "work", 1)
     assert before <= record["at"] <= time.time()

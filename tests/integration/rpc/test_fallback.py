@@ -126,10 +126,7 @@ def test_a_router_that_stops_between_calls_costs_no_call(pool, hub):
     hub.stop()
     # The client's thread is about to notice.
     routed = shared_transports.transport()._routed
-    give_up = time.monotonic() + PATIENCE
-    while routed._session._session.is_attached:
-        assert time.monotonic() < give_up
-        time.sleep(0.005)
+    until(lambda: not routed._session._session.is_attached, "the end of the connection")
     assert funker.call("work", n=2) == 2
     assert ledger(served) == [1, 2]
 

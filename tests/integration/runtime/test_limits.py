@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 import funker
+from tests.integration.conftest import PATIENCE
 
 HOSTILE = Path(__file__).resolve().parents[2] / "residue" / "hostile.py"
 
@@ -47,7 +48,7 @@ class Function:
         self._settled()
 
     def _settled(self) -> None:
-        give_up = time.monotonic() + 20
+        give_up = time.monotonic() + PATIENCE
         while (processes := len(descendants(self._front))) != PROCESSES:
             assert time.monotonic() < give_up, f"{processes} processes"
             time.sleep(0.02)

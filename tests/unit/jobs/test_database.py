@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, closing
 from pathlib import Path
@@ -21,7 +20,7 @@ from funker.jobs.store_thread import StoreThread
 from funker.rpc.errors import FunkerError, QueueFull
 from funker.spec import SpecError
 from tests.postgres import Postgres
-from tests.waiting import PATIENCE
+from tests.waiting import until
 
 NOW = 1_000_000.0
 
@@ -69,10 +68,7 @@ def test_a_lease_expires_even_if_the_database_s_clock_was_set_back(
     with gone.transaction() as connection:
         connection.exec_driver_sql("UPDATE runners SET leased_until = leased_until + 3600")
     gone.close()
-    give_up = time.monotonic() + PATIENCE
-    while not (held := other.renew_lease()):
-        assert time.monotonic() < give_up, "nobody takes the job over"
-        time.sleep(0.05)
+    held = until(other.renew_lease, "the takeover of the job")
     assert held == dict.fromkeys(ids, False)
     other.close()
 

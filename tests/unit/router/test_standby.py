@@ -7,7 +7,6 @@ import socketserver
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -15,7 +14,7 @@ import pytest
 from funker.router.standby import Forwarder
 from funker.rpc.router_choice import first_listening
 from tests.ports import free_port
-from tests.waiting import PATIENCE
+from tests.waiting import PATIENCE, until
 
 HERE, THERE = "127.0.0.1", "127.0.0.2"
 
@@ -47,10 +46,7 @@ def test_while_none_serves_connections_are_held_and_then_let_go_to_choose(port: 
     with Forwarder(HERE, port) as forwarder:
         forwarder.forward_to("")
         with socket.create_connection((HERE, port), timeout=PATIENCE) as client:
-            give_up = time.monotonic() + PATIENCE
-            while not forwarder.held:
-                assert time.monotonic() < give_up
-                time.sleep(0.01)  # without an event to wait for
+            until(lambda: forwarder.held, "the connection")
             forwarder.forward_to(THERE)
             assert client.recv(1) == b""
 
