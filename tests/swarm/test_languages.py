@@ -13,6 +13,7 @@ pytestmark = [pytest.mark.swarm, pytest.mark.release]
 ACTS = Path(__file__).parents[1] / "integration" / "local" / "languages"
 
 
+@pytest.mark.usefixtures("control_plane")  # other languages call through the gateway
 @pytest.mark.parametrize("isolation", ["container", "process"])
 @pytest.mark.parametrize("language", sorted(place.name for place in ACTS.iterdir()))
 def test_a_function_has_its_library_and_calls_others(
