@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-import socket
+import time
 
 from funker.rpc.direct_call import after
 from funker.rpc.key_permissions import OF_JOBS
@@ -11,6 +11,8 @@ from funker.rpc.messages import Call, Error, Result
 
 #: The name of the socket of a local controller's agent, in the directory of the router's socket.
 _AGENT_SOCKET = "agent"
+#: Linux's monotonic clock stands still while the machine is suspended.
+_SINCE_BOOT = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 def found_no_router(outcome: Result | Error) -> bool:
@@ -32,7 +34,7 @@ def call_to_wait(
         return None
     if router.startswith("ipc://"):
         path = router.removeprefix("ipc://")
-        if _is_local_controller_running(path):
+        if _is_local_controller_expected(path):
             return after(call, spent_s)  # local replicas accept no direct calls
         if not os.path.exists(path):  # noqa: PTH110 - importing pathlib costs 5 ms
             return None  # the controller was stopped, so no router will come
@@ -40,8 +42,14 @@ def call_to_wait(
     return after(call, spent_s) if call.upload or call.function in OF_JOBS else None
 
 
-def _is_local_controller_running(router_socket: str) -> bool:
+def _is_local_controller_expected(router_socket: str) -> bool:
+    """Whether a local controller is running, or has crashed and may be restarted.
+
+    An agent that stops removes its socket. A socket from before the last boot doesn't count.
+    """
     directory, _, _ = router_socket.rpartition("/")
-    with socket.socket(socket.AF_UNIX) as agent:
-        agent.setblocking(False)
-        return agent.connect_ex(f"{directory}/{_AGENT_SOCKET}") == 0
+    try:
+        created_at = os.stat(f"{directory}/{_AGENT_SOCKET}").st_mtime  # noqa: PTH116 - as above
+    except OSError:
+        return False
+    return created_at > time.time() - time.clock_gettime(_SINCE_BOOT)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import io
+import os
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -39,9 +40,12 @@ def router_address(request, hub, tmp_path, monkeypatch):
             address = f"127.0.0.1:{closed_port.getsockname()[1]}"
         else:
             name = paths.agent_socket(str(tmp_path)).rpartition("/")[2]
-            agent.bind(str(tmp_path / name))
+            if request.param != "local, stopped":
+                agent.bind(str(tmp_path / name))
             if request.param == "local, running":
                 agent.listen()
+            if request.param == "local, before a reboot":
+                os.utime(tmp_path / name, (0, 0))
             address = hub.endpoint
         monkeypatch.setenv("FUNKER_ROUTER", address)
         yield
@@ -50,7 +54,12 @@ def router_address(request, hub, tmp_path, monkeypatch):
 @pytest.mark.parametrize("begin", [from_thread, from_coroutine])
 @pytest.mark.parametrize(
     ("router_address", "function", "upload"),
-    [("remote", JOBS, False), ("remote", "work", True), ("local, running", "work", False)],
+    [
+        ("remote", JOBS, False),
+        ("remote", "work", True),
+        ("local, running", "work", False),
+        ("local, crashed", "work", False),
+    ],
     indirect=["router_address"],
 )
 def test_a_call_without_a_direct_way_waits_until_its_deadline(
@@ -66,7 +75,7 @@ def test_a_call_without_a_direct_way_waits_until_its_deadline(
 @pytest.mark.parametrize("begin", [from_thread, from_coroutine])
 @pytest.mark.parametrize(
     ("router_address", "function"),
-    [("local, stopped", JOBS), ("remote", FLEET)],
+    [("local, stopped", JOBS), ("local, before a reboot", JOBS), ("remote", FLEET)],
     indirect=["router_address"],
 )
 def test_a_stopped_controller_and_a_deploy_to_a_wrong_address_fail_early(
