@@ -24,6 +24,8 @@ def test_no_request_meets_an_error_of_the_gateway_s_own_or_an_answer_that_isn_t_
     code = "def handle(request): return request.path"
     machine.deploy(code, isolation="process", slots=4, scale={"min": 1, "max": 2})
     token = create_key(machine.backend, "tester", call=["*", "funker.fleet"], serve=[]).token
+    # A response that follows a log never ends.
+    (machine.sources / "schemathesis.toml").write_text('[parameters]\n"query.follow" = "false"\n')
     done = subprocess.run(
         [
             Path(sys.executable).with_name("schemathesis"),

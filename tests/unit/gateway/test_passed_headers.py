@@ -10,7 +10,7 @@ from funker.gateway.client_address import ClientAddresses
 from funker.gateway.passed_headers import PassedHeaders, passed_headers
 from funker.rpc.http_tokens import credential
 
-TOKEN = "funker_abc"  # noqa: S105 - not a real token
+TOKEN = "funker_abc"
 
 
 def passed(sent: dict[bytes, bytes], **options: object) -> PassedHeaders:

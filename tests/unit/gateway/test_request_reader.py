@@ -149,3 +149,50 @@ def test_a_body_may_take_any_time_while_it_makes_progress_or_nobody_reads():
     with pytest.raises(Refusal) as refused:
         reader.look(10 * REQUEST_S + 1, is_reading=True)
     assert refused.value.status == 408
+
+
+@pytest.mark.parametrize(
+    ("arrivals", "due"),
+    [
+        ([], REQUEST_S),
+        ([(10, GET)], REQUEST_S),
+        ([(0, GET + b"\r\n"), (500, GET), (510, b"A: b\r\n")], 500 + REQUEST_S),
+        ([(20, CHUNKED)], 20 + REQUEST_S),
+        (
+            [(0, CHUNKED + b"FFFFF\r\n"), *((at, bytes(PROGRESS // 2)) for at in (10, 20, 25))],
+            20 + REQUEST_S,
+        ),
+    ],
+    ids=["silence", "first head", "later head", "no body", "body in small pieces"],
+)
+def test_a_slow_request_is_refused_when_its_time_is_over(arrivals, due):
+    reader = RequestReader(Notes(), "", 0)
+    for at, data in arrivals:
+        reader.feed(data, at)
+    reader.look(due, is_reading=True)
+    with pytest.raises(Refusal, match="stalled"):
+        reader.look(due + 1, is_reading=True)
+
+
+@pytest.mark.parametrize(
+    ("data", "version", "keeps_alive", "upgrade"),
+    [
+        (GET + b"\r\n", "1.1", True, b""),
+        (GET + b"Connection: close\r\n\r\n", "1.1", False, b""),
+        (b"GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n", "1.0", False, b""),
+        (WEBSOCKET, "1.1", False, b"websocket"),
+        (WEBSOCKET.replace(b"GET", b"POST"), "1.1", True, b""),
+        (WEBSOCKET.replace(b"websocket", b"h2c"), "1.1", True, b""),
+    ],
+)
+def test_a_head_says_what_may_follow_on_the_connection(data, version, keeps_alive, upgrade):
+    (head,) = read(data, len(data)).heads
+    assert (head.version, head.keeps_alive, head.upgrade) == (version, keeps_alive, upgrade)
+
+
+def test_only_urls_are_escaped_and_only_spaces_around_a_value_are_dropped():
+    request = "GET /é HTTP/1.1\r\nHost: a\r\nName: \t Zoé X \t\r\n\r\n".encode()
+    assert {dict(read(request, size).heads[0].headers)[b"name"] for size in (1, 7, 99)} == {
+        "Zoé X".encode()
+    }
+    assert read(2 * request, 1).text == 2 * "GET /%C3%A9 ."

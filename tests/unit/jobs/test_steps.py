@@ -259,3 +259,25 @@ def test_crashes_at_different_places_do_not_end_the_job(store: Store, job: Job) 
         ended = end(store, job, LOST)
         assert (ended.state, ended.failures) == (State.WAITING, 1)
         (job,) = begun(store, NOW + 60)
+
+
+def test_a_sleep_may_take_as_long_as_the_limit_but_no_longer(store: Store, job: Job) -> None:
+    with pytest.raises(SpecError):
+        steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until=steps.MAX_WAIT_S + 1)
+    nap = steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until=steps.MAX_WAIT_S)
+    assert nap.until == NOW + steps.MAX_WAIT_S
+
+
+def test_an_answer_keeps_its_type_and_replaces_an_earlier_failure(store: Store, job: Job) -> None:
+    job = job._replace(retries=1)
+    steps.begin(store, job, NOW, name="charge", run="a")
+    steps.fail(store, job, NOW, name="charge", run="a", failure={"message": "declined"})
+    steps.answer(store, job, NOW, name="charge", content_type="text/plain", body=b"paid")
+    (step,) = steps.of_job(store, job.id)
+    assert (step.answer, step.answer_type, step.error) == (b"paid", "text/plain", "")
+
+
+def test_a_step_of_a_job_without_retries_runs_once(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="charge", run="a")
+    failed = steps.fail(store, job, NOW, name="charge", run="a", failure={"message": "declined"})
+    assert failed.state == State.DEAD

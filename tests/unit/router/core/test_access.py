@@ -109,7 +109,8 @@ def test_a_replicas_token_is_valid_as_long_as_its_key(
 
     access.add_token(fingerprint("nobody"), "nobody's")
     access.add_token(fingerprint("web"), "web's")
-    assert (may_call("nobody's"), may_call("web's")) == (False, True)
+    access.add_token(fingerprint("web"), "")
+    assert (may_call("nobody's"), may_call("web's"), may_call("")) == (False, True, False)
     # Announcing another key's token gains and loses nothing.
     access.add_token(fingerprint("web"), "shop's")
     assert access.caller(fingerprint("gateway"), "shop's") == "shop"
