@@ -40,7 +40,8 @@ CAUSES = {
     "hang": "longer than|doesn't listen|didn't listen|nothing listens",
     "wrong port": "port",
     LATE: "crash",
-    UNVERIFIABLE: "can't verify|no local controller|anchor",
+    # A canary needs the controller, so it fails before it changes anything.
+    UNVERIFIABLE: "can't verify|no local controller|can't reach unix:",
 }
 #: What every run tries: each change, each fault and both states at least once.
 DIAGONAL = {
