@@ -13,6 +13,10 @@ from typing import Literal, NamedTuple
 
 Unit = Literal["text", "count", "switch", "flag", "duration", "size", "port", "networks"]
 Backend = Literal["swarm", "local"]
+#: The option groups, in the order of `--help`.
+Group = Literal[
+    "HTTP and HTTPS", "Images and registry", "Network and access", "High availability and recovery"
+]
 
 
 class ControllerSetting(NamedTuple):
@@ -22,6 +26,7 @@ class ControllerSetting(NamedTuple):
     #: A `flag` is a switch without `--no-…`.
     unit: Unit = "text"
     help: str = ""
+    group: Group | None = None
     metavar: str = ""
     minimum: int | None = None
     maximum: int | None = None
@@ -50,55 +55,64 @@ class ControllerSetting(NamedTuple):
 
 _ROWS = (
     ControllerSetting("FUNKER_IMAGE", "image", "text",
-        "The controller's image. By default the published one; a clone builds its own.",
-        metavar="IMAGE", only="swarm", read_by="option"),
+        "The controller's image. Default: the published image, or a local build in a git clone.",
+        group="Images and registry", metavar="IMAGE", only="swarm", read_by="option"),
     ControllerSetting("FUNKER_REGISTRY", "registry", "text",
         "Push the image to this registry, so that every node can run it.",
-        metavar="HOST[:PORT][/PATH]", only="swarm", read_by="option",
+        group="Images and registry", metavar="HOST[:PORT][/PATH]", only="swarm", read_by="option",
         instead_of="FUNKER_WITH_REGISTRY"),
     ControllerSetting("FUNKER_WITH_REGISTRY", "with_registry", "flag",
         "Run a registry in the swarm, and push images there from now on. Swarm only.",
-        only="swarm", read_by="nobody", instead_of="FUNKER_REGISTRY"),
+        group="Images and registry", only="swarm", read_by="nobody", instead_of="FUNKER_REGISTRY"),
     ControllerSetting("FUNKER_REGISTRY_AUTH", "with_registry_auth", "text",
-        "Store your `docker login` for these registries, for deploys with a key. `off`: remove it.",
-        metavar="HOST[,HOST]", only="swarm", read_by="nobody"),
-    ControllerSetting("FUNKER_BASE", "base", "text", "Build on this image.",
-        metavar="IMAGE", only="swarm", read_by="option"),
+        "Store your `docker login` credentials for these registries, for deploys with a key. "
+        "`off` removes them.",
+        group="Images and registry", metavar="HOST[,HOST]", only="swarm", read_by="nobody"),
+    ControllerSetting("FUNKER_BASE", "base", "text", "The base image to build on.",
+        group="Images and registry", metavar="IMAGE", only="swarm", read_by="option"),
     ControllerSetting("FUNKER_SUBNET", "subnet", "text",
-        "Addresses of the network `funker`, if `up` creates it.",
-        metavar="CIDR", only="swarm", read_by="both"),
+        "The subnet of the `funker` network, if `up` creates it.",
+        group="Network and access", metavar="CIDR", only="swarm", read_by="both"),
     ControllerSetting("FUNKER_PUBLISH", "publish", "count",
-        "Publish the router on this port of its node. 0: don't publish it.",
-        metavar="PORT", minimum=0, maximum=65535, default="0", only="swarm", read_by="option"),
+        "Publish the router on this port of its node. 0 disables this.",
+        group="Network and access", metavar="PORT", minimum=0, maximum=65535, default="0",
+        only="swarm", read_by="option"),
     ControllerSetting("FUNKER_HTTP", "http", "text",
-        "Serve functions over HTTP on this port, or `off`. Without Docker: 8080.",
-        metavar="PORT", read_by="option", process="agent"),
+        "Serve functions over HTTP on this port, or `off`. On the local backend the default is "
+        "8080.",
+        group="HTTP and HTTPS", metavar="PORT", read_by="option", process="agent"),
     ControllerSetting("FUNKER_HTTPS", "https", "switch",
-        "Run Caddy on the ports 443 and 80, with certificates for functions' host names.",
-        default="0", read_by="option", process="agent"),
+        "Serve HTTPS with Caddy on ports 443 and 80, with automatic TLS certificates for the "
+        "functions' domains.",
+        group="HTTP and HTTPS", default="0", read_by="option", process="agent"),
     ControllerSetting("FUNKER_EMAIL", "email", "text",
-        "Turn on --https, with this address as the certifier's contact.", metavar="ADDRESS"),
+        "Enable --https, with this email address for the ACME account.",
+        group="HTTP and HTTPS", metavar="ADDRESS"),
     ControllerSetting("FUNKER_ACME", "acme", "text",
-        "Turn on --https, with certificates from this ACME server, not Let's Encrypt.",
-        metavar="URL"),
+        "Enable --https, with certificates from this ACME server instead of Let's Encrypt.",
+        group="HTTP and HTTPS", metavar="URL"),
     ControllerSetting("FUNKER_PAGE_HOST", "page_host", "text",
-        "Show the page at this host name, too, not only on the gateway's machine. `off`: don't.",
-        metavar="HOST", default="off", read_by="both"),
+        "Serve the dashboard at this host name, in addition to localhost on the gateway's "
+        "machine. `off` disables this.",
+        group="HTTP and HTTPS", metavar="HOST", default="off", read_by="both"),
     ControllerSetting("FUNKER_PREVIEW_HOST", "preview_host", "text",
-        "Give previews host names below this one: web-42.HOST. `off`: don't.",
-        metavar="HOST", default="off", read_by="both"),
+        "Serve previews on subdomains of this host name, such as web-42.HOST. `off` disables this.",
+        group="HTTP and HTTPS", metavar="HOST", default="off", read_by="both"),
     ControllerSetting("FUNKER_GATEWAYS", "gateways", "count",
         "Run N gateways and N routers, each on its own node. Swarm only.",
-        metavar="N", minimum=1, maximum=9, default="1", only="swarm", read_by="option"),
+        group="High availability and recovery", metavar="N", minimum=1, maximum=9, default="1",
+        only="swarm", read_by="option"),
     ControllerSetting("FUNKER_REMOTE_DEPLOY", "remote_deploy", "switch",
-        "Let callers of funker.fleet deploy and remove functions, and store secrets.",
-        default="0", read_by="option"),
+        "Allow callers of funker.fleet to deploy and remove functions, and to store secrets.",
+        group="Network and access", default="0", read_by="option"),
     ControllerSetting("FUNKER_JOBS_ON", "jobs_on", "text",
-        "If several nodes have jobs, continue with those of this node. Swarm only.",
-        metavar="NODE", only="swarm", read_by="nobody", instead_of="FUNKER_JOBS_PLACEMENT"),
+        "If several nodes have a job database, use the one on this node. Swarm only.",
+        group="High availability and recovery", metavar="NODE", only="swarm", read_by="nobody",
+        instead_of="FUNKER_JOBS_PLACEMENT"),
     ControllerSetting("FUNKER_NEW_JOBS", "new_jobs", "flag",
-        "Start without the earlier jobs, if their disk is lost. Swarm only.",
-        only="swarm", read_by="nobody", instead_of="FUNKER_JOBS_PLACEMENT"),
+        "Start with an empty job database, if the old one's disk is lost. Swarm only.",
+        group="High availability and recovery", only="swarm", read_by="nobody",
+        instead_of="FUNKER_JOBS_PLACEMENT"),
 
     ControllerSetting("FUNKER_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_JOBS_PLACEMENT", only="swarm"),
@@ -131,7 +145,7 @@ _ROWS = (
     ControllerSetting("FUNKER_CADDY_IMAGE", only="swarm"),
 )  # fmt: skip
 
-#: By variable. Those with an option are in the order of `--help`.
+#: By variable. Within a group, `--help` has this order.
 CONTROLLER_SETTINGS = {row.variable: row for row in _ROWS}
 
 

@@ -47,6 +47,7 @@ from funker.cli.commands.import_stack import import_stack
 from funker.cli.commands.run import run as run_source
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import spread
+from funker.cli.grouped_help import EXAMPLES, GroupedCommand
 from funker.rpc.errors import FunkerError
 
 #: In the order of `funker --help`. Some are groups of commands.
@@ -114,11 +115,11 @@ def _global_options(
         typer.Option(
             envvar="FUNKER_CONTEXT",
             metavar="NAME",
-            help="The docker context. Default: DOCKER_HOST, DOCKER_CONTEXT or docker's own.",
+            help="The Docker context. Default: DOCKER_HOST, DOCKER_CONTEXT or the current context.",
         ),
     ] = None,
     debug: Annotated[  # noqa: ARG001  # `run` looks for it, since errors of parsing need it too
-        bool, typer.Option("--debug", envvar="FUNKER_DEBUG", help="Show tracebacks of errors.")
+        bool, typer.Option("--debug", envvar="FUNKER_DEBUG", help="Show tracebacks for errors.")
     ] = False,
     version: Annotated[  # noqa: ARG001  # its callback does it
         bool,
@@ -151,6 +152,8 @@ def parser(name: str = "") -> typer.Typer:
         command = COMMANDS[each]
         if isinstance(command, typer.Typer):
             app.add_typer(command, name=each)
+        elif each in EXAMPLES:
+            app.command(each, cls=GroupedCommand, epilog=EXAMPLES[each])(spread(command))
         else:
             app.command(each)(spread(command))
     return app

@@ -41,6 +41,7 @@ def setting_option(name: str, help: str = "") -> Any:
         metavar=setting.metavar or _METAVARS.get(setting.unit),
         min=setting.minimum,
         help=help or setting.help,
+        rich_help_panel=setting.group,
     )
 
 
@@ -62,13 +63,14 @@ Arguments = Annotated[
     list[str] | None,
     typer.Argument(
         metavar="X=VALUE",
-        help="Arguments by name: JSON if the value parses, else text. X=@FILE reads a file.",
+        help="Named arguments. A value is parsed as JSON if possible, otherwise sent as a "
+        "string. X=@FILE reads a file.",
     ),
 ]
 Data = Annotated[
     str | None,
     typer.Option(
-        "-d", "--data", metavar="DATA|@FILE|-", help="The whole body: text, a file, or stdin."
+        "-d", "--data", metavar="DATA|@FILE|-", help="The request body: text, a file, or stdin."
     ),
 ]
 ContentType = Annotated[
@@ -86,13 +88,15 @@ Router = Annotated[
         "--router",
         envvar="FUNKER_ROUTER",
         metavar="HOST:PORT",
-        help="Connect to this router, without Docker. FUNKER_KEY_FILE names the key.",
+        help="Connect directly to this router, without Docker. Uses the key in FUNKER_KEY_FILE.",
     ),
 ]
 Timeout = Annotated[
     str | None,
     typer.Option(
-        envvar="FUNKER_TIMEOUT", metavar="DURATION", help="How long the call may run: 5, 1m30s."
+        envvar="FUNKER_TIMEOUT",
+        metavar="DURATION",
+        help="Execution timeout of the call, such as 5 or 1m30s.",
     ),
 ]
 Environment = Annotated[list[str] | None, setting_option("env")]
@@ -102,7 +106,13 @@ Handler = Annotated[str | None, setting_option("handler")]
 Runtime = Annotated[str | None, setting_option("runtime")]
 Command = Annotated[str | None, setting_option("command")]
 Update = Annotated[
-    bool, typer.Option("-u", "--update", help="If SRC is a git address, fetch its newest commit.")
+    bool,
+    typer.Option(
+        "-u",
+        "--update",
+        help="If SRC is a git URL, fetch its latest commit.",
+        rich_help_panel="Source and build",
+    ),
 ]
 Yes = Annotated[bool, typer.Option("-y", "--yes", help="Don't ask for confirmation.")]
 Message = Annotated[
@@ -111,7 +121,8 @@ Message = Annotated[
         "-m",
         "--message",
         metavar="TEXT",
-        help="A note on this deploy for `funker versions`, next to the git commit.",
+        help="A note on this deploy, shown next to the git commit in `funker versions`.",
+        rich_help_panel="Rollout",
     ),
 ]
 ProjectFile = Annotated[
@@ -121,7 +132,8 @@ ProjectFile = Annotated[
         "--file",
         envvar="FUNKER_FILE",
         metavar="FILE",
-        help="The project's file. Default: funker.yaml, here or in a directory above.",
+        help="The project file. Default: funker.yaml in this or a parent directory.",
+        rich_help_panel="Project",
     ),
 ]
 ProjectEnvironment = Annotated[
@@ -130,7 +142,8 @@ ProjectEnvironment = Annotated[
         "--environment",
         envvar="FUNKER_ENVIRONMENT",
         metavar="NAME",
-        help="An environment of the project's file, or `preview/BRANCH`.",
+        help="An environment from the project file, or `preview/BRANCH`.",
+        rich_help_panel="Project",
     ),
 ]
 
@@ -140,16 +153,17 @@ def _table_option(help: str) -> Any:
     return typer.Option("-o", "--output", envvar="FUNKER_OUTPUT", metavar="FORMAT", help=help)
 
 
-Output = Annotated[Format | None, _table_option("Print a table, json, yaml or name.")]
+Output = Annotated[Format | None, _table_option("Output format: table, json, yaml or name.")]
 #: For commands with more columns than a terminal has room for.
 WideOutput = Annotated[
-    Format | None, _table_option("Print a table, a wide table with URLs, json, yaml or name.")
+    Format | None,
+    _table_option("Output format: table, wide (a table with URLs), json, yaml or name."),
 ]
 #: For commands that print a bare name or text. No variable changes the format, because scripts read
 #: it.
 BareOutput = Annotated[
     Format | None,
-    typer.Option("-o", "--output", metavar="FORMAT", help="Print json, yaml or name."),
+    typer.Option("-o", "--output", metavar="FORMAT", help="Output format: json, yaml or name."),
 ]
 Json = Annotated[bool, typer.Option("--json", help="Short for -o json.")]
 

@@ -34,6 +34,7 @@ class Option(NamedTuple):
     meaning: str
     default: str = ""
     variable: str = ""
+    group: str = ""
 
     @property
     def flag(self) -> str:
@@ -58,6 +59,7 @@ class Option(NamedTuple):
             meaning=" ".join(notes),
             default=default and f"`{default}`",
             variable=parameter.envvar or "",
+            group=parameter.rich_help_panel or "",
         )
 
 
@@ -107,7 +109,7 @@ def page() -> str:
         "## Options for functions",
         f"{_listed(command.link for command in of_functions)} take these options. Each "
         "deploy starts from the defaults, unless you add `--keep`.",
-        _options(of_functions[0].of_functions),
+        *_grouped(of_functions[0].of_functions),
     )
 
 
@@ -145,6 +147,16 @@ def _section(command: Command, common: list[Option]) -> Iterator[str]:
     yield _options(command.options, common)
     if command.of_functions:
         yield "It also takes the [options for functions](#options-for-functions)."
+    if command.parser.epilog:
+        yield markdown.code(command.parser.epilog, "sh")
+
+
+def _grouped(options: Sequence[Option]) -> Iterator[str]:
+    """Yield a heading and a table for each option group."""
+    for group in sources.GROUPS:
+        if members := [option for option in options if option.group == group]:
+            yield f"### {group}"
+            yield _options(members)
 
 
 def _options(options: Sequence[Option], common: Sequence[Option] = ()) -> str:

@@ -6,7 +6,7 @@ Modules are named as in imports.
 from __future__ import annotations
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
-from funker.cli import exit_codes, main
+from funker.cli import exit_codes, grouped_help, main
 from funker.function_settings import SETTINGS
 from funker.rpc import errors as call_errors
 from funker.rpc.router_session import ROUTER_WAIT_S
@@ -31,6 +31,8 @@ DEFAULTS: dict[str, object] = {"FUNKER_ROUTER_WAIT": ROUTER_WAIT_S}
 
 #: Global options.
 ANYWHERE = tuple(main._ANYWHERE)
+#: Option groups, in the order of `--help`.
+GROUPS = grouped_help.GROUPS
 #: Options of many commands.
 COMMON = ("--output", "--json", "--router")
 #: By command, other options that the local backend refuses or ignores; and such commands.

@@ -22,27 +22,28 @@ def build(
     path: Annotated[
         str | None,
         typer.Argument(
-            metavar="SRC", help="A directory, a .py file, or a git address; with --image, the name."
+            metavar="SRC",
+            help="A directory, a .py file or a git URL. With --image, the function's name.",
         ),
     ] = None,
     image: Annotated[
         str | None,
         typer.Option(
             metavar="IMAGE",
-            help="Build on this image of a web server, which needs no source. Needs --port.",
+            help="Build on this web server image instead of a source. Requires --port.",
         ),
     ] = None,
     port: options.Port = None,
     name: Annotated[
         str | None,
         typer.Option(
-            metavar="NAME", help="The function's name. Default: the directory's or the image's."
+            metavar="NAME", help="The function's name. Default: the directory or image name."
         ),
     ] = None,
     base: options.Base = None,
     tag: Annotated[
         str | None,
-        typer.Option("-t", "--tag", metavar="NAME:TAG", help="Another name for the image."),
+        typer.Option("-t", "--tag", metavar="NAME:TAG", help="An additional tag for the image."),
     ] = None,
     handler: options.Handler = None,
     runtime: options.Runtime = None,
@@ -51,7 +52,7 @@ def build(
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
-    """Build a function and print its image's name."""
+    """Build a function's image and print the image name."""
     from funker.spec import FunctionConfig
 
     form = options.chosen(format, json, default=Format.NAME)
@@ -97,7 +98,7 @@ def push(
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
-    """Push a function's image and print its name by digest."""
+    """Push a function's image and print its digest reference."""
     form = options.chosen(format, json, default=Format.NAME)
     backend = backend_of(ctx)
     from funker.spec import FunctionConfig

@@ -57,14 +57,12 @@ def call(
         typer.Option(
             envvar="FUNKER_DEADLINE",
             metavar="DURATION",
-            help="How long to wait for the answer, including time in the queue.",
+            help="How long to wait for the response, including time in the queue.",
         ),
     ] = None,
     idempotent: Annotated[
         bool,
-        typer.Option(
-            "--idempotent", help="Call again if a replica is lost. The call may run twice."
-        ),
+        typer.Option("--idempotent", help="Retry if a replica is lost. The call may run twice."),
     ] = False,
     address: Annotated[
         str | None,
@@ -73,13 +71,13 @@ def call(
     way: options.Router = None,
     stream: Annotated[
         bool,
-        typer.Option(
-            "--stream", help="Print each part of the answer as soon as the function sends it."
-        ),
+        typer.Option("--stream", help="Stream the response: print each chunk as it arrives."),
     ] = False,
     repeat: Annotated[
         int | None,
-        typer.Option(metavar="N", min=1, help="Make N calls and print how long they took."),
+        typer.Option(
+            metavar="N", min=1, help="Make N calls and print their latency (p50, p90, p99)."
+        ),
     ] = None,
     concurrency: Annotated[
         int,
@@ -88,7 +86,7 @@ def call(
             "--concurrency",
             metavar="C",
             min=1,
-            help="With --repeat: run this many calls at once.",
+            help="With --repeat: the number of concurrent calls.",
         ),
     ] = 1,
     verbose: Annotated[
@@ -98,7 +96,7 @@ def call(
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Call a function and print its answer."""
+    """Call a function and print the response."""
     from funker.rpc.call_encoding import result_of
     from funker.rpc.messages import Error, Result
     from funker.spec.values import parse_duration

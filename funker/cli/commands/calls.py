@@ -63,7 +63,8 @@ def calls(
     since: Annotated[
         str | None,
         typer.Option(
-            metavar="TIME", help="Show calls that ended since then: 10m ago, or 2026-01-31T12:00."
+            metavar="TIME",
+            help="Show calls that ended since this time, such as 10m or 2026-01-31T12:00.",
         ),
     ] = None,
     failed: Annotated[bool, typer.Option("--failed", help="Show only failed calls.")] = False,
@@ -73,26 +74,29 @@ def calls(
     ] = Order.TIME,
     after: Annotated[
         str | None,
-        typer.Option(metavar="ID", help="Show the calls that follow this one in the list."),
+        typer.Option(
+            metavar="ID", help="Pagination: show the calls that follow this one in the list."
+        ),
     ] = None,
     tree: Annotated[
         str | None,
         typer.Option(
             metavar="ID",
-            help="Draw the calls that belong to this one, and show what went in and came out.",
+            help="Show this call's trace as a tree, with requests and responses.",
         ),
     ] = None,
     by_minute: Annotated[
         bool,
         typer.Option(
-            "--by-minute", help="Count a function's calls and errors by the minute, with times."
+            "--by-minute",
+            help="Show a function's call count, errors and latency (p50, p95) per minute.",
         ),
     ] = False,
     way: options.Router = None,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """List the latest calls and their outcomes, newest first."""
+    """List recent calls with their outcome and latency, newest first."""
     form = options.chosen(format, json, default=Format.TABLE)
     if tree is not None:
         _show_tree(ctx.obj, name, tree, way, form)

@@ -40,22 +40,24 @@ def deploy(
         str | None,
         typer.Argument(
             metavar="SRC",
-            help="A directory, a .py file or a git address; with --image, the name. In a "
-            "project: one of its functions. Default: all.",
+            help="A directory, a .py file or a git URL. With --image, the function's name. In a "
+            "project, one of its functions (default: all).",
         ),
     ] = None,
     name: Annotated[
         list[str] | None,
         typer.Argument(
             metavar="NAME",
-            help="The function's name. Default: the directory's. In a project: more functions.",
+            help="The function's name. Default: the directory name. In a project, more functions "
+            "to deploy.",
         ),
     ] = None,
     image: Annotated[
         str | None,
         typer.Option(
             metavar="IMAGE",
-            help="Deploy this existing image: a function's, or with --port any web server's.",
+            help="Deploy an existing function image or, with --port, any web server image.",
+            rich_help_panel="Source and build",
         ),
     ] = None,
     *,
@@ -66,12 +68,17 @@ def deploy(
         typer.Option(
             envvar="FUNKER_SUBNET",
             metavar="CIDR",
-            help="Addresses of the network `funker`, if this deploy creates it.",
+            help="The subnet of the `funker` network, if this deploy creates it.",
+            rich_help_panel="Network and security",
         ),
     ] = None,
     keep: Annotated[
         bool,
-        typer.Option("--keep", help="Keep the last deploy's options, unless this one sets them."),
+        typer.Option(
+            "--keep",
+            help="Keep the options of the previous deploy, unless this one overrides them.",
+            rich_help_panel="Rollout",
+        ),
     ] = False,
     file: options.ProjectFile = None,
     environment: options.ProjectEnvironment = None,
@@ -79,28 +86,36 @@ def deploy(
         bool,
         typer.Option(
             "--dry-run",
-            help="Show what would change, and exit with 3 if anything would. Images are built.",
+            help="Show what would change, and exit with status 3 if anything would. Still builds "
+            "images.",
+            rich_help_panel="Rollout",
         ),
     ] = False,
     check: Annotated[
         list[str] | None,
         typer.Option(
             metavar="CALL",
-            help="Before a new version serves, it must answer this call: 'x=1 y=2 => 3'.",
+            help="Health check: a call that a new version must pass before it gets traffic, such "
+            "as 'x=1 y=2 => 3'.",
+            rich_help_panel="Rollout",
         ),
     ] = None,
     canary: Annotated[
         str | None,
         typer.Option(
             metavar="SHARE",
-            help="Give a new version only some of the calls at first: 10%. It gets all calls "
-            "if it does well, and none if it fails more often than the present version.",
+            help="Canary deploy: send this fraction of calls to the new version, such as 10%. It "
+            "is promoted if it does well, and rolled back if its error rate is higher than "
+            "the current version's.",
+            rich_help_panel="Rollout",
         ),
     ] = None,
     prune: Annotated[
         bool,
         typer.Option(
-            "--prune", help="Remove the project's functions that are no longer in its file."
+            "--prune",
+            help="Remove the project's functions that are no longer in its file.",
+            rich_help_panel="Project",
         ),
     ] = False,
     message: options.Message = None,
@@ -109,17 +124,19 @@ def deploy(
         typer.Option(
             "--key",
             metavar="FILE",
-            help="Deploy with this key, without the swarm's engine. The key needs "
-            "`funker.fleet:deploy` or `:preview`, and --registry is required.",
+            help="Deploy with this key instead of access to the Docker engine. The key needs "
+            "`funker.fleet:deploy` or `:preview`. Requires --registry.",
+            rich_help_panel="Network and security",
         ),
     ] = None,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Deploy functions and wait until they are up.
+    """Deploy functions or web apps and wait until they are ready.
 
-    SRC needs a handler.py, a handler.mjs, or the usual files of its language. Each deploy starts
-    from the defaults, unless you add `--keep`. In a project, funker.yaml has the options.
+    SRC must contain a handler.py, a handler.mjs, or the usual project files of its language. Each
+    deploy starts from the default settings unless you add `--keep`. In a project, the settings come
+    from funker.yaml.
     """
     form = options.chosen(format, json, default=Format.TABLE)
     session: Session = ctx.obj

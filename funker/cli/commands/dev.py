@@ -53,10 +53,11 @@ def dev(
     file: options.ProjectFile = None,
     environment: options.ProjectEnvironment = None,
 ) -> None:
-    """Run functions, and restart each one when its source changes.
+    """Run functions in development mode, with hot reload.
 
-    Calls and logs are shown at once. While a source is broken, the last good version answers calls.
-    Functions run on this machine; with --backend swarm, as services on the swarm.
+    Each function restarts when its source changes, and calls and logs are shown live. While a
+    source is broken, the last working version keeps serving. Functions run on this machine, or with
+    --backend swarm as services on the swarm.
     """
     from funker.deploy import open_source
     from funker.project.deployer import located

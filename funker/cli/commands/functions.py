@@ -69,9 +69,9 @@ def list_functions(
     format: options.WideOutput = None,
     json: options.Json = False,
 ) -> None:
-    """List functions, with their live state if a controller is up.
+    """List functions and their status.
 
-    A preview is one line. `-o wide` has its functions.
+    Live status needs a running controller. A preview takes one line; `-o wide` lists its functions.
     """
     default = Format.NAME if quiet else Format.TABLE
     form = options.chosen(format, json, default=default, has_wide=True)
@@ -112,7 +112,7 @@ def inspect(
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Show all details of functions, with advice."""
+    """Show the details of functions, with troubleshooting hints."""
     form = options.chosen(format, json, default=Format.JSON)
     if form is Format.TABLE:
         raise UsageError("the details don't fit into a table", hint="Use -o json or -o yaml.")
@@ -135,15 +135,17 @@ def remove(
         str | None,
         typer.Option(
             metavar="NAME",
-            help="Remove a project's functions in this environment: all, or the named ones. "
-            "`shop/preview/42` needs no project's file.",
+            help="Remove a project's functions from this environment: all, or the named ones. A "
+            "full name such as `shop/preview/42` needs no project file.",
         ),
     ] = None,
     file: options.ProjectFile = None,
     key: Annotated[
         str | None,
         typer.Option(
-            "--key", metavar="FILE", help="Remove a preview with this key, without the engine."
+            "--key",
+            metavar="FILE",
+            help="Remove a preview with this key instead of access to the Docker engine.",
         ),
     ] = None,
     yes: options.Yes = False,

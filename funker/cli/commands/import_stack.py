@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 def import_stack(
     ctx: typer.Context,
     path: Annotated[
-        Path, typer.Argument(metavar="FILE", help="A stack file of OpenFaaS, such as stack.yaml.")
+        Path, typer.Argument(metavar="FILE", help="An OpenFaaS stack file, such as stack.yaml.")
     ],
     out: Annotated[
         Path | None,
@@ -31,12 +31,12 @@ def import_stack(
             "-o",
             "--output",
             metavar="FILE",
-            help="Write the stack file there instead of printing it.",
+            help="Write the stack file to FILE instead of stdout.",
         ),
     ] = None,
     public: Annotated[
         bool,
-        typer.Option("--public", help="Let anyone call the functions over HTTP, as with OpenFaaS."),
+        typer.Option("--public", help="Allow unauthenticated HTTP calls, as OpenFaaS does."),
     ] = False,
     isolation: Annotated[
         Isolation | None,
@@ -55,7 +55,7 @@ def import_stack(
         typer.Option("--no-build", help="Keep the images as they are, without Funker's runtime."),
     ] = False,
 ) -> None:
-    """Convert a stack file of OpenFaaS for `docker stack deploy`. Builds the images."""
+    """Convert an OpenFaaS stack file for `docker stack deploy`. Builds the images."""
     from funker.backends.stack_file import stack_file
     from funker.spec.openfaas import read_stack
 

@@ -24,25 +24,29 @@ LINK_S = 7 * 86_400
 def invite(
     ctx: typer.Context,
     name: Annotated[
-        str, typer.Argument(metavar="NAME", help="The person's key. Apps get this name.")
+        str,
+        typer.Argument(
+            metavar="NAME", help="The name of the person's key. Apps see it as the caller."
+        ),
     ],
     call: Annotated[
         list[str] | None,
         typer.Option(
             metavar="PATTERN",
-            help="Let the person open these functions: web, 'web-*'. Default: those of the key.",
+            help="Allow the person to open these functions, such as web or 'web-*'. Default: "
+            "those that the key already allows.",
         ),
     ] = None,
     expires: Annotated[
-        str, typer.Option(metavar="DURATION", help="Let a new key expire after this long.")
+        str, typer.Option(metavar="DURATION", help="The lifetime of a new key.")
     ] = "90d",
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Print a link for each web app, with which a person signs in.
+    """Invite a person to web apps, and print their sign-in links.
 
-    A link works once, within 7 days. Invite the same person again for new links. `funker keys rm
-    NAME` ends the access.
+    Each link works once, within 7 days. Invite the same person again for new links. `funker keys rm
+    NAME` revokes the access.
     """
     from funker.keys import create_key
     from funker.spec.values import MAX_LIFE_S, parse_duration, parse_patterns

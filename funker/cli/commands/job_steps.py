@@ -25,7 +25,7 @@ def steps(
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Show what a job has done, and what it waits for."""
+    """List a job's workflow steps, and what it is waiting for."""
     form = options.chosen(format, json, default=Format.TABLE)
     found = ask(ctx, way, {"do": "steps", "id": whole_id(ctx, way, id)})
     rows = [_row(step) for step in found] if form is Format.TABLE else found

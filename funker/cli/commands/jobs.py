@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from funker.backends.base import Backend
 
 app = typer.Typer(
-    help="List jobs, get their results, cancel them, or run them again.",
+    help="Manage background jobs and workflows.",
     no_args_is_help=True,
     rich_markup_mode=None,
     suggest_commands=False,
@@ -43,7 +43,7 @@ Ids = Annotated[list[str] | None, typer.Argument(metavar="ID", help="The jobs.")
 OfFunction = Annotated[
     str,
     typer.Option(
-        "--function", metavar="NAME", help="Choose all failed jobs of this function instead."
+        "--function", metavar="NAME", help="Select all failed jobs of this function instead."
     ),
 ]
 
@@ -55,12 +55,15 @@ def submit(
     data: options.Data = None,
     content_type: options.ContentType = None,
     delay: Annotated[
-        str | None, typer.Option(metavar="DURATION", help="Wait at least this long: 30, 1h.")
+        str | None,
+        typer.Option(
+            metavar="DURATION", help="Delay the job by at least this long, such as 30 or 1h."
+        ),
     ] = None,
     at: Annotated[
         str | None,
         typer.Option(
-            metavar="TIME", help="Wait until this time in your time zone: 2026-12-24T18:00."
+            metavar="TIME", help="Delay the job until this local time, such as 2026-12-24T18:00."
         ),
     ] = None,
     priority: Annotated[
@@ -72,18 +75,23 @@ def submit(
     ] = None,
     callback: Annotated[
         str | None,
-        typer.Option(metavar="NAME|URL", help="Send the outcome to this function or URL."),
+        typer.Option(
+            metavar="NAME|URL", help="Send the result or error to this function or webhook URL."
+        ),
     ] = None,
     retries: Annotated[
         int | None,
-        typer.Option(metavar="N", min=0, help="Retry a failed job this often. It may run twice."),
+        typer.Option(
+            metavar="N", min=0, help="Retry a failed job up to N times. It may run more than once."
+        ),
     ] = None,
     timeout: Annotated[
-        str | None, typer.Option(metavar="DURATION", help="How long the handler may run: 5, 1h.")
+        str | None,
+        typer.Option(metavar="DURATION", help="Execution timeout of the handler, such as 5 or 1h."),
     ] = None,
     idempotent: Annotated[
         bool,
-        typer.Option("--idempotent", help="Run it again if a replica is lost. It may run twice."),
+        typer.Option("--idempotent", help="Retry if a replica is lost. The job may run twice."),
     ] = False,
     share: Annotated[
         str | None,
@@ -95,13 +103,15 @@ def submit(
     ] = None,
     debounce: Annotated[
         str | None,
-        typer.Option(metavar="KEY", help="Cancel jobs with the same key that haven't begun."),
+        typer.Option(
+            metavar="KEY", help="Cancel earlier jobs with the same key that haven't started."
+        ),
     ] = None,
     way: options.Router = None,
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
-    """Call a function without waiting for the answer. Prints the job's id."""
+    """Submit a background job and print its id."""
     from funker.rpc.jobs import submission
 
     form = options.chosen(format, json, default=Format.NAME)
@@ -127,7 +137,9 @@ def submit(
 
 def publish(
     ctx: typer.Context,
-    type: Annotated[str, typer.Argument(metavar="TYPE", help="The event's type: orders.created.")],
+    type: Annotated[
+        str, typer.Argument(metavar="TYPE", help="The event type, such as orders.created.")
+    ],
     arguments: options.Arguments = None,
     data: options.Data = None,
     content_type: options.ContentType = None,
@@ -142,7 +154,7 @@ def publish(
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Publish an event. Each subscribed function gets a job; the jobs are printed."""
+    """Publish an event and print the jobs created for subscribers."""
     from funker.rpc.publishing import described
 
     form = options.chosen(format, json, default=Format.TABLE)
@@ -168,7 +180,10 @@ def list_jobs(
         ),
     ] = None,
     search: Annotated[
-        str, typer.Option(metavar="WORDS", help="Show only jobs with these in input or error.")
+        str,
+        typer.Option(
+            metavar="WORDS", help="Show only jobs whose input or error contains these words."
+        ),
     ] = "",
     limit: Annotated[
         int, typer.Option("-n", metavar="N", min=1, max=1000, help="Show the last N jobs.")
@@ -183,7 +198,7 @@ def list_jobs(
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """List the latest jobs."""
+    """List recent jobs."""
     form = options.chosen(format, json, default=Format.TABLE)
     fields = {"do": "schedules"} if schedules else {"do": "ls", "state": state, "limit": limit}
     fields |= {"search": search} if search and not schedules else {}
@@ -206,7 +221,7 @@ def run(
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
-    """Call a function now, without arguments, like its schedule. Prints the job's id."""
+    """Trigger a scheduled function now. Runs it without arguments and prints the job's id."""
     from funker.rpc.jobs import submission
 
     form = options.chosen(format, json, default=Format.NAME)
@@ -233,13 +248,13 @@ def result(
     ctx: typer.Context,
     id: Id,
     timeout: Annotated[
-        str | None, typer.Option(metavar="DURATION", help="Wait at most this long.")
+        str | None, typer.Option(metavar="DURATION", help="Stop waiting after this long.")
     ] = None,
     way: options.Router = None,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Wait until a job has ended, and print its answer."""
+    """Wait for a job to finish and print its result."""
     from funker.rpc.call_encoding import encode_value
     from funker.rpc.jobs import Job
     from funker.spec.values import parse_duration
@@ -271,9 +286,9 @@ def cancel(
 def retry(
     ctx: typer.Context, ids: Ids = None, function: OfFunction = "", way: options.Router = None
 ) -> None:
-    """Run ended jobs again. Prints how many.
+    """Retry finished jobs and print their number.
 
-    A job that you name by its id becomes yours if its key no longer exists.
+    If you name a job by its id and its key no longer exists, you become its owner.
     """
     _change(ctx, way, "retry", ids or [], function, answer_key="retried")
 
@@ -283,14 +298,14 @@ def transfer(
     ctx: typer.Context,
     ids: Ids = None,
     from_key: Annotated[
-        str, typer.Option("--from", metavar="KEY", help="Choose all jobs of this key instead.")
+        str, typer.Option("--from", metavar="KEY", help="Select all jobs of this key instead.")
     ] = "",
     to_key: Annotated[
         str, typer.Option("--to", metavar="KEY", help="The new owner (default: you).")
     ] = "",
     way: options.Router = None,
 ) -> None:
-    """Hand jobs over to another key, with whose rights they go on. Prints how many."""
+    """Transfer jobs to another key. They continue with its permissions. Prints their number."""
     if bool(ids) == bool(from_key):
         raise UsageError("name either jobs or a key", hint="Give ids, or `--from KEY`.")
     chosen = {"ids": [whole_id(ctx, way, id) for id in ids or []], "from_key": from_key}
@@ -304,7 +319,7 @@ def transfer(
 def remove(
     ctx: typer.Context, ids: Ids = None, function: OfFunction = "", way: options.Router = None
 ) -> None:
-    """Delete ended jobs. Prints how many."""
+    """Delete finished jobs and print their number."""
     _change(ctx, way, "rm", ids or [], function, answer_key="removed")
 
 

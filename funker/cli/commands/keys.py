@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from funker.rpc.key_permissions import Key
 
 app = typer.Typer(
-    help="Create, list and remove keys. Each may call and serve certain functions.",
+    help="Manage API keys. Each key may call and serve specific functions.",
     invoke_without_command=True,
     rich_markup_mode=None,
     suggest_commands=False,
@@ -49,9 +49,9 @@ def keys(
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Create, list and remove keys. Each may call and serve certain functions.
+    """Manage API keys. Each key may call and serve specific functions.
 
-    Without a command, it runs `init`.
+    Without a command, this runs `init`.
     """
     # Earlier releases had only these options, and scripts use them.
     if ctx.invoked_subcommand is None:
@@ -71,15 +71,18 @@ def create(
     ],
     call: Annotated[
         list[str] | None,
-        typer.Option(metavar="PATTERN", help="Let the key call these functions: add, 'shop_*'."),
+        typer.Option(
+            metavar="PATTERN",
+            help="Allow the key to call these functions, such as add or 'shop_*'.",
+        ),
     ] = None,
     serve: Annotated[
         list[str] | None,
-        typer.Option(metavar="PATTERN", help="Let replicas of these functions use the key."),
+        typer.Option(metavar="PATTERN", help="Allow replicas of these functions to use the key."),
     ] = None,
     expires: Annotated[
         str | None,
-        typer.Option(metavar="DURATION", help="Let the key expire after this long: 30d, 12h."),
+        typer.Option(metavar="DURATION", help="The lifetime of the key, such as 30d or 12h."),
     ] = None,
     replace: Annotated[
         bool,
@@ -91,9 +94,9 @@ def create(
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Create a key and print its secrets, which aren't stored anywhere.
+    """Create a key and print its credentials, which aren't stored anywhere.
 
-    The file on stdout is for FUNKER_KEY_FILE, the token for HTTP.
+    The key file on stdout is for FUNKER_KEY_FILE, and the token is for HTTP.
     """
     form = options.chosen(format, json, default=Format.TABLE)
     from funker.keys import create_key, replace_key
@@ -160,7 +163,7 @@ def _for_this_project(call: list[str]) -> list[str]:
 def list_keys(
     ctx: typer.Context, format: options.Output = None, json: options.Json = False
 ) -> None:
-    """List keys, and what they may do."""
+    """List keys and their permissions."""
     form = options.chosen(format, json, default=Format.TABLE)
     keys = backend_of(ctx).keys()
     rows = [_row(key) if form is Format.TABLE else _fields(key) for key in keys]
@@ -174,9 +177,9 @@ def remove(
         list[str], typer.Argument(metavar="NAME", help="The keys.", autocompletion=_names)
     ],
 ) -> None:
-    """Remove keys. The controller refuses them from now on.
+    """Revoke keys. The controller rejects them from now on.
 
-    Lists the unfinished jobs of each key, which fail without it.
+    Lists each key's unfinished jobs, which will fail without it.
     """
     from funker.keys import remove_key
 
@@ -215,7 +218,7 @@ def rotate(
     ctx: typer.Context,
     names: options.Functions,
 ) -> None:
-    """Give functions new keys. Their replicas are replaced, and no call is lost."""
+    """Rotate the keys of functions. Their replicas are replaced without losing calls."""
     from funker.keys import rotate_key
 
     for name in names:
@@ -226,7 +229,7 @@ def rotate(
 
 @app.command()
 def init(ctx: typer.Context, format: options.Output = None, json: options.Json = False) -> None:
-    """Create missing keys of the controller, like `funker up`."""
+    """Create the controller's missing keys, as `funker up` does."""
     form = options.chosen(format, json, default=Format.TABLE)
     with output.progress():
         made = backend_of(ctx).init_keys()

@@ -25,7 +25,7 @@ def logs(
     ctx: typer.Context,
     name: options.Function,
     follow: Annotated[
-        bool, typer.Option("-f", "--follow", help="Keep printing new lines until Ctrl-C.")
+        bool, typer.Option("-f", "--follow", help="Follow the logs until Ctrl-C.")
     ] = False,
     tail: Annotated[
         str, typer.Option("-n", "--tail", metavar="N|all", help="Print only the last N lines.")
@@ -33,16 +33,16 @@ def logs(
     since: Annotated[
         str | None,
         typer.Option(
-            metavar="TIME", help="Print lines written since then: 10m ago, or 2026-01-31T12:00."
+            metavar="TIME", help="Show logs since this time, such as 10m or 2026-01-31T12:00."
         ),
     ] = None,
     timestamps: Annotated[
-        bool, typer.Option("-t", "--timestamps", help="Show when each line was written.")
+        bool, typer.Option("-t", "--timestamps", help="Show timestamps.")
     ] = False,
     one: Annotated[
         str | None,
         typer.Option(
-            "--call", metavar="ID", help="Show the output of this call or job, and how it ended."
+            "--call", metavar="ID", help="Show the logs and the outcome of this call or job."
         ),
     ] = None,
     way: options.Router = None,
@@ -53,8 +53,8 @@ def logs(
 ) -> None:
     """Show a function's logs.
 
-    Lines from stderr go to stderr. With --call, the call's whole output goes to stdout. If the log
-    no longer has it, the controller remembers the end.
+    Lines that the function wrote to stderr go to stderr. With --call, all output of that call goes
+    to stdout. If the logs no longer contain it, the last lines stored by the controller are shown.
     """
     json = options.chosen(format, json, default=Format.TABLE) is Format.JSON
     last = lines_wanted(tail)

@@ -30,27 +30,32 @@ def mcp(
     ctx: typer.Context,
     patterns: Annotated[
         list[str] | None,
-        typer.Argument(metavar="PATTERN", help="What the model may call: weather, 'shop_*', '*'."),
+        typer.Argument(
+            metavar="PATTERN",
+            help="The functions that the model may call, such as weather, 'shop_*' or '*'.",
+        ),
     ] = None,
     client: Annotated[
         Literal["claude", "vscode", "cursor", "claude-desktop"] | None,
-        typer.Option("--for", help="Print only the line for this client."),
+        typer.Option("--for", help="Print only the configuration for this client."),
     ] = None,
     expires: Annotated[
-        str, typer.Option(metavar="DURATION", help="Let the key expire after this long.")
+        str, typer.Option(metavar="DURATION", help="The lifetime of the key.")
     ] = "90d",
     stdio: Annotated[
         bool,
         typer.Option(
-            "--stdio", help="Pass a client's messages to FUNKER_MCP_URL, with FUNKER_TOKEN."
+            "--stdio",
+            help="Proxy an MCP client's stdio to FUNKER_MCP_URL, authenticating with FUNKER_TOKEN.",
         ),
     ] = False,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Make functions tools of a language model: print a line to paste into its client.
+    """Expose functions to a language model as MCP tools.
 
-    The line has the token of a new key, which may call these functions and no others.
+    Prints the configuration to paste into an MCP client. It contains the token of a new key, which
+    may call only these functions.
     """
     from funker.spec.parameters import read
     from funker.spec.values import MAX_LIFE_S, parse_duration, parse_patterns

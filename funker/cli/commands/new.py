@@ -64,10 +64,13 @@ def new(
     ],
     language: Annotated[
         Language | None,
-        typer.Option("--lang", help="Use this language or framework, with a test and a library."),
+        typer.Option(
+            "--lang",
+            help="The language or framework. The template includes a test and a dependency.",
+        ),
     ] = None,
 ) -> None:
-    """Create a directory with a small working function."""
+    """Create a new function from a template."""
     from funker.spec.values import check_name
 
     directory = Path(path).expanduser()

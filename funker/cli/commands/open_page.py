@@ -37,17 +37,18 @@ _CODE_S = 60
 def open_page(
     ctx: typer.Context,
     app: Annotated[
-        str | None, typer.Argument(metavar="APP", help="Open this web app instead of the page.")
+        str | None,
+        typer.Argument(metavar="APP", help="Open this web app instead of the dashboard."),
     ] = None,
     print_only: Annotated[
-        bool, typer.Option("--no-browser", help="Only print the address, for another browser.")
+        bool, typer.Option("--no-browser", help="Print the sign-in link without opening a browser.")
     ] = False,
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
-    """Open the page that shows how functions are, or a web app, signed in.
+    """Open the dashboard or a web app in the browser, signed in.
 
-    The printed address signs in once, within a minute. Its key is valid for 12 hours.
+    The printed sign-in link works once, within a minute. The session lasts 12 hours.
     """
     form = options.chosen(format, json, default=Format.NAME)
     backend = backend_of(ctx)

@@ -45,7 +45,7 @@ def config(
     ] = False,
     json: options.Json = False,
 ) -> None:
-    """Show the project's functions with all their settings.
+    """Show the resolved configuration of the project's functions.
 
     Defaults, environments and variables are applied.
     """
@@ -88,9 +88,10 @@ def init(
         Path, typer.Argument(metavar="DIR", help="The project's directory.")
     ] = Path(),
 ) -> None:
-    """Write a first funker.yaml for this directory.
+    """Create a funker.yaml for this directory.
 
-    It has the functions below the directory, and deployed functions without a project.
+    The file lists the functions below the directory, and deployed functions that belong to no
+    project.
     """
     from funker.project.first_file import first_file
 

@@ -35,10 +35,10 @@ def replay(
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
-    """Run a job's call again in the foreground.
+    """Replay a job's call in the foreground, for debugging.
 
-    The call runs in the image that the job had. Its output goes to stderr, the answer to stdout.
-    The job doesn't change. Variables, limits and secrets are the function's present ones.
+    The call runs in the image that the job used, with the function's current environment variables,
+    limits and secrets. Logs go to stderr and the result to stdout. The job itself doesn't change.
     """
     from funker.rpc.call_encoding import request, result_of
 

@@ -29,10 +29,10 @@ def versions(
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """List a function's versions, the newest first.
+    """List a function's versions, newest first.
 
-    Each deploy that changes a function makes a version, and the last ten are kept. Scaling makes
-    none.
+    Each deploy that changes a function creates a version, and the last ten are kept. Scaling
+    doesn't create one.
     """
     form = options.chosen(format, json, default=Format.TABLE)
     found = backend_of(ctx).versions(name)
@@ -78,16 +78,16 @@ def rollback(
     version: Annotated[
         int | None,
         typer.Argument(
-            metavar="VERSION", help="Default: the newest earlier version that wasn't given up."
+            metavar="VERSION", help="Default: the newest earlier version that wasn't rolled back."
         ),
     ] = None,
     message: options.Message = None,
 ) -> None:
-    """Go back to an earlier version of a function, at once.
+    """Roll a function back to an earlier version, immediately.
 
-    No more calls start in the present version; they wait for a replica of the earlier one. If the
-    function has a canary, only the canary is removed. Deploying the project again doesn't bring
-    back a version that was given up.
+    The current version gets no new calls; they wait for a replica of the earlier one. If the
+    function has a canary, only the canary is removed. Redeploying the project doesn't restore a
+    version that was rolled back.
     """
     backend = backend_of(ctx)
     if version is None and (canaries := _give_up(backend, name, message)):

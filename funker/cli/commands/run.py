@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 def run(
     ctx: typer.Context,
     src: Annotated[
-        str, typer.Argument(metavar="SRC", help="A directory, a .py file, or a git address.")
+        str, typer.Argument(metavar="SRC", help="A directory, a .py file or a git URL.")
     ],
     restart: Annotated[
-        bool, typer.Option("-r", "--restart", help="Answer calls until Ctrl-C.")
+        bool, typer.Option("-r", "--restart", help="Keep serving calls until Ctrl-C.")
     ] = False,
     update: options.Update = False,
     data: Annotated[
@@ -34,7 +34,7 @@ def run(
         typer.Option(
             "--call",
             metavar="DATA",
-            help="Make one call with this body (or @FILE), and print the answer.",
+            help="Make one call with this body (or @FILE) and print the result.",
         ),
     ] = None,
     name: foreground.Name = None,
@@ -43,9 +43,9 @@ def run(
 ) -> None:
     """Run a function from its source, without deploying it.
 
-    Without -r the function answers one call, and the command exits: with 0 for an answer, with 1
-    for an error of the function. The function gets its own controller on this machine; with
-    --backend swarm, it runs as a service on the swarm.
+    Without -r, the function handles one call and the command exits: with status 0 on success, or 1
+    if the function fails. The function gets its own controller on this machine. With --backend
+    swarm, it runs as a service on the swarm.
     """
     if restart and data is not None:
         raise UsageError("--call and -r exclude each other", hint="--call makes only one call.")

@@ -24,15 +24,15 @@ def scale(
         list[str],
         typer.Argument(
             metavar="NAME=N",
-            help="A function and its number of replicas. NAME=auto: scale with the load.",
+            help="A function and its number of replicas. NAME=auto resumes autoscaling.",
             autocompletion=options.functions,
         ),
     ],
 ) -> None:
-    """Set the number of replicas, and wait until they run.
+    """Set the number of replicas and wait until they are running.
 
-    A function that scales with the load keeps this number until `funker scale NAME=auto`. `funker
-    scale NAME N` is the same as `funker scale NAME=N`.
+    An autoscaled function stays at this number until `funker scale NAME=auto`. `funker scale NAME
+    N` is the same as `funker scale NAME=N`.
     """
     from funker.backends.errors import NoPolicy
 

@@ -13,7 +13,7 @@ from funker.cli.backend_choice import backend_of
 from funker.cli.exit_codes import UsageError
 
 app = typer.Typer(
-    help="Create, list and remove secrets. `funker deploy --secret NAME` gives one to a function.",
+    help="Manage secrets. `funker deploy --secret NAME` gives a function access to one.",
     rich_markup_mode=None,
     suggest_commands=False,
     no_args_is_help=True,
@@ -36,12 +36,12 @@ def create(
         ),
     ] = False,
     force: Annotated[
-        bool, typer.Option("--force", help="With `--replace`: don't try the new value first.")
+        bool, typer.Option("--force", help="With `--replace`: don't test the new value first.")
     ] = False,
 ) -> None:
     """Create a secret from a file or stdin.
 
-    The command line can't have the value, because other users of this machine could see it there.
+    The value can't be an argument, because other users of this machine could see it there.
     """
     if force and not replace:
         raise UsageError("--force needs --replace", hint="Add `--replace`, or leave out `--force`.")

@@ -60,6 +60,7 @@ def _declared(row: ControllerSetting) -> Any:
         min=row.minimum,
         max=row.maximum,
         help=row.help,
+        rich_help_panel=row.group,
     )
 
 
@@ -68,14 +69,14 @@ def up(
     settings: ControllerOptions,
     reset: Annotated[
         bool,
-        typer.Option("--reset", help="Forget the options of earlier `up` commands."),
+        typer.Option("--reset", help="Discard the options saved by earlier `up` commands."),
     ] = False,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
     """Start or update the controller.
 
-    Options of an earlier `up` stay until you turn them off, or add --reset.
+    Options persist from one `up` to the next until you turn them off or add --reset.
     """
     form = options.chosen(format, json, default=Format.TABLE)
     given = settings.given
@@ -142,7 +143,7 @@ def down(
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Stop the controller. Functions stay, and answer calls again after `funker up`."""
+    """Stop the controller. Functions stay deployed, and serve again after `funker up`."""
     form = options.chosen(format, json, default=Format.TABLE)
     output.confirm("Stop the controller; calls wait until the next `funker up`", yes=yes)
     with output.progress():
