@@ -11,7 +11,7 @@ in the caller's thread, without a timeout. To test other failures, pass an error
     with funker.testing.functions(add=funker.FunctionTimeout("add ran longer than 5s")):
         ...
 
-Nothing reaches a controller. Jobs, events and answers to jobs are validated and recorded:
+Nothing reaches a controller. Jobs, events and signals are validated and recorded:
 
     with funker.testing.functions() as calls:
         funker.publish("orders.paid", {"order": 17})
@@ -59,7 +59,7 @@ _in_function = contextvars.ContextVar("funker_testing_in_function", default=Fals
 
 
 class Calls(list[tuple[str, Any]]):
-    """The name and the arguments of each call. `sent` also has jobs, events and answers."""
+    """The name and the arguments of each call. `sent` also has jobs, events and signals."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -72,7 +72,7 @@ def functions(handlers: Mapping[str, Handler] | None = None, /, **more: Handler)
 
     `handlers` is for names that can't be keywords, such as `my-job`. Yields a list of all calls so
     far: the name of the function, and its arguments. The list's attribute `sent` has the `jobs`,
-    the `events`, the `answers` to jobs, and the ids of `cancelled` jobs.
+    the `events`, the `signals` to jobs, and the ids of `cancelled` jobs.
     """
     double = Functions({**(handlers or {}), **more})
     begin_call, running_job = running_call.begin, running_call.job
@@ -150,9 +150,10 @@ def job(
         assert run.steps["charge"] == "pay_17"
 
     The handler starts again from the top after each step of its main line, as after a crash. So a
-    test finds code that takes another way then. Waits without one of the `answers` time out.
+    test finds code that takes another way then. `answers` has the values of signals by name; a
+    wait without one times out.
 
-    Nothing reaches a controller: `run.sent` has the `calls`, `jobs`, `events` and `answers`. Use
+    Nothing reaches a controller: `run.sent` has the `calls`, `jobs`, `events` and `signals`. Use
     `functions` around `job` if the handler calls functions.
     """
     from funker.jobs import step_requests, steps

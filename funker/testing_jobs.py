@@ -1,4 +1,4 @@
-"""Replaces `funker.jobs` in users' tests: validates and records jobs, events and answers.
+"""Replaces `funker.jobs` in users' tests: validates and records jobs, events and signals.
 
 A recorded job runs when its result is first requested, so a test decides whether it runs at all.
 """
@@ -19,7 +19,7 @@ from funker.rpc.messages import Call, Error, Result
 class SentJob(NamedTuple):
     function: str
     arguments: Any
-    #: The options of `funker.function` and `later` that were set.
+    #: The options of `funker.function` and `later` that were set, under their standard names.
     options: dict[str, Any]
     id: str
 
@@ -32,7 +32,7 @@ class SentEvent(NamedTuple):
     environment: str
 
 
-class SentAnswer(NamedTuple):
+class SentSignal(NamedTuple):
     job: str
     name: str
     value: Any
@@ -46,9 +46,14 @@ class Sent:
     calls: list[tuple[str, Any]] = field(default_factory=list)
     jobs: list[SentJob] = field(default_factory=list)
     events: list[SentEvent] = field(default_factory=list)
-    answers: list[SentAnswer] = field(default_factory=list)
+    signals: list[SentSignal] = field(default_factory=list)
     #: The ids of cancelled jobs.
     cancelled: list[str] = field(default_factory=list)
+
+    @property
+    def answers(self) -> list[SentSignal]:
+        """Alias for `signals`."""
+        return self.signals
 
 
 @dataclass
@@ -90,7 +95,7 @@ class RecordedJobs:
                     return self._publish(call, request.events, request.environment)
                 case step_requests.Answer():
                     value = decode_value(*_content(request))
-                    return {"is_new": self._answer(SentAnswer(request.id, request.name, value))}
+                    return {"is_new": self._signal(SentSignal(request.id, request.name, value))}
                 case jobs_function.Cancel():
                     return self._cancel(request.id)
                 case jobs_function.Status():
@@ -104,6 +109,8 @@ class RecordedJobs:
         )
 
     def _submit(self, call: Call, fields: dict[str, Any], content_type: str, body: bytes) -> str:
+        from funker.jobs.jobs_function import OPTION_NAMES
+
         function, key = fields["function"], fields.get("idempotency_key", "")
         for job in self._jobs.values() if key else ():
             if (job.call.function, job.idempotency_key) == (function, key):
@@ -113,7 +120,11 @@ class RecordedJobs:
         job_call = Call(id=call.id, function=function, content_type=content_type, body=body)
         self._jobs[call.id] = _Job(job_call, key)
         input_fields = ("function", "value", "body", "content_type")
-        options = {name: value for name, value in fields.items() if name not in input_fields}
+        options = {
+            OPTION_NAMES.get(name, name): value
+            for name, value in fields.items()
+            if name not in input_fields
+        }
         arguments = decode_value(content_type, body)
         self._sent.jobs.append(SentJob(function, arguments, options, call.id))
         return call.id
@@ -131,13 +142,13 @@ class RecordedJobs:
             self._sent.events.append(SentEvent(attributes["type"], data, attributes, environment))
         return [{"id": event.attributes["id"], "jobs": {}} for event in events]
 
-    def _answer(self, answer: SentAnswer) -> bool:
-        """Record an answer, also for a job from outside the test. Returns whether it is new."""
+    def _signal(self, signal: SentSignal) -> bool:
+        """Record a signal, also for a job from outside the test. Returns whether it is new."""
         is_new = all(
-            (earlier.job, earlier.name) != (answer.job, answer.name)
-            for earlier in self._sent.answers
+            (earlier.job, earlier.name) != (signal.job, signal.name)
+            for earlier in self._sent.signals
         )
-        self._sent.answers.append(answer)
+        self._sent.signals.append(signal)
         return is_new
 
     def _cancel(self, id: str) -> dict[str, Any]:

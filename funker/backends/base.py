@@ -253,7 +253,7 @@ class Backend(Protocol):
         """Return the port where functions with a host name have HTTPS, or 0."""
 
     def page_host(self) -> str:
-        """Return the host name that `up --page-host` gave the page, or an empty string."""
+        """Return the host name that `up --dashboard-host` has set, or an empty string."""
 
     def preview_host(self) -> str:
         """Return the domain that `up --preview-host` gave previews, or an empty string."""

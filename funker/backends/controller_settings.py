@@ -21,7 +21,7 @@ Group = Literal[
 
 class ControllerSetting(NamedTuple):
     variable: str
-    #: `page_host` for `--page-host`. Empty: only the variable sets the value.
+    #: `preview_host` for `--preview-host`. Empty: only the variable sets the value.
     option: str = ""
     #: A `flag` is a switch without `--no-…`.
     unit: Unit = "text"
@@ -41,6 +41,8 @@ class ControllerSetting(NamedTuple):
     instead_of: str = ""
     #: The only local process that gets the variable.
     process: Literal["agent", "jobs"] | None = None
+    #: An older flag for the same option.
+    alias: str = ""
 
     @property
     def flag(self) -> str:
@@ -91,10 +93,10 @@ _ROWS = (
     ControllerSetting("FUNKER_ACME", "acme", "text",
         "Enable --https, with certificates from this ACME server instead of Let's Encrypt.",
         group="HTTP and HTTPS", metavar="URL"),
-    ControllerSetting("FUNKER_PAGE_HOST", "page_host", "text",
+    ControllerSetting("FUNKER_PAGE_HOST", "dashboard_host", "text",
         "Serve the dashboard at this host name, in addition to localhost on the gateway's "
         "machine. `off` disables this.",
-        group="HTTP and HTTPS", metavar="HOST", default="off", read_by="both"),
+        group="HTTP and HTTPS", metavar="HOST", default="off", read_by="both", alias="--page-host"),
     ControllerSetting("FUNKER_PREVIEW_HOST", "preview_host", "text",
         "Serve previews on subdomains of this host name, such as web-42.HOST. `off` disables this.",
         group="HTTP and HTTPS", metavar="HOST", default="off", read_by="both"),

@@ -140,7 +140,7 @@ def parser(name: str = "") -> typer.Typer:
     """
     app = typer.Typer(
         name="funker",
-        help="Run functions on Docker Swarm, in a fresh container for each call.",
+        help="Run functions and web apps on Docker Swarm, with autoscaling and scale to zero.",
         epilog="Start with: funker new hello",
         rich_markup_mode=None,  # importing rich takes longer than everything else
         pretty_exceptions_enable=False,

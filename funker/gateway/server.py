@@ -11,7 +11,7 @@ FUNKER_TRUSTED_PROXIES  addresses and networks, with commas between them, of pro
                         `X-Forwarded-*` headers count
 FUNKER_GATEWAYS         how many gateways there are. Of several, each has its clients move before it
                         ends
-FUNKER_PAGE_HOST        the host name at which the page is, beside the names of this machine
+FUNKER_PAGE_HOST        the dashboard's host name, in addition to localhost
 FUNKER_CADDY_KEY_FILE   the key file of the gateway's own Caddy
 FUNKER_CADDY_QUESTIONS  where Caddy asks which host names may have a certificate, like FUNKER_HTTP
 FUNKER_OPENFAAS_METRICS  `1`: `/metrics` also has the names that OpenFaaS's dashboards use

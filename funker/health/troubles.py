@@ -105,7 +105,7 @@ def troubles(
             found[name].append(Trouble("note", "rollback", one_line(state.rolled_back)))
         if number := awaiting.get(name):
             jobs = "1 job waits" if number == 1 else f"{number} jobs wait"
-            found[name].append(Trouble("note", "answers", f"{jobs} for an answer"))
+            found[name].append(Trouble("note", "answers", f"{jobs} for a signal"))
     return found
 
 

@@ -84,7 +84,7 @@ def after_call(
     if progress.open_step and not job.idempotent:
         error["message"] = (
             f"the step {progress.open_step!r} may have run: {outcome.message}\nLook whether it "
-            "has. If so, record its result with `funker jobs answer`. Then run `funker jobs retry`."
+            "has. If so, record its result with `funker jobs signal`. Then run `funker jobs retry`."
         )
         return Ended(State.LOST, failures=failures + 1, error=error)
     if progress.has_advanced:  # only failures at the same place count

@@ -16,7 +16,14 @@ from base64 import b64encode
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any, TypeVar
 
-from pydantic import AwareDatetime, Base64Bytes, BeforeValidator, Field
+from pydantic import (
+    AwareDatetime,
+    Base64Bytes,
+    BeforeValidator,
+    Field,
+    ValidatorFunctionWrapHandler,
+    model_validator,
+)
 
 from funker.jobs import anonymous_jobs, callbacks, job_json, job_owners, job_retries, job_search
 from funker.jobs.call_history import CallHistory
@@ -198,6 +205,10 @@ def check_function(name: str) -> None:
         raise SpecError("function", f"{name} can't be called by jobs", hint="Call it directly.")
 
 
+#: Fields of `Submit` that have another name in the Python client and on the command line.
+OPTION_NAMES = {"share": "concurrency_key", "at_once": "concurrency_limit"}
+
+
 class Submit(JobsRequest):
     """Submit a job. Returns its `id` once the job is stored.
 
@@ -222,15 +233,29 @@ class Submit(JobsRequest):
     #: Seconds from now after which the job is pointless.
     deadline: Annotated[float | None, _seconds("deadline")] = None
     idempotent: bool = False
-    #: Whose job this is. Of the function's jobs with one share, only `at_once` run at a time.
+    #: The concurrency key and limit: only `at_once` of a function's jobs per key run at a time.
     share: str = Field(default="", max_length=255)
     at_once: int | None = Field(default=None, ge=1, le=MOST_AT_ONCE)
     #: Cancels the caller's jobs with the same text that haven't begun.
     debounce: str = Field(default="", max_length=255)
 
+    @model_validator(mode="wrap")
+    @classmethod
+    def _check_concurrency(cls, data: Any, handler: ValidatorFunctionWrapHandler) -> Any:
+        """Raises `SpecError` under the option's name, with the request's field in the hint."""
+        try:
+            request = handler(data)
+        except SpecError as error:
+            if error.field not in OPTION_NAMES:
+                raise
+            hint = f"In a JSON request, this is the field `{error.field}`."
+            raise SpecError(OPTION_NAMES[error.field], error.problem, hint=hint) from None
+        if request.at_once and not request.share:
+            hint = "Set `--concurrency-key`, `concurrency_key` in Python, or `share` in JSON."
+            raise SpecError("concurrency_limit", "requires a concurrency key", hint=hint)
+        return request
+
     async def answer(self, jobs: Jobs, call: Call) -> object:
-        if self.at_once and not self.share:
-            raise SpecError("at_once", "there is no share", hint="Say whose job this is.")
         if self.delay and self.at:
             raise SpecError("at", "there is also a delay", hint="Set only one of them.")
         now = time.time()

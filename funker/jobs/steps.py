@@ -133,7 +133,7 @@ def _position(store: Store, step: Step, passed: int | None) -> int:
         raise StepRefused(
             f"the step {step.name!r} is new, but the job has already done {overtaken[0]!r}, which "
             "now comes later or has another name. Deploy code that begins with the same steps, or "
-            f"skip the new one with `funker jobs answer {step.job} {step.name!r}`. Then run "
+            f"skip the new one with `funker jobs signal {step.job} {step.name!r}`. Then run "
             f"`funker jobs retry {step.job}`"
         )
     return (later[-1].position if later else passed) + 1

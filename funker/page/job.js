@@ -15,7 +15,7 @@ export function JobPage({ id }) {
   const { value: steps, reload: reloadSteps } = useAnswer("jobs", { do: "steps", id }, 2);
   if (!it) return html`<${NothingYet} title="Job" error=${error} />`;
   const reload = () => Promise.all([reloadJob(), reloadSteps()]);
-  const facts = [clock(seconds(it.created_at)), SOURCES[it.source.split(":")[0]], it.idempotency_key && `key ${it.idempotency_key}`, it.share && `share ${it.share}`];
+  const facts = [clock(seconds(it.created_at)), SOURCES[it.source.split(":")[0]], it.idempotency_key && `key ${it.idempotency_key}`, it.share && `concurrency key ${it.share}`];
   const { message = "", traceback = "" } = it.failure ?? {};
   return html`
     <div class="head">
@@ -65,8 +65,8 @@ function Step({ step, job, reload }) {
       <span class="said" title=${said}>${said}</span>
       ${isOpen ? html`
         <span class="confirm">
-          <input aria-label="Answer to ${name}, as JSON or text" value=${typed} onInput=${(event) => setTyped(event.target.value)} />
-          <${Confirm} main text="Answer" sure="Only the first answer counts." act=${act} />
+          <input aria-label="Signal value for ${name}, as JSON or text" value=${typed} onInput=${(event) => setTyped(event.target.value)} />
+          <${Confirm} main text="Signal" sure="Only the first signal counts." act=${act} />
         </span>`
         : html`<span class="soft">${ended_at && kind && duration(1000 * (seconds(ended_at) - seconds(begun_at)))}</span>`}
     </li>`;

@@ -96,7 +96,7 @@ function Job({ it, reload }) {
       <span class="said ${hasFailed(it) ? "bad" : it.says.startsWith("can't") ? "slow" : "soft"}">${stateOf(it)}</span>
       <span class="said"><a href="#/job/${it.id}">${input}<span class="soft">${it.error && ` · ${it.error.replace(/^function_error: /, "")}`}</span></a></span>
       <time title=${clock(at)}>${ago(at)}</time>
-      ${it.awaits ? html`<a class="answer" href="#/job/${it.id}">Answer</a>` : html`<${Change} plain it=${it} reload=${reload} />`}
+      ${it.awaits ? html`<a class="answer" href="#/job/${it.id}">Signal</a>` : html`<${Change} plain it=${it} reload=${reload} />`}
     </li>`;
 }
 

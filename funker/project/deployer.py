@@ -331,11 +331,11 @@ class Deployer:
         return warnings
 
     def _require_address(self, spec: FunctionSpec) -> None:
-        """Raises `NameTaken` if the host name and path belong to another function or the page."""
+        """Raises `NameTaken` if the host name and path belong to a function or the dashboard."""
         if address := spec.address:
             if address.host == self.backend.page_host():
                 raise NameTaken(
-                    f"{spec.name} can't have the host name {address.host}: the page has it",
+                    f"{spec.name} can't have the host name {address.host}: the dashboard has it",
                     hint="Choose another `--http-host`.",
                 )
             leaving = {*self.together} - {spec.name}

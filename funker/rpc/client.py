@@ -129,9 +129,11 @@ class Function(NamedTuple):
         idempotency_key: str | None = None,
         callback: str | None = None,
         retries: int | None = None,
+        concurrency_key: str | None = None,
+        concurrency_limit: int | None = None,
+        debounce: str | None = None,
         share: str | None = None,
         at_once: int | None = None,
-        debounce: str | None = None,
     ) -> Submission:
         """Set options for a job, which the result's `submit` then submits.
 
@@ -143,12 +145,24 @@ class Function(NamedTuple):
         - `idempotency_key`: make only one job, however often the same key is submitted.
         - `callback`: send the job's result to this function or URL.
         - `retries`: retry a failed job this many times. The function may then run more than once.
-        - `share`: whose job this is. Only `at_once` jobs of a share run at a time, by default 2.
+        - `concurrency_key`: limit how many of the function's jobs with this key run at a time.
+        - `concurrency_limit`: that limit, by default 2.
         - `debounce`: cancel earlier jobs with the same text, unless they have begun.
+
+        `share` is an alias for `concurrency_key`, and `at_once` for `concurrency_limit`. Passing
+        both names of an option raises `TypeError`.
         """
+        if share is not None:
+            if concurrency_key is not None:
+                raise TypeError("later() got both concurrency_key and its alias share")
+            concurrency_key = share
+        if at_once is not None:
+            if concurrency_limit is not None:
+                raise TypeError("later() got both concurrency_limit and its alias at_once")
+            concurrency_limit = at_once
         options = {
-            "share": None if share is None else str(share),
-            "at_once": at_once,
+            "share": None if concurrency_key is None else str(concurrency_key),
+            "at_once": concurrency_limit,
             "debounce": debounce,
             "delay": delay,
             "at": at and at.astimezone().isoformat(),

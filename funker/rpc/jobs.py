@@ -62,11 +62,18 @@ class Job:
         status: dict[str, Any] = self._ask({"do": "status", "id": self.id})
         return status
 
-    def answer(self, name: str, value: Any = None, /) -> bool:
-        """Answer what the job waits for. Returns False if there was an answer before."""
+    def signal(self, name: str, value: Any = None, /) -> bool:
+        """Send a signal: the job's `wait_for(name)` returns `value`.
+
+        Only the first signal for each name counts. Later ones return False.
+        """
         content_type, body = call_encoding.encode_value(value)
         said = {"body": b64encode(body).decode(), "content_type": content_type}
         return bool(self._ask({"do": "answer", "id": self.id, "name": name, **said})["is_new"])
+
+    def answer(self, name: str, value: Any = None, /) -> bool:
+        """Alias for `signal`."""
+        return self.signal(name, value)
 
     def steps(self) -> list[dict[str, Any]]:
         """Return what the job has done, and what it waits for."""

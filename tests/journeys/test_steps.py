@@ -167,14 +167,14 @@ def test_an_order_waits_for_a_person_and_goes_on_in_the_next_version(home: Home)
     assert "waiting: waits for approved" in home.funker.ok("jobs", "ls").stdout
     assert "in 13d" in home.funker.ok("jobs", "steps", "order-17").stdout
     deploy(home, "order", "-e", "VERSION=2")
-    home.funker.ok("jobs", "answer", "order-17", "approved", "true")
+    home.funker.ok("jobs", "signal", "order-17", "approved", "true")
     assert result(home, "order-17") == ["paid", "thanks"]
     assert effects(home, job) == {"charge": 1, "thanks": 1}
-    assert "waits for nothing" in home.funker("jobs", "answer", job, "approved", "false").stderr
+    assert "waits for nothing" in home.funker("jobs", "signal", job, "approved", "false").stderr
 
     lost, goes_on = submit(home, "order", "within"), submit(home, "order", "between")
     assert "the step 'charge' may have run" in until_job(home, lost, state="lost")["error"]
-    home.funker.ok("jobs", "answer", lost, "charge", "found in the bank")
+    home.funker.ok("jobs", "signal", lost, "charge", "found in the bank")
     home.funker.ok("jobs", "retry", lost)
     assert (result(home, lost), effects(home, lost)) == ("found in the bank", {"charge": 1})
     assert result(home, goes_on) == "thanked"
@@ -202,7 +202,7 @@ def test_a_renamed_step_stops_the_job_until_the_name_is_back(shop: LocalHome) ->
     deploy(shop, "renamed")
     job = submit(shop, "renamed", "order")
     until_job(shop, job, awaits="approved")
-    until(lambda: "1 job waits for an answer" in shop.funker.ok("ls").stdout, "the note")
+    until(lambda: "1 job waits for a signal" in shop.funker.ok("ls").stdout, "the note")
     deploy(shop, "renamed", "-e", "CHARGE=charge card")
     ask(shop, do="answer", id=job, name="approved", value=True)
     error = until_job(shop, job, state="dead")["error"]

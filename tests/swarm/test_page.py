@@ -142,7 +142,7 @@ def test_the_page_and_a_function_never_share_a_host_name(
     funker: Funker, gateway: Gateway, shop: Shop, examples: Path, name: str
 ) -> None:
     refused = funker("deploy", "--http-host", PAGE_HOST, examples / "add", name)
-    assert (refused.code, "the page has it" in refused.stderr) == (2, True)
+    assert (refused.code, "the dashboard has it" in refused.stderr) == (2, True)
     refused = funker("up", "--page-host", SHOP_HOST)
     assert (refused.code, f"{shop.checkout} has it" in refused.stderr) == (2, True)
     assert "nothing was changed" in funker.ok("up").stdout

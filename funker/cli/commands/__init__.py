@@ -14,11 +14,11 @@ jobs       submit, publish, jobs: calls that run later
 replay     runs a job's call again on this machine
 functions  ls, inspect, rm
 scale      sets the number of replicas
-job_steps  jobs steps, jobs answer
+job_steps  jobs steps, jobs signal
 logs       the output of functions
 calls      the latest calls and their outcomes
 nodes      the nodes and their replicas
-open_page  open: the page or a web app in a browser
+open_page  open: the dashboard or a web app in a browser
 invite     links with which colleagues sign in to web apps
 mcp        a key for a language model, and the line for its client
 secret     secrets for functions

@@ -1,4 +1,4 @@
-"""`funker jobs steps` and `funker jobs answer`."""
+"""`funker jobs steps` and `funker jobs signal`."""
 
 from __future__ import annotations
 
@@ -33,23 +33,28 @@ def steps(
     output.data(render(rows, form, columns=columns))
 
 
+@app.command("answer", help="Alias for `funker jobs signal`.")
 @app.command()
-def answer(
+def signal(
     ctx: typer.Context,
     id: Id,
-    name: Annotated[str, typer.Argument(metavar="STEP", help="What the job waits for.")],
-    value: Annotated[str, typer.Argument(metavar="VALUE", help="JSON, or a text.")] = "null",
+    name: Annotated[str, typer.Argument(metavar="STEP", help="The name of the wait or step.")],
+    value: Annotated[str, typer.Argument(metavar="VALUE", help="JSON, or else a string.")] = "null",
     way: options.Router = None,
 ) -> None:
-    """Answer what a job waits for, or a step that may have run. The first answer counts."""
+    """Send a signal to a waiting job.
+
+    The job's `wait_for(STEP)` returns VALUE. For a step that may have run, VALUE is recorded as
+    its result. Only the first signal for each name counts.
+    """
     fields = {"id": whole_id(ctx, way, id), "name": name, "value": arguments.value(value)}
     told = ask(ctx, way, {"do": "answer", **fields})
     if not told["is_new"]:
-        output.warn(f"{name} has ended before, so this answer doesn't count")
+        output.warn(f"{name} has already finished, so this signal is ignored")
     elif not told["kind"]:
-        output.note(f"The job hasn't come to {name} yet, and gets the answer there.")
+        output.note(f"The job hasn't reached {name} yet, and will get the signal there.")
     if told["job_state"] in ("dead", "lost"):
-        output.note(f"`funker jobs retry {id}` lets the job go on.")
+        output.note(f"`funker jobs retry {id}` resumes the job.")
 
 
 def _row(step: dict[str, Any]) -> dict[str, Any]:

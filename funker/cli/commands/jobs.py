@@ -93,13 +93,25 @@ def submit(
         bool,
         typer.Option("--idempotent", help="Retry if a replica is lost. The job may run twice."),
     ] = False,
-    share: Annotated[
+    concurrency_key: Annotated[
         str | None,
-        typer.Option(metavar="NAME", help="Whose job this is. Shares take turns."),
+        typer.Option(
+            "--concurrency-key",
+            "--share",
+            metavar="KEY",
+            help="Limit how many of the function's jobs with this key run at a time, so that one "
+            "tenant can't delay the others.",
+        ),
     ] = None,
-    at_once: Annotated[
+    concurrency_limit: Annotated[
         int | None,
-        typer.Option(metavar="N", min=1, help="Run at most N jobs of the share (default: 2)."),
+        typer.Option(
+            "--concurrency-limit",
+            "--at-once",
+            metavar="N",
+            min=1,
+            help="Run at most N jobs with the same concurrency key at a time (default: 2).",
+        ),
     ] = None,
     debounce: Annotated[
         str | None,
@@ -128,8 +140,8 @@ def submit(
         retries=retries,
         timeout=timeout,
         idempotent=idempotent,
-        share=share,
-        at_once=at_once,
+        share=concurrency_key,
+        at_once=concurrency_limit,
         debounce=debounce,
     )
     output.data(render_one(ask(ctx, way, fields), form, key="id"))

@@ -1,4 +1,4 @@
-"""`funker open`: the page that shows how functions are, or a web app."""
+"""`funker open`: opens the dashboard or a web app."""
 
 from __future__ import annotations
 
@@ -81,8 +81,8 @@ def _of_page(backend: Backend) -> str:
     address = page_address(backend)
     if owner := owner_of_host(urlsplit(address).hostname or "", backend.functions()):
         raise UsageError(
-            f"the page can't be at {address}: the function {owner} has this host name",
-            hint="`funker up --page-host HOST` gives the page a name of its own.",
+            f"the dashboard can't be at {address}: the function {owner} has this host name",
+            hint="`funker up --dashboard-host HOST` gives the dashboard its own host name.",
         )
     return f"{address}/#/sign-in/{_code(backend)}"
 
@@ -94,15 +94,17 @@ def page_address(backend: Backend) -> str:
     gateway, host, https = backend.gateway(), backend.page_host(), backend.https()
     if not gateway and not (host and https):
         raise UsageError(
-            "the page needs the gateway, which isn't up", hint="`funker up --http 8080` starts it."
+            "the dashboard needs the gateway, which isn't up",
+            hint="`funker up --http 8080` starts it.",
         )
     if host:
         return urls_of("", Address(host), gateway, https=https)[0]
     where, _, port = gateway.rpartition(":")
     if not _is_here(where.strip("[]")):
         output.note(
-            f"The page is only at {where} itself: `ssh -L {port}:localhost:{port} {where}` brings "
-            "it here. `funker up --page-host HOST` gives it a host name."
+            f"The dashboard is only reachable from {where} itself. Forward it with "
+            f"`ssh -L {port}:localhost:{port} {where}`, or give it a host name with "
+            "`funker up --dashboard-host HOST`."
         )
     return f"http://localhost:{port}"
 

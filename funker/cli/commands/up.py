@@ -53,8 +53,9 @@ class ControllerOptions:
 
 
 def _declared(row: ControllerSetting) -> Any:
+    flag = f"{row.flag}/--no-{row.flag[2:]}" if row.unit == "switch" else row.flag
     return typer.Option(
-        f"{row.flag}/--no-{row.flag[2:]}" if row.unit == "switch" else row.flag,
+        *filter(None, (flag, row.alias)),
         envvar=row.variable if row.read_by in ("option", "both") else None,
         metavar=row.metavar or None,
         min=row.minimum,
@@ -127,13 +128,13 @@ def _check(given: Mapping[str, str]) -> None:
 
 
 def _require_free(host: str, backend: Backend) -> None:
-    """Raise `UsageError` if a function has the page's host name."""
+    """Raise `UsageError` if a function has the dashboard's host name."""
     from funker.backends.address_owners import owner_of_host
 
     if owner := owner_of_host(host.lower(), backend.functions()):
         raise UsageError(
-            f"the page can't have the host name {host}: {owner} has it",
-            hint="The page's key would be open to the function. Choose another name.",
+            f"the dashboard can't have the host name {host}: {owner} has it",
+            hint="The function could read the dashboard's key. Choose another name.",
         )
 
 

@@ -25,7 +25,7 @@ def test_no_function_shares_the_page_s_host_name(memory: FakeBackend, capsys) ->
     memory.address = "127.0.0.1:8080"
     memory.specs["add"] = memory.specs["add"].model_copy(update={"http_host": "localhost"})
     assert "the function add has this host name" in refusal(capsys, "open", "--no-browser")
-    assert "add has it" in refusal(capsys, "up", "--page-host", "LOCALHOST")
+    assert "add has it" in refusal(capsys, "up", "--dashboard-host", "LOCALHOST")
 
 
 def test_only_generated_keys_are_removed_when_they_have_expired(memory: FakeBackend) -> None:

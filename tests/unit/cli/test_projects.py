@@ -147,7 +147,7 @@ def test_pruning_needs_to_know_whose_they_are(typed, shop):
     [
         ("source: functions", "handler"),
         ("source: functions/thumb, secrets: [lost]", "secrets.lost.file: can't read"),
-        ("source: functions/thumb, http_host: page.test", "the page has it"),
+        ("source: functions/thumb, http_host: page.test", "the dashboard has it"),
         ("""source: functions/thumb, checks: ["x='1"]""", "functions.thumb.checks: can't read"),
     ],
 )
@@ -345,7 +345,7 @@ def test_config_shows_what_is_meant(typed, shop):
 def test_editors_know_what_the_reference_says(typed):
     schema = json.loads(typed("config", "--schema")[1])
     settings = schema["$defs"]["Function"]["properties"]
-    assert settings["timeout"]["description"].startswith("How long a call may run")
+    assert settings["timeout"]["description"].startswith("Execution timeout of a call")
     reference = Path(__file__).resolve().parents[3] / "docs/reference/funker.yaml"
     content = YAML(typ="safe", pure=True).load(reference)
     validator = jsonschema_rs.validator_for(schema)

@@ -44,9 +44,9 @@ def test_up_prints_what_was_changed_and_says_when_nothing_was(
 def test_the_page_gets_no_host_name_that_a_function_can_have(
     asked: list[Mapping[str, str]], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert main.run(["up", "--page-host", "add.LOCALHOST"]) == USAGE
+    assert main.run(["up", "--dashboard-host", "add.LOCALHOST"]) == USAGE
     assert "add.LOCALHOST isn't valid" in capsys.readouterr().err
-    assert main.run(["up", "--page-host", "Funker.example.com"]) == OK
+    assert main.run(["up", "--dashboard-host", "Funker.example.com"]) == OK
     assert asked == [{"FUNKER_PAGE_HOST": "funker.example.com"}]
 
 

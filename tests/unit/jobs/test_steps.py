@@ -162,7 +162,7 @@ def test_a_new_step_before_an_ended_one_is_refused_until_it_is_answered(
         2,
         3,
     ]
-    with pytest.raises(StepRefused, match=f"already done 'pack'.*jobs answer {job.id} 'check'"):
+    with pytest.raises(StepRefused, match=f"already done 'pack'.*jobs signal {job.id} 'check'"):
         steps.begin(store, job, NOW, name="check", run="b", passed=1)
     assert take(store, job, "in a branch", None) == 0
     answer(store, job, "check")

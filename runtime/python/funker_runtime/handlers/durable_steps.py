@@ -108,9 +108,10 @@ def sleep(until: float | str | datetime | timedelta, /, *, name: str = "") -> No
 
 
 def wait_for(name: str, /, *, within: float | str | datetime | timedelta) -> Any:
-    """End the call until somebody answers, and return the answer. An earlier answer counts, too.
+    """Suspend the job until it gets this signal, and return the signal's value.
 
-    Raises `TimeoutError` if nobody answers `within` the time.
+    `Job.signal` sends one. A signal sent before the wait counts, too. Raises `TimeoutError` if none
+    arrives `within` the time.
     """
     return _follow(_wait("wait", name, within))
 
