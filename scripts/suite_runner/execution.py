@@ -13,6 +13,7 @@ import workspace
 from private_engine.errors import LabError, NotAllowed, NotPossible
 from private_engine.permission import ensure_commands, in_ci
 
+from suite_runner import leftovers
 from suite_runner.plan import Plan, Run
 
 PYTEST = ("python", "-m", "pytest")
@@ -50,6 +51,7 @@ def execute(plan: Plan, *, engine: str) -> int:
     codes: dict[str, int] = {}
     followers: dict[Run, Callable[[], int]] = {}
     with ExitStack() as cleanup, ThreadPoolExecutor(1) as setup, ExitStack() as running:
+        os.environ.update(running.enter_context(leftovers.controllers_stopped()))
         missing_tools = setup.submit(_provide_tools, plan)
         provided = setup.submit(_provide_engines, plan.engines, engine, cleanup)
         workspace.prepare()

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
+from suite_runner import leftovers
+
+from tests.command_line import Funker
+from tests.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
 #: The arguments of each `scripts/test` in CI and in the workflows.
@@ -45,3 +51,21 @@ def test_each_test_command_of_ci_and_the_workflows_selects_tests(arguments):
 
 def test_a_list_without_any_test_is_a_failure():
     assert script("tests/swarm/test_lab.py", "--list").returncode == 5  # all are marked `release`
+
+
+def test_a_run_stops_the_controllers_that_it_has_left_and_no_other():
+    def started(state: str, variables: dict[str, str]) -> Funker:
+        local = {"FUNKER_STATE_DIR": state, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
+        funker = Funker({**os.environ, **local, **variables}, as_users_do=True)
+        funker.ok("up")
+        return funker
+
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory:
+        other = started(f"{directory}/other", {})
+        try:
+            with leftovers.controllers_stopped() as variables:
+                started(f"{directory}/left", variables)
+            until(lambda: not Path(directory, "left/sockets/agent").exists(), "the agent's exit")
+            assert Path(directory, "other/sockets/agent").exists()
+        finally:
+            other.ok("down", "-y")
