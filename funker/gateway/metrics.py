@@ -2,7 +2,7 @@
 
 The page asks here, too, what is wrong with the controller.
 
-docs/guides/watching.md lists them. FUNKER_OPENFAAS_METRICS=1 adds four metrics for OpenFaaS's
+docs/guides/monitoring.md lists them. FUNKER_OPENFAAS_METRICS=1 adds four metrics for OpenFaaS's
 dashboards.
 """
 

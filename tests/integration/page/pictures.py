@@ -12,9 +12,9 @@ from tests.integration.page.shop import ORDER, Shop
 DOCS = Path(__file__).resolve().parents[3] / "docs"
 #: By the name of the picture: the route, what must be there, and the height in CSS pixels.
 PICTURES = {
-    "page": ("", ".functions .row", 470),
-    "page-function": ("function/price", ".graphs canvas", 720),
-    "page-job": ("job/order-17", ".steps li", 640),
+    "dashboard": ("", ".functions .row", 470),
+    "dashboard-function": ("function/price", ".graphs canvas", 720),
+    "dashboard-job": ("job/order-17", ".steps li", 640),
 }
 WIDTH = 1100
 

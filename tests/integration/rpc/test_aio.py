@@ -68,7 +68,7 @@ def test_the_guides_example_works(pool, hub, monkeypatch, capsys):
     hub.start()
     monkeypatch.setenv("FUNKER_ROUTER_WAIT", str(PATIENCE))
     pool(name="add", **{**EIGHT, "code": "def handle(x, y): return x + y"})
-    section = GUIDE.read_text().partition("## From coroutines")[2]
+    section = GUIDE.read_text().partition("## From asyncio")[2]
     exec(section.partition("```python\n")[2].partition("```")[0], {})
     assert capsys.readouterr().out == f"3\n{list(range(1, 11))}\n7\n11\n"
 
