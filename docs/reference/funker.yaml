@@ -1,5 +1,6 @@
-# All that a project's file can say. Leave out what you don't need: each setting has a default.
-# docs/guides/projects.md explains it; `funker deploy --help` has the same settings as flags.
+# Every setting of a project's funker.yaml. All are optional. docs/guides/projects.md explains the file.
+# Most are named like the options of `funker deploy`. Those under `scale`, `calls` and `triggers` are grouped:
+# `--min` is `scale.min`, `--retries` is `calls.retries`, and `--schedule` is `triggers.schedule`.
 
 name: shop                        # tells the project's functions from others, for `deploy --prune`
 
