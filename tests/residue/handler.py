@@ -2,7 +2,7 @@
 
 `handle(channel, act)`: with "leave" it leaves one, with "find" it looks for it in another call and
 says what it found. What can't be left raises, which is answered as text. A channel whose
-name has a line in docs/guides/isolation.md is known to be open.
+name has a line in docs/security.md is known to be open.
 """
 
 import array

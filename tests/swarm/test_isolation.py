@@ -14,7 +14,7 @@ ROOT = Path(__file__).resolve().parents[2]
 #: A function that leaves traces and does harm, and a function with ordinary work. tests/integration
 #: uses both as well.
 RESIDUE, EVERYDAY = ROOT / "tests" / "residue", ROOT / "tests" / "everyday"
-GUIDE = ROOT / "docs" / "guides" / "isolation.md"
+GUIDE = ROOT / "docs" / "security.md"
 
 #: Makes one call after the other. Prints each answer, or the error's code and message.
 CALL_EACH = """
@@ -73,7 +73,7 @@ def test_the_next_call_finds_no_trace_but_those_in_the_guide(call: Call) -> None
     (channels,) = call({})
     acts = [{"channel": name, "act": act} for name in channels for act in ("leave", "find")]
     found = call(*acts)[1::2]
-    _, _, section = GUIDE.read_text().partition("## What stays open")
+    _, _, section = GUIDE.read_text().partition("## Side channels")
     documented = re.findall(r"^\| `(.+?)` \|", section, re.MULTILINE)
     traces = {name: one for name, one in zip(channels, found, strict=True) if one != "'nothing'"}
     assert {name: one for name, one in traces.items() if name not in documented} == {}

@@ -15,7 +15,7 @@ import funker
 
 ROOT = Path(__file__).resolve().parents[3]
 HANDLER = ROOT / "tests" / "residue" / "handler.py"
-GUIDE = ROOT / "docs" / "guides" / "isolation.md"
+GUIDE = ROOT / "docs" / "security.md"
 
 CHANNELS = re.findall(r'^@finds\("(.+)"\)|^file_channel\("(.+?)"', HANDLER.read_text(), re.M)
 NAMES = [one or other for one, other in CHANNELS]
@@ -23,7 +23,7 @@ NAMES = [one or other for one, other in CHANNELS]
 
 def documented() -> set[str]:
     """The open channels in the guide."""
-    _, _, section = GUIDE.read_text().partition("## What stays open")
+    _, _, section = GUIDE.read_text().partition("## Side channels")
     return set(re.findall(r"^\| `(.+?)` \|", section, re.MULTILINE))
 
 

@@ -5,7 +5,7 @@
     partial: WHY     this machine lacks something
     off: WHY         without Landlock, a call can write wherever its user can
 
-docs/guides/isolation.md lists what stays open even with `enforced`.
+docs/security.md lists what stays open even with `enforced`.
 """
 
 from __future__ import annotations
