@@ -14,6 +14,8 @@ A code block is one of these:
 A block that can't run in the tests gives the reason: ```console needs=WORD. `NEEDS` explains the
 words. A section that starts with `> Needs a swarm` runs on a swarm, in a directory with the files
 of all earlier sections. All other sections run on this machine.
+
+A page that links to the quickstart's function (`QUICKSTART_LINK`) starts with that function's file.
 """
 
 from __future__ import annotations
@@ -24,9 +26,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+QUICKSTART = ROOT / "docs/quickstart.md"
 #: Guides with `funker down` come last, so that the tests start fewer controllers.
 PAGES = [
-    ROOT / "docs/quickstart.md",
+    QUICKSTART,
     ROOT / "README.md",
     ROOT / "docs/reference/controller-functions.md",
     *sorted(
@@ -34,6 +37,8 @@ PAGES = [
         key=lambda page: ("$ funker down" in page.read_text("utf-8"), page.name),
     ),
 ]
+
+QUICKSTART_LINK = "quickstart.md#write-a-function"
 
 #: For each word after `needs=`, the reason why the tests don't run the block.
 NEEDS = {
@@ -102,6 +107,8 @@ class Section:
 def sections(text: str) -> list[Section]:
     """Split a page into parts for this machine and parts for a swarm, in order."""
     found = [Section("", swarm=False)]
+    if QUICKSTART_LINK in text:
+        found[0].steps.append(_quickstart_function())
     depth = 0  # level of the heading above `> Needs a swarm`
     for start, end, level, title in _headings(text):
         if depth and level <= depth:
@@ -113,6 +120,12 @@ def sections(text: str) -> list[Section]:
         for block in _BLOCK.finditer(text, start, end):
             found[-1].steps.extend(_steps(block, text.count("\n", 0, block.start()) + 2))
     return [section for section in found if section.steps]
+
+
+def _quickstart_function() -> Write:
+    """Return the first file of the quickstart."""
+    steps = sections(QUICKSTART.read_text("utf-8"))[0].steps
+    return next(step for step in steps if isinstance(step, Write))
 
 
 def _headings(text: str) -> Iterator[tuple[int, int, int, str]]:

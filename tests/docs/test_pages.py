@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.docs.pages import NEEDS, PAGES, ROOT, Write, sections
+from tests.docs.pages import NEEDS, PAGES, ROOT, Type, Write, sections
 from tests.docs.reader import Reader, ports
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.ports import free_port
@@ -58,6 +58,8 @@ def test_a_page_works_as_it_is_written(page: Path, machine: Machine, place: Path
     ]
     if any("started the local controller" in getattr(step, "output", "") for step in steps):
         machine.down()
+    if page not in FIRST_PAGES:  # the other pages assume a running controller
+        steps.insert(0, Type(0, "funker up --backend local"))
     numbers = {8080: int(machine.environ["FUNKER_HTTP"].rpartition(":")[2])}
     numbers |= {port: free_port() for port in (5570, 8000, 8443)}
 
