@@ -35,6 +35,8 @@ _LOCAL_PACKAGES: Mapping[str, re.Pattern[str]] = {
     "composer.json": re.compile(r'"url"\s*:\s*"(\.\.?\\?/[^"*]+)"'),
     "Gemfile": re.compile(r"""\bpath:?\s*(?:=>)?\s*["']([^"']+)["']"""),
 }
+#: Packed local packages. Any other file that a manifest names is a list of requirements.
+_ARCHIVES = (".whl", ".zip", ".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tar.xz")
 #: Files at the top of a workspace, for the package managers.
 _WORKSPACE_FILES = (
     *javascript_packages.MANIFESTS,
@@ -140,6 +142,8 @@ def _outermost_directory(location: Path) -> Path:
 
 def _named_packages(place: Path, workspace: _Workspace | None) -> Iterator[Path]:
     """Yield the local packages and requirement lists in a package's manifests."""
+    if place.name.endswith(_ARCHIVES):
+        return
     directory = place if place.is_dir() else place.parent
     for name, pattern in _LOCAL_PACKAGES.items():
         file = place if place.is_file() and name == "requirements.txt" else directory / name

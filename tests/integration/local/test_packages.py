@@ -345,3 +345,18 @@ def test_a_script_with_a_syntax_error_doesnt_replace_a_working_one(up: Any) -> N
     with pytest.raises(RequirementsFailed, match="can't be read"):
         up.deploy_source(up.sources / "one", "one")
     assert up.call("one") == 1
+
+
+def test_requirements_may_name_a_wheel_by_its_path(up: Any) -> None:
+    source, wheel = up.sources / "wheeled", "wheels/tax-1.0-py3-none-any.whl"
+    handler = "from tax import RATE\ndef handle(): return RATE"
+    write(source, {"handler.py": handler, "requirements.txt": f"./{wheel}\n", wheel: ""})
+    with zipfile.ZipFile(source / wheel, "w", zipfile.ZIP_DEFLATED) as archive:
+        archive.writestr("tax.py", "RATE = 19")
+        archive.writestr(
+            "tax-1.0.dist-info/METADATA", "Metadata-Version: 2.1\nName: tax\nVersion: 1.0"
+        )
+        archive.writestr("tax-1.0.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true")
+        archive.writestr("tax-1.0.dist-info/RECORD", "")
+    up.deploy_source(source, "wheeled")
+    assert up.call("wheeled") == 19
