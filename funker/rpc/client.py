@@ -123,7 +123,7 @@ class Function(NamedTuple):
     def later(
         self,
         *,
-        delay: float | None = None,
+        delay: float | str | None = None,
         at: datetime | None = None,
         priority: int | None = None,
         idempotency_key: str | None = None,
@@ -139,7 +139,7 @@ class Function(NamedTuple):
 
             add.later(delay=60, priority=1).submit(x=1, y=2)
 
-        - `delay`: start the job after this many seconds at the earliest.
+        - `delay`: start the job after this time at the earliest: seconds, or a string like "30s".
         - `at`: start the job at this time at the earliest. Without a time zone, the time is local.
         - `priority`: start this job before waiting jobs with a lower priority.
         - `idempotency_key`: make only one job, however often the same key is submitted.

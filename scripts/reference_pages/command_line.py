@@ -95,7 +95,7 @@ def page() -> str:
     common = _common(commands)
     return markdown.page(
         "The command line",
-        "Each command with its options, as `funker COMMAND --help` shows them. See also the "
+        "All commands and their options. `funker COMMAND --help` has a shorter form. See also the "
         "[exit statuses](errors.md#exit-statuses).",
         markdown.table(("Command", "What it does"), ((c.link, c.summary) for c in commands)),
         "## Global options",
@@ -104,7 +104,8 @@ def page() -> str:
         _options(everywhere.options),
         "## Common options",
         "Some commands print a bare name or text. They have no table, and ignore `FUNKER_OUTPUT`.",
-        _options(common),
+        # The sentence above describes the other form of --output.
+        _options([option for option in common if option.flag != "--output" or option.variable]),
         *(part for command in commands for part in _section(command, common)),
         "## Options for functions",
         f"{_listed(command.link for command in of_functions)} take these options. Each "

@@ -15,13 +15,15 @@ def page() -> str:
         "`function_error` is the exception `funker.FunctionError`, and so on.",
         markdown.table(
             (
-                *("Code", "Cause", "What helps", "At fault", "Never started", "HTTP status"),
+                *("Code", "Cause", "What helps", "At fault", "Safe to retry", "HTTP status"),
                 "Exit status",
             ),
             map(_row, sorted(sources.call_errors.CODES.values(), key=lambda kind: kind.fault)),
         ),
-        "If the function never started, calling again is safe. For codes without *yes*, the field "
-        "`retry_safe` of the error says so.",
+        "Retrying is safe if the function never started. For codes without *always*, check the "
+        "error's field `retry_safe`.",
+        "The gateway has two more codes: `headers_too_large` (status 431, see the "
+        "[limits](../limits.md#payload-sizes)), and `bad_event` (status 400) for an invalid event.",
         "## Exit statuses",
         markdown.table(("Status", "Meaning"), _statuses()),
         "An error is one line on stderr that says what is wrong, then its details, then a line "
@@ -36,7 +38,7 @@ def _row(kind: type[sources.call_errors.CallError]) -> tuple[str, ...]:
         markdown.prose(markdown.sentence(cause.removeprefix("Raised when "))),
         markdown.prose(remedy),
         f"the {kind.fault}",
-        "yes" if kind.safe else "",
+        "always" if kind.safe else "",
         str(kind.status),
         str(kind.exit_code),
     )

@@ -48,7 +48,7 @@ SWARM_OPTIONS = {
 SWARM_COMMANDS = {"funker push"}
 
 #: The public names of `funker.testing`.
-TESTING = ("functions",)
+TESTING = ("functions", "job")
 #: Classes without public constructors, and public methods for internal use.
 HANDED_OUT = {"Request"}
 INTERNAL = {"Function.request", "Function.upload", "Response.encoded"}

@@ -28,6 +28,15 @@ _passed = re.compile(r"^ +(\w+): \$\{\1:-\}$", re.MULTILINE)
 #: Name, meaning, default.
 Line = tuple[str, str, str]
 
+#: Variables that the modules in `sources.VARIABLES` don't describe.
+_OTHERS: list[Line] = [
+    ("FUNKER_IMAGES_KEEP", "For `funker up`: how long nodes keep an unused image.", "`7d`"),
+    ("FUNKER_MCP_URL", "For `funker mcp --stdio`: the URL of the gateway's `/mcp`.", ""),
+    ("FUNKER_PREVIEW", "In `funker.yaml`: the preview's name, such as `42`.", ""),
+    ("FUNKER_STREAM", "For programs: `1` streams the output to HTTP clients.", ""),
+    ("TRACEPARENT", "In a call's process: the W3C trace context of the call.", ""),
+]
+
 
 def page() -> str:
     """Return the page. Raises `ValueError` if a docstring states a wrong default."""
@@ -55,6 +64,8 @@ def page() -> str:
         "`docker stack deploy` and `funker up` put these into the controller's stack.",
         _table(list(_of_compose(known))),
         f"The stack passes these on to its processes: {', '.join(f'`{n}`' for n in _passed_on())}.",
+        "## Other variables",
+        _table(_OTHERS),
     ]
     return markdown.page("Environment variables", *parts)
 

@@ -17,8 +17,8 @@ from funker.cli.projects import project_of
 from funker.rpc.errors import FunkerError
 
 _HEAD = """\
-# What `funker deploy` makes of this project. `funker config` shows it with all that is left out.
-# Each setting is one of `funker deploy --help`; docs/guides/projects.md has them all.
+# The functions that `funker deploy` deploys. `funker config` shows them with all defaults.
+# `funker config --schema` lists all settings.
 """
 
 
