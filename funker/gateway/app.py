@@ -45,6 +45,8 @@ MAX_HELD = 256 * 1024 * 1024
 _OF_THE_HOST = frozenset(
     {b"clear-site-data", b"set-cookie", b"strict-transport-security", b"www-authenticate"}
 )
+#: The gateway's own paths that have to work while no router has ever answered.
+_WITHOUT_ROUTER = ("healthz", "metrics")
 #: The answer to an unknown host name as long as no router can tell what the name means.
 _NO_LIST = {
     "error": "router_unavailable",
@@ -222,9 +224,11 @@ class App:
 
     def _is_own(self, headers: Headers, path: str) -> bool:
         """Whether the gateway itself answers, so that the host name can't be a function's."""
-        first = path[1:].partition("/")[0]
-        if first in ("", "page"):
-            return self._directory.hosts.is_page(host_of(headers))
+        first, host = path[1:].partition("/")[0], host_of(headers)
+        # A new gateway doesn't know yet which domains are apps, and these may have any path.
+        may_be_app = not self._functions.is_read and _is_domain(host)
+        if first in ("", "page") or (may_be_app and first not in _WITHOUT_ROUTER):
+            return self._directory.hosts.is_page(host)
         return first in OWN_PATHS or first == "async-function"
 
     async def _body(
@@ -282,6 +286,11 @@ async def _remaining_body(
     while has_more:
         data, has_more = await conversation.read()
         yield data
+
+
+def _is_domain(host: str) -> bool:
+    """Whether the host is neither an IP address nor the name of a service."""
+    return "." in host and host[-1].isalpha()
 
 
 def _is_redirect(outcome: Result | Error | LoopAnswerReader) -> bool:

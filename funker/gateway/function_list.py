@@ -22,6 +22,8 @@ class FunctionList:
 
     def __init__(self, router: LoopTransport, page_host: str = "") -> None:
         self._router, self.directory = router, Directory(page_host)
+        #: Whether the directory has ever been filled.
+        self.is_read = False
         self._reading = asyncio.Lock()
         self._read_at = -GAP_S
 
@@ -29,7 +31,7 @@ class FunctionList:
         """Follow the list until the connection to the router is closed."""
         async for status in self._router.statuses():
             if status.has_list:
-                self.directory.learn(status.functions)
+                self._learn(status)
 
     async def read_again(self) -> bool:
         """Read the list now, because a name isn't in the directory.
@@ -44,9 +46,13 @@ class FunctionList:
                     began_at = time.monotonic()
                     status = RouterStatus.from_json(await self._router.query("status"))
                     if status.has_list:
-                        self.directory.learn(status.functions)
+                        self._learn(status)
                         self._read_at = began_at
                     else:
                         await asyncio.sleep(GAP_S)
                 return True
         return False
+
+    def _learn(self, status: RouterStatus) -> None:
+        self.directory.learn(status.functions)
+        self.is_read = True

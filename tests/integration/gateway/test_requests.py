@@ -275,8 +275,11 @@ def test_no_address_is_unknown_while_a_new_router_waits_for_the_list_of_function
     until(lambda: gateway("/", {"x": 7}, **address).body == b"7", within=30)
     hub.move()
     assert gateway("/", {"x": 8}, **address).body == b"8"
-    answer = start()("/", {"x": 9}, **address)
-    assert (answer.status, answer.headers["retry-after"]) == (503, "1")
+    new_gateway = start()
+    for path in ("/", "/events", "/system/users"):  # an app may have the paths of the gateway
+        answer = new_gateway(path, {"x": 9}, **address)
+        assert (answer.status, answer.headers["retry-after"]) == (503, "1"), path
+    assert new_gateway("/healthz", host="gateway.example.com").status == 200
 
 
 def test_invalid_requests_do_no_harm(
