@@ -19,8 +19,13 @@ from tests.journeys.day.ledger import Usage
 SLACK = {"rss": 3.0, "descriptors": 4.0, "threads": 2.0, "disk": 50.0}
 #: The engine keeps some thousands of the swarm's changes, and has descriptors for each container.
 ENGINES, ENGINE_SLACK = ("dockerd", "containerd"), 50.0
-#: For each replica, the router has a connection, and the agent has a socket and two pipes.
-PER_REPLICA = {(ROUTER, "descriptors"): 1, (AGENT, "descriptors"): 3}
+#: For each replica, the router has a connection, and the agent has a socket and two pipes. An
+#: engine has pipes, a log file and sockets for each of its own containers.
+PER_REPLICA = {
+    (ROUTER, "descriptors"): 1,
+    (AGENT, "descriptors"): 3,
+    ("dockerd", "descriptors"): 10,
+}
 #: Seconds at the beginning of a process that don't count. Memory grows until the caches of SQLite
 #: and SQLAlchemy, and the statistics of the last six minutes, are full.
 WARM_UP_S = {"rss": 360.0}
@@ -58,6 +63,8 @@ def trends(samples: Iterable[Usage]) -> Iterator[Trend]:
         for resource in SLACK:
             warm_at = life[0].at + WARM_UP_S.get(resource, 0.0)
             share = PER_REPLICA.get((module, resource), 0)
+            if any(share * one.replicas > 2 * one.held[resource] for one in life):
+                share = 0  # a standby router has no connections to replicas
             held = [one.held[resource] - share * one.replicas for one in life if one.at >= warm_at]
             if (third := len(held) // 3) >= MIN_SAMPLES:
                 parts = held[:third], held[third:-third], held[-third:]

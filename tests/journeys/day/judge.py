@@ -16,9 +16,11 @@ from tests.journeys.day.ledger import Call, Fault, Job, Listing, Promise, Troubl
 from tests.journeys.day.symptoms import (
     CALLEE_LOST,
     DISCONNECTED,
+    NO_ROUTER,
     REPLICA_LOST,
     TIMEOUT,
     UNAVAILABLE,
+    UNVERIFIED,
     WRONG,
 )
 
@@ -37,10 +39,12 @@ COSTS = {
     "jobs": Cost(),
     "agent": Cost(15.0, (DISCONNECTED, UNAVAILABLE)),
     "gateway": Cost(10.0, (DISCONNECTED,)),
-    "drain": Cost(45.0, (DISCONNECTED,)),
+    "drain": Cost(45.0, (DISCONNECTED, NO_ROUTER, UNAVAILABLE)),
     "gateways": Cost(45.0, (DISCONNECTED,)),
     # A lost node doesn't close its connections, so a client may only notice by its timeout.
-    "node": Cost(100.0, (DISCONNECTED, TIMEOUT, REPLICA_LOST, CALLEE_LOST)),
+    "node": Cost(
+        100.0, (DISCONNECTED, TIMEOUT, REPLICA_LOST, CALLEE_LOST, UNAVAILABLE, UNVERIFIED)
+    ),
 }
 #: Seconds until the loss of a node has been noticed. Later calls don't go there.
 NOTICED_S = 30.0
@@ -122,7 +126,7 @@ def is_excused(
     """
     for trouble in troubles:
         seconds, symptoms = COSTS.get(trouble.kind, Cost())
-        if symptom in (REPLICA_LOST, CALLEE_LOST, TIMEOUT):
+        if trouble.kind == "node" and symptom in (REPLICA_LOST, CALLEE_LOST, TIMEOUT, UNAVAILABLE):
             seconds = min(seconds, NOTICED_S)
         ran_elsewhere = symptom == REPLICA_LOST and any(node != trouble.target for node in nodes)
         if symptom in symptoms and since - seconds <= trouble.began <= until and not ran_elsewhere:

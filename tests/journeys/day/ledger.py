@@ -105,7 +105,7 @@ class Usage:
     at: float
     module: str
     pid: int
-    #: The replicas of all functions at this time.
+    #: The replicas of all functions at this time. For an engine, the containers of its node.
     replicas: int
     #: By the keys of `growth.SLACK`.
     held: dict[str, float]

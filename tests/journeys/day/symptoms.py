@@ -26,6 +26,10 @@ REPLICA_LOST = "replica_lost"
 CALLEE_LOST = "callee lost"
 #: A command exited with 125: the engine, the network or the controller is unavailable.
 UNAVAILABLE = "exit 125"
+#: A request has waited for a router in vain, and hasn't run.
+NO_ROUTER = "router_unavailable"
+#: A deploy has kept the old version, because the new one couldn't be reached.
+UNVERIFIED = "unverified"
 
 #: The hint of `replica_lost`. Error pages and errors in plain text have the hint, but not the code.
 _LOST_HINT = "The function may have run. Call it again"
@@ -71,7 +75,7 @@ def of_command(exit_code: int, output: str) -> str:
         return WRONG
     if found := re.search(r"^error: ([a-z]+_[a-z_]+): (.*)", output, re.MULTILINE):
         return _of_code(found[1], found[2])
-    return f"exit {exit_code}"
+    return UNVERIFIED if "doesn't answer pings" in output else f"exit {exit_code}"
 
 
 def of_tool_error(text: str) -> str:

@@ -10,6 +10,7 @@ from pathlib import Path
 from benchmarks.programs.usage import usage
 from tests.faults import processes
 from tests.faults.ground import AGENT, GATEWAY, JOBS, RECONCILER, ROUTER
+from tests.faults.swarm_ground import MARK
 from tests.journeys.day.growth import ENGINES, SLACK
 from tests.journeys.day.ledger import Listing, Usage
 from tests.journeys.day.user import User
@@ -34,12 +35,22 @@ class Watcher(User):
         replicas = sum(len(processes.fronts(there, name)) for name in functions if name)
         for module in (*CONTROLLER, *ENGINES):
             for process in processes.running(there, module):
+                if process.words[0].endswith(("tini", "docker-init")):
+                    continue
+                share = _containers(process, there) if module in ENGINES else replicas
                 held = {**usage([process.pid]), **_threads_and_disk(process.pid)}
                 if held["processes"]:  # otherwise the process has just ended
                     amounts = {resource: held[resource] for resource in SLACK}
-                    self.day.usage.append(
-                        Usage(time.time(), module, process.pid, replicas, amounts)
-                    )
+                    self.day.usage.append(Usage(time.time(), module, process.pid, share, amounts))
+
+
+def _containers(engine: processes.Process, there: dict[int, processes.Process]) -> int:
+    """Count the containers on an engine's node. Each has a shim."""
+    return sum(
+        "containerd-shim" in process.words[0]
+        and process.variables.get(MARK) == engine.variables[MARK]
+        for process in there.values()
+    )
 
 
 def _threads_and_disk(pid: int) -> dict[str, float]:

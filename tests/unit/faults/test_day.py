@@ -84,6 +84,7 @@ def test_the_symptom_of_an_unexpected_response(status, body, symptom) -> None:
         (125, "error: router_unavailable: no answer", "router_unavailable"),
         (125, "error: the swarm has no leader", symptoms.UNAVAILABLE),
         (1, "error: till: can't be loaded", "exit 1"),
+        (1, "error: till runs, but doesn't answer pings after 15s", symptoms.UNVERIFIED),
     ],
 )
 def test_the_symptom_of_an_unexpected_exit_code(exit_code, output, symptom) -> None:
@@ -155,6 +156,10 @@ def test_no_trouble_excuses_a_wrong_result_or_a_second_run(kind) -> None:
         ("router", "router_unavailable", 999.0, 1001.0, False),
         ("drain", DISCONNECTED, 1044.0, 1044.1, True),
         ("drain", REPLICA_LOST, 999.0, 1001.0, False),
+        ("drain", symptoms.NO_ROUTER, 1004.0, 1012.0, True),
+        ("node", symptoms.NO_ROUTER, 1004.0, 1012.0, False),
+        ("node", symptoms.UNAVAILABLE, 1001.0, 1021.0, True),
+        ("node", symptoms.UNAVAILABLE, 1040.0, 1041.0, False),
         ("node", DISCONNECTED, 1099.0, 1099.1, True),
         ("node", REPLICA_LOST, 999.0, 1020.0, True),
         ("node", REPLICA_LOST, 1040.0, 1050.0, False),
@@ -333,6 +338,13 @@ def rising(at):
             True,
             id="kept after the replicas have left",
         ),
+        pytest.param(
+            life(ROUTER, "descriptors", lambda _: 14, lambda at: 60 - rising(at)),
+            False,
+            id="a standby router has no replicas",
+        ),
+        pytest.param(life("dockerd", "descriptors", lambda at: 10 * rising(at), rising), False),
+        pytest.param(life("dockerd", "descriptors", lambda at: 10 * rising(at)), True),
         pytest.param(
             life(ROUTER, "descriptors", lambda at: at % 300 / 10, pid=lambda at: at // 300),
             True,
