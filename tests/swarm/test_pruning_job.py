@@ -56,15 +56,15 @@ def old_image(
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
     }
     config = json.dumps(settings).encode()
-    identity = hashlib.sha256(config).hexdigest()
+    tag = f"funker/{name}:{hashlib.sha256(config).hexdigest()[:TAG_DIGITS]}"
     manifest = {
         "Config": "config.json",
-        "RepoTags": [f"funker/{name}:{identity[:TAG_DIGITS]}"],
+        "RepoTags": [tag],
         "Layers": ["layer.tar"],
     }
     files = {"config.json": config, "layer.tar": layer}
     engine.images.load(tar({**files, "manifest.json": json.dumps([manifest]).encode()}))
-    return f"sha256:{identity}"
+    return engine.images.get(tag).id  # in containerd's store, this isn't the hash of the config
 
 
 def tar(files: dict[str, bytes]) -> bytes:
