@@ -82,6 +82,10 @@ IS_DONE = _c.state.in_([sa.literal_column("'done'"), sa.literal_column("'cancell
 IS_DEAD = _c.state.in_([sa.literal_column("'dead'"), sa.literal_column("'lost'")])
 IS_DERIVED = _c.source != sa.literal_column("'call'")
 HAS_KEY = _c.idempotency_key.is_not(None)
+# Always true where they are used. Without a range, SQLite 3.46 doesn't read a partial index in its
+# order, but sorts all jobs of the state.
+ANY_DUE_TIME = _c.due_at > sa.literal_column("-1e300")
+ANY_END_TIME = _c.ended_at > sa.literal_column("-1e300")
 
 
 def _index(name: str, *columns: sa.ColumnElement[object], where: sa.ColumnElement[bool]) -> None:
@@ -113,7 +117,7 @@ _STATISTICS = {
     "sqlite_autoindex_jobs_1": "1000000 1",
     "jobs_turn": "50000 5000 1000 1",
     "jobs_later": "50000 1",
-    "jobs_running": "500 500",
+    "jobs_running": "500 50",  # SQLite 3.45 avoids an index whose rows all have one value
     "jobs_done": "900000 1 1",
     "jobs_dead": "1000 1",
     "jobs_held": "50000 5000 100 100 1",
@@ -220,15 +224,16 @@ def migrate(connection: sa.Connection, name: str) -> None:
 
 
 def _set_statistics(connection: sa.Connection) -> None:
-    """Set the statistics of each index once, as described at sqlite.org/optoverview.html."""
+    """Set the statistics of each index, as described at sqlite.org/optoverview.html."""
     schema = "SELECT name FROM sqlite_schema WHERE name = 'sqlite_stat1'"
     if connection.exec_driver_sql(schema).first() is None:
         connection.exec_driver_sql("ANALYZE notes")  # creates the table sqlite_stat1
-    known = {*connection.exec_driver_sql("SELECT idx FROM sqlite_stat1").scalars()}
-    if not (missing := [each for each in _STATISTICS.items() if each[0] not in known]):
+    stored = connection.exec_driver_sql("SELECT idx, stat FROM sqlite_stat1 WHERE tbl = 'jobs'")
+    if {row.idx: row.stat for row in stored} == _STATISTICS:
         return
+    connection.exec_driver_sql("DELETE FROM sqlite_stat1 WHERE tbl = 'jobs'")
     insert = "INSERT INTO sqlite_stat1 (tbl, idx, stat) VALUES ('jobs', ?, ?)"
-    connection.exec_driver_sql(insert, missing)
+    connection.exec_driver_sql(insert, [*_STATISTICS.items()])
     connection.exec_driver_sql("ANALYZE sqlite_schema")  # loads the statistics
 
 

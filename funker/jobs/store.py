@@ -21,6 +21,8 @@ import sqlalchemy as sa
 from funker.jobs import fair_shares
 from funker.jobs.database import Database, distinct_values
 from funker.jobs.schema import (
+    ANY_DUE_TIME,
+    ANY_END_TIME,
     AWAITS,
     HAS_KEY,
     HAS_SHARE,
@@ -251,7 +253,7 @@ class Store(Database):
     def next_due(self) -> float | None:
         """Return when the next waiting job is due, or None."""
         with self.transaction() as connection:
-            query = sa.select(_c.due_at).where(IS_LATER).order_by(_c.due_at).limit(1)
+            query = sa.select(_c.due_at).where(IS_LATER, ANY_DUE_TIME).order_by(_c.due_at).limit(1)
             found: float | None = connection.execute(query).scalar()
             return found
 
@@ -329,7 +331,8 @@ class Store(Database):
 
         Bodies and answers are left out.
         """
-        latest = sa.select(*_without_bodies).order_by(_c.ended_at.desc()).limit(number)
+        ended = sa.select(*_without_bodies).where(ANY_END_TIME)
+        latest = ended.order_by(_c.ended_at.desc()).limit(number)
         with self.transaction():
             return [
                 job for which in (IS_DONE, IS_DEAD) for job in self._select(latest.where(which))
@@ -554,7 +557,7 @@ class Store(Database):
         `created` has the time since when the function exists. Earlier jobs are of another one.
         """
         # A job without the right to call the function says nothing about the function.
-        last = sa.select(_c.function, _c.ended_at).where(IS_DEAD, ~IS_UNAUTHORIZED)
+        last = sa.select(_c.function, _c.ended_at).where(IS_DEAD, ANY_END_TIME, ~IS_UNAUTHORIZED)
         last = last.order_by(_c.ended_at.desc())
         with self.transaction() as connection:
             rows = connection.execute(last.limit(SIZE_BATCH))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -86,8 +87,8 @@ def test_an_error_names_a_damaged_file(file: Path) -> None:
     store.close()
     whole = file.read_bytes()
     file.write_bytes(whole[:4096] + b"\xff" * 60_000 + whole[64_096:])
-    with pytest.raises(BadStore, match=f"{file} is damaged"):
-        Store(str(file)).ls()
+    with pytest.raises(BadStore, match=f"{file} is damaged"), closing(Store(str(file))) as damaged:
+        damaged.ls()
 
 
 @pytest.mark.parametrize("place", ["mysql://host/jobs", "postgresql://a:b@host:port/jobs"])

@@ -205,5 +205,5 @@ def test_sqlite_uses_the_right_index_for_each_query(
     sa.event.listen(store._engine, "before_cursor_execute", explain)
     work(store)
     store.close()
-    assert any(f"jobs USING INDEX {index}" in plan for plan in plans)
+    assert any(f"jobs USING INDEX {index}" in plan for plan in plans), plans
     assert not [plan for plan in plans if "jobs_by_state" in plan or "TEMP B-TREE" in plan]
