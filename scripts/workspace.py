@@ -16,7 +16,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from importlib.util import find_spec
 from pathlib import Path
 from types import FrameType
@@ -134,27 +134,32 @@ def beside(*command: str, env: Mapping[str, str] | None = None) -> Iterator[Call
     """Run the command in the background.
 
     Yields a function that prints the command's output from the first line on, and returns the exit
-    code when the command has ended.
+    code when the command has ended. After an interruption, the rest of the output is printed.
     """
-    with (
-        tempfile.TemporaryFile("w+b") as written,
-        _started(command, env, output=written) as process,
-    ):
+    with tempfile.TemporaryFile("w+b") as written:
+        printed = 0
+
+        def print_news() -> None:
+            nonlocal printed
+            while new := os.pread(written.fileno(), 1 << 20, printed):
+                printed += len(new)
+                sys.stdout.buffer.write(new)
+                sys.stdout.flush()
 
         def follow() -> int:
-            at = 0
-            while True:
-                code = process.poll()  # before reading: a process that has ended writes no more
-                if new := os.pread(written.fileno(), 1 << 20, at):
-                    at += len(new)
-                    sys.stdout.buffer.write(new)
-                    sys.stdout.flush()
-                elif code is not None:
-                    return code
-                else:
-                    time.sleep(0.5)  # files send no notice of new output
+            while (code := process.poll()) is None:
+                print_news()
+                time.sleep(0.5)  # files send no notice of new output
+            print_news()
+            return code
 
-        yield follow
+        try:
+            with _started(command, env, output=written) as process:
+                yield follow
+        except BaseException:
+            with suppress(OSError):  # the terminal may have been closed
+                print_news()
+            raise
 
 
 @contextmanager

@@ -17,8 +17,8 @@ from suite_runner import leftovers
 from suite_runner.plan import Plan, Run
 
 PYTEST = ("python", "-m", "pytest")
-#: pytest's exit code if no test is selected.
-NO_TESTS = 5
+#: pytest's exit codes for invalid arguments, and if no test is selected.
+USAGE_ERROR, NO_TESTS = 4, 5
 #: In order of preference. The first takes half the CPU time, but Ubuntu has no such package.
 BROWSERS = ("chromium-headless-shell", "chromium")
 #: Saves time in all tiers but `release`, whose engines run as users' engines do. With the first
@@ -26,6 +26,7 @@ BROWSERS = ("chromium-headless-shell", "chromium")
 #: because tests poll them.
 ENGINE_TUNING = {"GOGC": "500", "GOMAXPROCS": "1", "FUNKER_LAB_GOES_FIRST": "1"}
 LEFT_OUT_BY_QUICK = (
+    "not run unless PostgreSQL is installed: the unit tests on PostgreSQL",
     "not run: lint, types, and most tests with processes, browsers and swarms: `scripts/test full`",
     "not run: more languages, real apps and the soak test: `scripts/test release`",
 )
@@ -69,6 +70,8 @@ def execute(plan: Plan, *, engine: str) -> int:
         codes |= {run.name: follow() for run, follow in followers.items()}
         no_engine = provided.result().problem
 
+    if USAGE_ERROR in codes.values():  # further advice would hide pytest's message
+        return USAGE_ERROR
     if {code for name, code in codes.items() if name != "scripts/check"} != {NO_TESTS}:
         # Some suites have tests on an engine only in `release`.
         codes = {name: code for name, code in codes.items() if code != NO_TESTS}

@@ -13,7 +13,7 @@ from private_engine import permission
 from private_engine.commands import run, works
 from private_engine.errors import LabError, NotPossible
 
-from suite_runner.plan import QUICK_TOOLS
+from suite_runner.plan import POSTGRESQL, QUICK_TOOLS
 
 #: Without root's own directories, which the user can't read.
 SYSTEM_PATH = "/usr/local/bin:/usr/bin:/bin"
@@ -27,7 +27,7 @@ def run_as(name: str, arguments: Sequence[str]) -> int:
         user = pwd.getpwnam(name)
     except KeyError:
         raise LabError(f"there is no user {name}", hint="try `--user nobody`") from None
-    permission.ensure_commands(QUICK_TOOLS)
+    permission.ensure_commands(QUICK_TOOLS | POSTGRESQL)
     if not works(workspace.DEBIANS_PYTHON, "-c", "import ensurepip"):
         permission.install(["python3-venv"])
     with tempfile.TemporaryDirectory(prefix="funker-user-") as home:

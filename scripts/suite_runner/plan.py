@@ -23,7 +23,10 @@ WITH_TOOLS = ("tests/integration", "tests/docs", "tests/journeys")
 
 #: By command, the Debian packages that each tier needs in addition to the previous one.
 QUICK_TOOLS = {"curl": "curl"}
+#: Without it, the quick tier skips the unit tests on PostgreSQL.
+POSTGRESQL = {"pg_lsclusters": "postgresql"}
 FULL_TOOLS = {
+    **POSTGRESQL,
     "caddy": "caddy",
     "certutil": "libnss3-tools",
     "go": "golang-go",
@@ -100,7 +103,8 @@ def quick(smoke_files: Sequence[str], *, cores: int) -> Plan:
         Run("smoke tests", local, "smoke and not swarm", min(cores, MAX_IN_PROCESS)),
         Run("the smoke test on a swarm", on_a_swarm, "smoke", on_engines=True),
     )
-    return Plan("quick", runs, HANG_DETECTION, QUICK_TOOLS)
+    # The summary names what is missing, so each skipped test needn't be listed.
+    return Plan("quick", runs, (*HANG_DETECTION, "-rfE"), QUICK_TOOLS)
 
 
 def selection(tier: Tier, places: Sequence[str], options: Sequence[str], *, cores: int) -> Plan:

@@ -52,6 +52,8 @@ def place(machine: Machine) -> Iterator[Path]:
     ids=lambda page: page.stem,
 )
 def test_a_page_works_as_it_is_written(page: Path, machine: Machine, place: Path) -> None:
+    if "$ curl" in page.read_text("utf-8") and not shutil.which("curl"):
+        pytest.skip("needs curl")
     parts = sections(page.read_text("utf-8"))
     steps = [
         step for part in parts for step in part.steps if not part.swarm or isinstance(step, Write)

@@ -26,15 +26,28 @@ COMMANDS = sorted(
 )
 
 
-def script(*words: str) -> subprocess.CompletedProcess[str]:
+def script(*words: str, cwd: Path = ROOT) -> subprocess.CompletedProcess[str]:
     command = [ROOT / "scripts/test", *words]
-    return subprocess.run(command, capture_output=True, text=True, check=False)
+    return subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
 
 
 def test_behind_an_option_the_name_of_a_suite_is_that_options_value():
     done = script("tests/unit/router/core/test_queue.py", "-m", "swarm")
     assert "0 selected" in done.stdout, done.stdout + done.stderr
     assert done.returncode == 5  # pytest's exit code if no test is selected
+
+
+def test_a_path_may_follow_an_option_and_be_relative_to_the_current_directory():
+    done = script("-k", "suite", "test_tiers.py", "--list", cwd=ROOT / "tests/unit")
+    files = {line.partition("::")[0] for line in done.stdout.splitlines() if "::" in line}
+    assert files == {"tests/unit/test_tiers.py"}, done.stdout + done.stderr
+
+
+def test_a_mistyped_suite_is_refused_with_the_names_of_all_suites():
+    done = script("unti")
+    assert done.returncode != 0
+    assert "unti is neither a suite" in done.stderr
+    assert "simulation, swarm, unit" in done.stderr
 
 
 def test_ci_and_the_release_workflow_run_all_tiers():
