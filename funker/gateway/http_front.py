@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 #: connection.
 HANDOVER_S = 1
 #: Seconds for current requests to finish on shutdown, and for those that didn't to get an error.
-GOODBYE_S = 8
+GOODBYE_S = 8.0
 STOP_S = 0.25
 #: The last seconds of `GOODBYE_S`, in which a lone gateway accepts no connections. The next gateway
 #: can open the port only when this one has exited.
