@@ -144,11 +144,13 @@ def test_a_silent_process_is_told_of_and_a_restarted_one_isn_t(told: Told) -> No
 @pytest.mark.release
 def test_why_the_jobs_process_can_t_start_is_told(told: Told) -> None:
     machine = told.machine
-    before = machine.state.jobs.read_bytes()
+    # Also the write-ahead log, from which SQLite would restore the file's first page.
+    for file in machine.state.jobs.parent.glob(f"{machine.state.jobs.name}*"):
+        file.unlink()
     machine.state.jobs.write_bytes(b"no database" * 1000)
     kill(machine.controller()["jobs"])
     words = "the jobs' process can't start: "
     until(lambda: words in told.metrics(), "the words")
     assert words in told.ls()
-    machine.state.jobs.write_bytes(before)
+    machine.state.jobs.unlink()
     until(lambda: told.metrics() == "", "the end")
