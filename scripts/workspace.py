@@ -35,7 +35,7 @@ BIN = VENV / "bin"
 #: The certificates that the machine trusts, which may include a company's own. uv, and npm with the
 #: virtualenv's Node.js, use them only if these variables say so.
 CERTIFICATES = Path("/etc/ssl/certs/ca-certificates.crt")
-CERTIFICATE_VARIABLES = ("NODE_EXTRA_CA_CERTS", "SSL_CERT_FILE")
+CERTIFICATE_VARIABLES = ("NODE_EXTRA_CA_CERTS", "REQUESTS_CA_BUNDLE", "SSL_CERT_FILE")
 #: Holds the fingerprint of the virtualenv's inputs. `prepare` makes a new virtualenv if the
 #: fingerprint changes.
 STAMP = VENV / "made-from"
