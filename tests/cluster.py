@@ -63,8 +63,14 @@ def another_lab(
     if not any(label.startswith("funker.lab=") for label in labels):
         pytest.skip("needs another engine, and only a lab's may have others beside it")
     with new_lab(nodes=nodes, registry=registry) as cluster:
-        with contextlib.closing(docker.DockerClient(cluster.hosts[0], timeout=300)) as manager:
+        with contextlib.ExitStack() as stack:
+            manager, *workers = (
+                stack.enter_context(contextlib.closing(docker.DockerClient(host, timeout=300)))
+                for host in cluster.hosts
+            )
             shared_images.share(engine, manager)
+            if workers:  # all nodes need the same base, but have to pull everything else
+                shared_images.copy([os.environ["FUNKER_BASE"]], engine, *workers)
         yield cluster
 
 

@@ -23,7 +23,13 @@ def share(first: DockerClient, *others: DockerClient) -> None:
     add = builder.planned(read_source(ADD), docker=first, base=base)
     builder.build_planned(add, docker=first)
     # The base, too: its ID is part of the others' names, and differs from engine to engine.
-    names = [base, add.runtime.tag, controller_image.build(docker=first, base=base).tag]
+    copy(
+        [base, add.runtime.tag, controller_image.build(docker=first, base=base).tag], first, *others
+    )
+
+
+def copy(names: list[str], first: DockerClient, *others: DockerClient) -> None:
+    """Load these images of `first` into the other engines."""
     saved = first.api.get(f"{first.api.base_url}/images/get", params={"names": names})
     saved.raise_for_status()
     for other in others:

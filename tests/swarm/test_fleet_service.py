@@ -25,6 +25,7 @@ from funker.backends.swarm.engine import connect
 from funker.images.source import read_source
 from tests.ports import free_port
 from tests.swarm.test_watchdog import BASE, watchdog_image
+from tests.waiting import until
 
 if TYPE_CHECKING:
     from tests.command_line import Funker
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).resolve().parents[2]
 #: Seconds until a test gives up waiting.
 PATIENCE = 60.0
+BUILD_TIMEOUT_S = 300.0
 #: Seconds between two questions. Each starts a process, which slows the awaited deploy down.
 PAUSE_S = 1.5
 
@@ -129,11 +131,9 @@ def test_an_image_made_for_openfaas_is_deployed_by_a_call(
     assert ask("deploy", config={"name": name, "image": image}) == {"name": name, "created": True}
     told = ask("inspect", name=name)
     assert (told["image"], told["replicas"]) == (image, 1), "it isn't known at once"
-    give_up = time.monotonic() + PATIENCE
-    while problem := ask("inspect", name=name)["problem"]:
-        assert "under way" in problem
-        assert time.monotonic() < give_up
-        time.sleep(PAUSE_S)
+    # With containerd's image store, the build takes most of a minute even on an idle machine.
+    until(lambda: "under way" not in ask("inspect", name=name)["problem"], within=BUILD_TIMEOUT_S)
+    assert ask("inspect", name=name)["problem"] == ""
     assert funker.ok("call", name, "--data", "Ada").stdout.strip() == "Hello, Ada!"
     assert ask("inspect", name=name)["image"] == image
 
