@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from statistics import quantiles
 from typing import NamedTuple
 
-from tests.faults.ground import AGENT, ROUTER
+from tests.faults.ground import AGENT, GATEWAY, ROUTER
 from tests.journeys.day.ledger import Usage
 
 #: By resource, how much more a process may hold in the last third of its life than in the first.
@@ -19,6 +19,8 @@ from tests.journeys.day.ledger import Usage
 SLACK = {"rss": 3.0, "descriptors": 4.0, "threads": 2.0, "disk": 50.0}
 #: The engine keeps some thousands of the swarm's changes, and has descriptors for each container.
 ENGINES, ENGINE_SLACK = ("dockerd", "containerd"), 50.0
+#: Open connections are spread at random over the processes of a gateway.
+OWN_SLACK = {(GATEWAY, "descriptors"): 12.0}
 #: For each replica, the router has a connection, and the agent has a socket and two pipes. An
 #: engine has pipes, a log file and sockets for each of its own containers.
 PER_REPLICA = {
@@ -45,7 +47,8 @@ class Trend(NamedTuple):
     @property
     def is_leak(self) -> bool:
         """Whether the growth exceeds the slack and isn't a single step."""
-        slack = ENGINE_SLACK if self.module in ENGINES else SLACK[self.resource]
+        usual = ENGINE_SLACK if self.module in ENGINES else SLACK[self.resource]
+        slack = OWN_SLACK.get((self.module, self.resource), usual)
         smaller_step = min(self.middle - self.first, self.last - self.middle)
         return self.last - self.first > slack and smaller_step > slack / 4
 

@@ -14,7 +14,7 @@ import pytest
 from funker.gateway.outcome_to_response import hint_for
 from funker.gateway.tool_calls import tool_result
 from funker.rpc.messages import Error
-from tests.faults.ground import AGENT, JOBS, ROUTER
+from tests.faults.ground import AGENT, GATEWAY, JOBS, ROUTER
 from tests.faults.ledger import Started
 from tests.journeys.day import report, symptoms, users
 from tests.journeys.day.growth import SLACK, trends
@@ -350,6 +350,8 @@ def rising(at):
             True,
             id="freed by each restart",
         ),
+        pytest.param(life(GATEWAY, "descriptors", lambda at: 30 + at // 140), False),
+        pytest.param(life(GATEWAY, "descriptors", lambda at: 30 + at // 30), True),
         pytest.param(life(JOBS, "rss", rising), True, id="a megabyte a minute"),
         pytest.param(life(JOBS, "rss", lambda at: min(at, 400) / 20), False, id="a cache fills"),
         pytest.param(life(JOBS, "rss", lambda at: 9 * (at > 900)), False, id="a single step"),
