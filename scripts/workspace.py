@@ -32,8 +32,8 @@ ROOT = Path(__file__).resolve().parent.parent
 SCRIPTS = ROOT / "scripts"
 VENV = ROOT / ".venv"
 BIN = VENV / "bin"
-#: The certificates that the machine trusts, which may include a company's own. uv, and npm with the
-#: virtualenv's Node.js, use them only if these variables say so.
+#: The certificates that the machine trusts, which may include a company's own. uv, Poetry, and npm
+#: with the virtualenv's Node.js use them only if these variables say so.
 CERTIFICATES = Path("/etc/ssl/certs/ca-certificates.crt")
 CERTIFICATE_VARIABLES = ("NODE_EXTRA_CA_CERTS", "REQUESTS_CA_BUNDLE", "SSL_CERT_FILE")
 #: Holds the fingerprint of the virtualenv's inputs. `prepare` makes a new virtualenv if the

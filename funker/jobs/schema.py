@@ -117,7 +117,7 @@ _STATISTICS = {
     "sqlite_autoindex_jobs_1": "1000000 1",
     "jobs_turn": "50000 5000 1000 1",
     "jobs_later": "50000 1",
-    "jobs_running": "500 50",  # SQLite 3.45 avoids an index whose rows all have one value
+    "jobs_running": "500 50",  # SQLite 3.46 avoids an index whose rows all have one value
     "jobs_done": "900000 1 1",
     "jobs_dead": "1000 1",
     "jobs_held": "50000 5000 100 100 1",

@@ -17,10 +17,14 @@ from tests.journeys.day.ledger import Usage
 #: By resource, how much more a process may hold in the last third of its life than in the first.
 #: Memory and files are in MB. The jobs' process keeps the history of calls for a week.
 SLACK = {"rss": 3.0, "descriptors": 4.0, "threads": 2.0, "disk": 50.0}
-#: The engine keeps some thousands of the swarm's changes, and has descriptors for each container.
-ENGINES, ENGINE_SLACK = ("dockerd", "containerd"), 50.0
-#: Open connections are spread at random over the processes of a gateway.
-OWN_SLACK = {(GATEWAY, "descriptors"): 12.0}
+ENGINES = ("dockerd", "containerd")
+#: By process and resource, the exceptions from `SLACK`.
+SLACK_OVERRIDES = {
+    # An engine keeps some thousands of the swarm's changes, and has descriptors for each container.
+    **{(engine, resource): 50.0 for engine in ENGINES for resource in SLACK},
+    # Open connections are spread at random over the processes of a gateway.
+    (GATEWAY, "descriptors"): 12.0,
+}
 #: For each replica, the router has a connection, and the agent has a socket and two pipes. An
 #: engine has pipes, a log file and sockets for each of its own containers.
 PER_REPLICA = {
@@ -47,8 +51,7 @@ class Trend(NamedTuple):
     @property
     def is_leak(self) -> bool:
         """Whether the growth exceeds the slack and isn't a single step."""
-        usual = ENGINE_SLACK if self.module in ENGINES else SLACK[self.resource]
-        slack = OWN_SLACK.get((self.module, self.resource), usual)
+        slack = SLACK_OVERRIDES.get((self.module, self.resource), SLACK[self.resource])
         smaller_step = min(self.middle - self.first, self.last - self.middle)
         return self.last - self.first > slack and smaller_step > slack / 4
 
