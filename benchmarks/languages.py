@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from benchmarks.report import Report, at_most, main, percentile
 from benchmarks.rig.local import LocalRig
-from funker.images.source import read_source
+from funker.images.source.reader import read_source
 
 #: Turns, and the seconds before each, in which the function's next process gets ready.
 TURNS, SETTLE_S = 30, 0.15

@@ -19,7 +19,7 @@ from benchmarks.report import Report, at_least, main, percentile
 from benchmarks.rig import Rig, floors
 from benchmarks.rig.events import until
 from benchmarks.rig.floors import SLEEP
-from funker.rpc.status import FunctionStatus
+from funker.protocol.status import FunctionStatus
 from funker.spec import ScalePolicy
 
 SHAPES = ("ramp", "on-off")

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.report import Report, at_most, main, percentile
-from funker.jobs.schema import jobs
-from funker.jobs.store import Ended, NewJob, State, Store
+from funker.jobs.db.schema import jobs
+from funker.jobs.queue.store import Ended, NewJob, State, Store
 from tests.postgres import programs, server
 
 FEW, MANY = 1_000, 1_000_000

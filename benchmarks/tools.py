@@ -16,8 +16,8 @@ from pathlib import Path
 from benchmarks.report import Report, at_most, main, percentile
 from benchmarks.router import free_port
 from funker.backends.local.backend import Local
-from funker.deploy import deploy_function, open_source
-from funker.keys import create_key
+from funker.deploy.keys import create_key
+from funker.deploy.pipeline import deploy_function, open_source
 from funker.project.reader import of_directory
 from funker.spec import FunctionConfig
 

@@ -32,9 +32,11 @@ import importlib
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from funker.rpc import aio
-    from funker.rpc.client import Function, call, function, stream, submit
-    from funker.rpc.errors import (
+    from funker.client import aio
+    from funker.client.events import publish
+    from funker.client.functions import Function, call, function, stream, submit
+    from funker.client.jobs import Job
+    from funker.protocol.errors import (
         AmbiguousFunction,
         BadRequest,
         CallError,
@@ -53,10 +55,10 @@ if TYPE_CHECKING:
         RouterUnavailable,
         Unauthorized,
     )
-    from funker.rpc.jobs import Job
-    from funker.rpc.publishing import publish
     from funker_runtime import handle
-    from funker_runtime.handlers.durable_steps import (
+    from funker_runtime.sdk.hooks import after_fork
+    from funker_runtime.sdk.http import Request, Response
+    from funker_runtime.sdk.steps import (
         StepFailed,
         idempotency_key,
         progress,
@@ -64,9 +66,7 @@ if TYPE_CHECKING:
         step,
         wait_for,
     )
-    from funker_runtime.handlers.hooks import after_fork
-    from funker_runtime.handlers.http import Request, Response
-    from funker_runtime.handlers.subscribers import subscriber
+    from funker_runtime.sdk.subscribers import subscriber
 
 __version__ = "0.2.0"
 
@@ -112,28 +112,28 @@ __all__ = [
 _HOMES = {
     **dict.fromkeys(
         ("StepFailed", "idempotency_key", "progress", "sleep", "step", "wait_for"),
-        "funker_runtime.handlers.durable_steps",
+        "funker_runtime.sdk.steps",
     ),
-    "after_fork": "funker_runtime.handlers.hooks",
-    "aio": "funker.rpc.aio",
-    "Function": "funker.rpc.client",
-    "Job": "funker.rpc.jobs",
-    "Request": "funker_runtime.handlers.http",
-    "Response": "funker_runtime.handlers.http",
-    "call": "funker.rpc.client",
-    "function": "funker.rpc.client",
+    "after_fork": "funker_runtime.sdk.hooks",
+    "aio": "funker.client.aio",
+    "Function": "funker.client.functions",
+    "Job": "funker.client.jobs",
+    "Request": "funker_runtime.sdk.http",
+    "Response": "funker_runtime.sdk.http",
+    "call": "funker.client.functions",
+    "function": "funker.client.functions",
     "handle": "funker_runtime",
-    "stream": "funker.rpc.client",
-    "submit": "funker.rpc.client",
-    "publish": "funker.rpc.publishing",
-    "subscriber": "funker_runtime.handlers.subscribers",
+    "stream": "funker.client.functions",
+    "submit": "funker.client.functions",
+    "publish": "funker.client.events",
+    "subscriber": "funker_runtime.sdk.subscribers",
 }
 
 
 def __getattr__(name: str) -> object:
     if name not in __all__:
         raise AttributeError(f"module 'funker' has no attribute {name!r}")
-    home = importlib.import_module(_HOMES.get(name, "funker.rpc.errors"))
+    home = importlib.import_module(_HOMES.get(name, "funker.protocol.errors"))
     value = home if home.__name__.endswith(f".{name}") else getattr(home, name)
     globals()[name] = value
     return value

@@ -36,16 +36,17 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 from unittest import mock
 
-from funker.function_names import choose
-from funker.rpc import aio, loop_transport, running_call, shared_transports
-from funker.rpc.call_encoding import decode_value, encode_value
-from funker.rpc.errors import CallError, FunctionError, FunkerError
-from funker.rpc.key_permissions import JOBS
-from funker.rpc.messages import JSON, Call, Error, Result
+from funker.client import aio, call_context
+from funker.client.call_encoding import decode_value, encode_value
+from funker.client.transport import event_loop, pool
+from funker.names.lookup import choose
+from funker.protocol.errors import CallError, FunctionError, FunkerError
+from funker.protocol.key_permissions import JOBS
+from funker.protocol.messages import JSON, Call, Error, Result
 from funker.testing_jobs import RecordedJobs, Sent
-from funker_runtime.handlers import durable_steps
-from funker_runtime.handlers.handler import invoke
 from funker_runtime.handlers.loader import prepared
+from funker_runtime.invocation.handler import invoke
+from funker_runtime.sdk import steps as durable_steps
 
 #: Answers the calls of a function, or is the error in which all its calls end.
 Handler = Callable[..., Any] | CallError
@@ -75,21 +76,21 @@ def functions(handlers: Mapping[str, Handler] | None = None, /, **more: Handler)
     the `events`, the `signals` to jobs, and the ids of `cancelled` jobs.
     """
     double = Functions({**(handlers or {}), **more})
-    begin_call, running_job = running_call.begin, running_call.job
+    begin_call, running_job = call_context.begin, call_context.job
 
     async def run(call: Call, *_: str, body: Iterable[bytes] | None = None) -> Result | Error:
         return await asyncio.to_thread(double.begin, call, body=body)
 
     def connect(client: aio.Client, *_: object, **__: object) -> None:
-        loop_transport.LoopTransport.__init__(client, _NO_ROUTER)
+        event_loop.LoopTransport.__init__(client, _NO_ROUTER)
 
     with (
-        mock.patch.object(shared_transports, "transport", return_value=double),
-        mock.patch.multiple(loop_transport, run=run, begin=run, run_directly=run),
+        mock.patch.object(pool, "transport", return_value=double),
+        mock.patch.multiple(event_loop, run=run, begin=run, run_directly=run),
         mock.patch.multiple(aio.Client, __init__=connect, begin=staticmethod(run)),
         # A replaced function shares the caller's process, but is no part of the caller's job.
         mock.patch.multiple(
-            running_call,
+            call_context,
             begin=lambda call: None if _in_function.get() else begin_call(call),
             job=lambda: None if _in_function.get() else running_job(),
         ),
@@ -115,8 +116,8 @@ def _without_router() -> Iterator[None]:
 @contextlib.contextmanager
 def _recording() -> Iterator[Sent]:
     """Replace all functions, unless the test has done so already."""
-    if isinstance(shared_transports.transport, mock.Mock):
-        double = shared_transports.transport()
+    if isinstance(pool.transport, mock.Mock):
+        double = pool.transport()
         if isinstance(double, Functions):
             yield double.calls.sent
             return
@@ -156,8 +157,9 @@ def job(
     Nothing reaches a controller: `run.sent` has the `calls`, `jobs`, `events` and `signals`. Use
     `functions` around `job` if the handler calls functions.
     """
-    from funker.jobs import step_requests, steps
-    from funker.jobs.store import NewJob, Store
+    from funker.jobs.api import step_requests
+    from funker.jobs.queue import steps
+    from funker.jobs.queue.store import NewJob, Store
 
     now = time.time()
 
@@ -177,7 +179,7 @@ def job(
         mock.patch.object(durable_steps, "ask", ask),
         contextlib.ExitStack() as cleanup,
     ):
-        cleanup.callback(running_call.begin, {})
+        cleanup.callback(call_context.begin, {})
         (running,) = store.begin(store.add([NewJob("test", retries=retries)], now), now, {})
         for name, value in (answers or {}).items():
             ask({"do": "answer", "id": running.id, "name": name, "value": value})

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from funker.rpc.call_encoding import decode_value, encode_value
-from funker.rpc.errors import FunkerError
-from funker.rpc.messages import Call, Error, Result
+from funker.client.call_encoding import decode_value, encode_value
+from funker.protocol.errors import FunkerError
+from funker.protocol.messages import Call, Error, Result
 
 
 class SentJob(NamedTuple):
@@ -79,8 +79,8 @@ class RecordedJobs:
     def answer(self, call: Call) -> object:
         """Return the answer to a call of `funker.jobs`. Raises `FunkerError`."""
         # These modules load slowly, and tests that only call functions don't need them.
-        from funker.jobs import jobs_function, step_requests
-        from funker.spec.request import read_request
+        from funker.jobs.api import jobs_function, step_requests
+        from funker.service.builtin_request import read_request
 
         kind, fields = read_request(call, jobs_function.REQUESTS)
         request = kind(**fields)
@@ -109,7 +109,7 @@ class RecordedJobs:
         )
 
     def _submit(self, call: Call, fields: dict[str, Any], content_type: str, body: bytes) -> str:
-        from funker.jobs.jobs_function import OPTION_NAMES
+        from funker.jobs.api.jobs_function import OPTION_NAMES
 
         function, key = fields["function"], fields.get("idempotency_key", "")
         for job in self._jobs.values() if key else ():
@@ -130,7 +130,7 @@ class RecordedJobs:
         return call.id
 
     def _publish(self, call: Call, given: tuple[dict[str, Any], ...], environment: str) -> object:
-        from funker.jobs.events import read_event
+        from funker.jobs.triggers.events import read_event
 
         events = [
             read_event(fields, id=f"{call.id}-{number}", source="funker", now=time.time())
@@ -161,14 +161,14 @@ class RecordedJobs:
         return _status(job)
 
     def _result(self, job: _Job) -> dict[str, Any]:
-        from funker.jobs import job_json
+        from funker.jobs.queue import serialize
 
         with job.lock:
             if job.state == "waiting":
                 job.state = "running"
                 outcome = self._run(job.call)
                 if isinstance(outcome, Result):
-                    job.result = job_json.content(outcome.body or b"", outcome.content_type)
+                    job.result = serialize.content(outcome.body or b"", outcome.content_type)
                     job.state = "done"
                 else:
                     job.result = {"failure": outcome.exception().fields()}

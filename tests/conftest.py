@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from funker.backends.local import control_plane
+from funker.backends.local.control_plane import lifecycle
 from tests import engine_guard, warm_python
 from tests.command_line import Funker
 from tests.effort import by_tier
@@ -94,7 +94,7 @@ def _nothing_of_the_users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[
 def _warm_controllers() -> Iterator[None]:
     """Start local controllers without importing their modules each time."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(control_plane, "subprocess", warm_python)
+        patch.setattr(lifecycle, "subprocess", warm_python)
         yield
 
 

@@ -16,7 +16,7 @@ import sys
 import zmq
 
 from benchmarks.echo.wire import Wire
-from funker.rpc.messages import Pong, encode
+from funker.protocol.messages import Pong, encode
 
 
 def forward(url: str, callers: list[bytes], replicas: list[bytes]) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 from funker.gateway import server
 from funker.gateway.app import App
-from funker.gateway.conversation import Conversation
+from funker.gateway.http.cycle import Conversation
 
 HEADERS = [(b"content-type", b"application/json"), (b"content-length", b"1")]
 

@@ -24,8 +24,8 @@ from typing import Any
 import zmq
 
 from benchmarks.echo.wire import Wire
-from funker.rpc.key_files import client_keys, secure
-from funker.rpc.messages import Error, Ping, Pong, Ready, decode, encode
+from funker.protocol.key_files import client_keys, secure
+from funker.protocol.messages import Error, Ping, Pong, Ready, decode, encode
 
 #: Seconds between a peer's PINGs.
 PING_S = 0.5

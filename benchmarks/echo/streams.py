@@ -9,7 +9,7 @@ from urllib.parse import parse_qs
 from benchmarks.programs import parts
 from funker.gateway import server
 from funker.gateway.app import App
-from funker.gateway.conversation import Conversation
+from funker.gateway.http.cycle import Conversation
 
 
 async def answer(_app: App, target: Any, conversation: Conversation) -> None:

@@ -11,8 +11,8 @@ import sys
 
 import zmq
 
-from funker.rpc.key_files import client_keys, secure
-from funker.rpc.messages import Query, Reply, decode, encode
+from funker.protocol.key_files import client_keys, secure
+from funker.protocol.messages import Query, Reply, decode, encode
 
 PATIENCE_MS = 10_000
 

@@ -20,7 +20,7 @@ import zmq
 from web import Connection  # type: ignore[import-not-found]  # beside this file
 
 import funker
-from funker.rpc.key_files import client_keys, secure
+from funker.protocol.key_files import client_keys, secure
 
 #: Milliseconds for an answer over the bare connection: longer than a process takes to restart.
 PATIENCE_MS = 30_000

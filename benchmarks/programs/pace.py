@@ -18,7 +18,7 @@ from collections.abc import Callable
 import zmq
 
 import funker
-from funker.rpc.direct import Direct
+from funker.client.transport.direct import Direct
 
 PORT = 5570
 #: Rounds that don't count, while this process imports modules and fills caches.

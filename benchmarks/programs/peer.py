@@ -12,7 +12,7 @@ import sys
 
 import zmq
 
-from funker.rpc.key_files import client_keys, secure
+from funker.protocol.key_files import client_keys, secure
 
 if sys.argv[1:]:
     endpoint = sys.argv[1]

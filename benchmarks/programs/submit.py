@@ -15,13 +15,14 @@ import sys
 import time
 from typing import Any
 
-from funker.rpc import call_encoding, loop_transport
-from funker.rpc.jobs import question, submission
-from funker.rpc.messages import JSON
+from funker.client import call_encoding
+from funker.client.jobs import question, submission
+from funker.client.transport import event_loop
+from funker.protocol.messages import JSON
 
 
 async def ask(**fields: Any) -> Any:
-    return call_encoding.answer(await loop_transport.run(question(fields)))
+    return call_encoding.answer(await event_loop.run(question(fields)))
 
 
 async def submit(

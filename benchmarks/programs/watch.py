@@ -17,7 +17,7 @@ import time
 import zmq
 
 import funker
-from funker.rpc.messages import Ping, Pong, decode, encode
+from funker.protocol.messages import Ping, Pong, decode, encode
 
 PORT = 5570
 #: Seconds between DNS look-ups of the function. A replica gets its address some 50 ms before it is

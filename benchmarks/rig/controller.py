@@ -12,10 +12,10 @@ from dataclasses import dataclass
 import zmq
 
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.control_plane import components
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.service_spec import CLIENT_SECRET
-from funker.rpc.key_files import ROUTER_NAME
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.service_spec import CLIENT_SECRET
+from funker.protocol.key_files import ROUTER_NAME
 
 #: The module of the router's process.
 ROUTER = "funker.router"

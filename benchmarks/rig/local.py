@@ -25,15 +25,16 @@ from pathlib import Path
 from typing import Any, Self
 
 from benchmarks.rig.swarm import PROGRAMS
-from funker.backends.local import agent_api, runtime_files
-from funker.backends.local.python_environment import python_with
+from funker.backends.local import agent_api
+from funker.backends.local.builder import runtime_files
+from funker.backends.local.builder.python_environment import python_with
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.temporary import temporary_controller
-from funker.images.source import read_source
-from funker.keys import create_key
-from funker.rpc.call_encoding import answer, encode_value, invoke
-from funker.rpc.key_permissions import FLEET, JOBS
-from funker.rpc.messages import BYTES
+from funker.client.call_encoding import answer, encode_value, invoke
+from funker.deploy.keys import create_key
+from funker.images.source.reader import read_source
+from funker.protocol.key_permissions import FLEET, JOBS
+from funker.protocol.messages import BYTES
 from funker.spec import FunctionSpec
 
 #: Seconds for a replica to start or end.

@@ -42,13 +42,13 @@ from benchmarks.rig.controller import Router
 from benchmarks.rig.events import Events, until
 from funker.backends.base import Controller as Asking
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.engine import connect
-from funker.backends.swarm.network import NETWORK
-from funker.backends.swarm.service_settings import SwarmFacts
-from funker.backends.swarm.service_spec import service_spec
+from funker.backends.swarm.engine.client import connect
+from funker.backends.swarm.services.network import NETWORK
+from funker.backends.swarm.services.service_settings import SwarmFacts
+from funker.backends.swarm.services.service_spec import service_spec
 from funker.images import builder, controller_image
-from funker.rpc.key_files import ROUTER_NAME
-from funker.rpc.status import FunctionStatus, RouterStatus
+from funker.protocol.key_files import ROUTER_NAME
+from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionSpec, Secret
 
 #: The source of the image: the function, the callers and the bare programs.

@@ -17,8 +17,8 @@ def open_fleet(environ: Mapping[str, str]) -> tuple[Fleet, Backend]:
     match environ.get("FUNKER_BACKEND") or "swarm":
         case "swarm":
             from funker.backends.swarm.backend import Swarm
-            from funker.backends.swarm.docker_context import endpoint
-            from funker.backends.swarm.engine import Engine
+            from funker.backends.swarm.engine.client import Engine
+            from funker.backends.swarm.engine.docker_context import endpoint
             from funker.backends.swarm.fleet import SwarmFleet
 
             # Fleet and backend need separate connections to the engine.

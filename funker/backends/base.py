@@ -18,18 +18,18 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
 from funker.backends.errors import BackendError
-from funker.rpc import transport
-from funker.rpc.errors import FunkerError
-from funker.rpc.key_permissions import Key
-from funker.rpc.messages import Call, Error, Pong, Result
+from funker.client.transport import base as transport
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_permissions import Key
+from funker.protocol.messages import Call, Error, Pong, Result
 from funker.spec import FunctionSpec
 from funker.spec.content import Kind
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import read_http
-from funker.spec.version_history import NOTHING_SAID, About, Version
+from funker.spec.versions import NOTHING_SAID, About, Version
 
 if TYPE_CHECKING:
-    from funker.images.source import Source
+    from funker.images.source.reader import Source
 
 #: Entered while a deploy writes the function. Raises `Overtaken` if the deploy was withdrawn.
 Permit = Callable[[], AbstractContextManager[None]]
@@ -282,7 +282,7 @@ class Backend(Protocol):
         """Create the controller's keys unless they exist. Returns a line for each change."""
 
     def client_key(self) -> str:
-        """Return the key file (`funker.rpc.key_files`) of the command line and of stack files.
+        """Return the key file (`funker.protocol.key_files`) of the command line and of stack files.
 
         The file has the router's address if other machines can reach the router. Raises
         `NoController`.

@@ -181,7 +181,7 @@ def merged(
 
 
 def _check(settings: Mapping[str, str]) -> None:
-    from funker.spec import values  # loads slowly, and `--help` needs no checks
+    from funker.spec.parse import values  # loads slowly, and `--help` needs no checks
 
     checks: dict[str, Callable[..., object]] = {
         "count": values.parse_count,

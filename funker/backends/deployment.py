@@ -25,10 +25,10 @@ from funker.backends.errors import (
     Unverified,
 )
 from funker.backends.labelled_store import VersionStore
-from funker.spec import FunctionSpec, remedies
+from funker.spec import FunctionSpec, startup_hints
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.function import FunctionSettings
-from funker.spec.version_history import (
+from funker.spec.versions import (
     NOTHING_SAID,
     About,
     Version,
@@ -231,7 +231,7 @@ def _with_remedies(spec: FunctionSpec) -> Iterator[None]:
     except Unverified:
         raise
     except DeployFailed as error:
-        error.hint = f"{remedies.hint(spec.labels)} {error.hint}".strip()
+        error.hint = f"{startup_hints.hint(spec.labels)} {error.hint}".strip()
         raise
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from funker.rpc.errors import FunkerError
+from funker.protocol.errors import FunkerError
 
 LOGIN_HINT = (
     "A private registry needs `docker login`. Deploys with a key use the controller's login "

@@ -17,11 +17,11 @@ from typing import NamedTuple, Protocol
 
 from funker import __version__
 from funker.backends.errors import BackendError, NameTaken
-from funker.rpc.key_permissions import Key
+from funker.protocol.key_permissions import Key
 from funker.spec.content import Kind, StoredContent, same_or_next, unused_contents
 from funker.spec.function import FunctionSpec
 from funker.spec.labels import KEY_LABEL
-from funker.spec.version_history import KEPT, About, Version, is_same, next_version
+from funker.spec.versions import KEPT, About, Version, is_same, next_version
 
 #: On a config with a version: the name of the function.
 VERSION_LABEL = "funker.version-of"

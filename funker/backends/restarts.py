@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol
 
-from funker.announcements import announce
 from funker.backends.errors import BackendError, Removed, Unverified
+from funker.progress_log import announce
 
 #: Seconds for which the replica of a trial has to stay up.
 STABLE_S = 8.0

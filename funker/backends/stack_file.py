@@ -12,12 +12,12 @@ from typing import Any
 from ruamel.yaml import YAML
 from ruamel.yaml.scalarstring import DoubleQuotedScalarString
 
-from funker.backends.swarm.network import NETWORK
-from funker.backends.swarm.service_settings import CPU, PORTS_BELOW_1024, write_resources
-from funker.backends.swarm.service_spec import CLIENT_SECRET, IDENTITY
+from funker.backends.swarm.services.network import NETWORK
+from funker.backends.swarm.services.service_settings import CPU, PORTS_BELOW_1024, write_resources
+from funker.backends.swarm.services.service_spec import CLIENT_SECRET, IDENTITY
 from funker.spec import Config, FunctionConfig, Mount, ScalePolicy, Secret
 from funker.spec.labels import FUNCTION_LABEL, write_policies
-from funker.spec.replica_variables import environment
+from funker.spec.replica_env import environment
 
 #: Characters: enough to never wrap a line.
 _WIDTH = 10_000

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple, Self
 
 from funker.cli.exit_codes import UsageError
-from funker.rpc import arguments
-from funker.rpc.messages import BYTES, JSON, TEXT
+from funker.protocol import arguments
+from funker.protocol.messages import BYTES, JSON, TEXT
 
 
 class Payload(NamedTuple):
@@ -33,8 +33,8 @@ class Payload(NamedTuple):
         """Return the payload, or raise `PayloadTooLarge` if one message can't hold the body."""
         if self.rest is None:
             return self
-        from funker.rpc.caller_settings import max_body
-        from funker.rpc.errors import PayloadTooLarge
+        from funker.client.caller_settings import max_body
+        from funker.protocol.errors import PayloadTooLarge
 
         raise PayloadTooLarge(
             f"the body has more than {max_body()} bytes",
@@ -76,8 +76,8 @@ def from_data(data: str, *, content_type: str | None = None) -> Payload:
 
 def from_body(source: BinaryIO | Iterator[bytes], *, content_type: str | None = None) -> Payload:
     """Read a body. Large bodies are read while being sent."""
-    from funker.rpc.body_pump import read
-    from funker.rpc.caller_settings import max_body
+    from funker.client.caller_settings import max_body
+    from funker.client.transport.upload import read
 
     body, rest = read(source, max_body())
     if rest is not None:
@@ -161,7 +161,7 @@ def _value(name: str, text: str) -> object:
     if text.startswith("@"):
         literal = json.dumps(text, ensure_ascii=False)
         body = _read(Path(text[1:]), hint=f"For the text itself, write {name}='{literal}'.")
-        from funker.spec.text_files import TextError, decoded
+        from funker.spec.parse.text_files import TextError, decoded
 
         try:
             text = decoded(body, text[1:])
@@ -186,7 +186,7 @@ def _read(path: Path, *, hint: str) -> bytes:
 
 
 def _chunks(path: Path) -> Iterator[bytes]:
-    from funker.rpc.body_pump import CHUNK
+    from funker.client.transport.upload import CHUNK
 
     with path.open("rb") as file:
         while data := file.read(CHUNK):

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 from funker.cli import exit_codes, output
 from funker.cli.output import milliseconds
-from funker.function_names import canary_of
-from funker.rpc.errors import FunkerError
-from funker.rpc.status import FunctionStatus, RouterStatus
+from funker.names.lookup import canary_of
+from funker.protocol.errors import FunkerError
+from funker.protocol.status import FunctionStatus, RouterStatus
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend, DeployedFunction

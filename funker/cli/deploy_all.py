@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from funker.cli import exit_codes, output
 from funker.cli.output import Format
-from funker.cli.side_by_side import side_by_side
-from funker.rpc.errors import FunkerError
+from funker.cli.parallel import side_by_side
+from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
     from funker.backends.base import Deployment
-    from funker.project.deploy_by_key import KeyDeployer
-    from funker.project.deployer import Change, Deployer
+    from funker.deploy.deployer import Change, Deployer
+    from funker.deploy.remote import KeyDeployer
     from funker.project.reader import Wanted
     from funker.spec.function import FunctionSettings
 
@@ -103,7 +103,7 @@ def _deploy_each(
     deploy: Callable[[Wanted], Deployment], wanted: Sequence[Wanted], form: Format
 ) -> int:
     """Deploy functions side by side, and report on each. Return the exit code."""
-    from funker.project.deployer import TakenBack
+    from funker.deploy.deployer import TakenBack
 
     found: list[tuple[Wanted, Deployment]] = []
     failed: list[str] = []
@@ -131,7 +131,7 @@ def _deploy_each(
 
 def preview(deployer: Deployer, wanted: Sequence[Wanted], left: Sequence[str], form: Format) -> int:
     """Show what a deploy would change. The exit code says whether it would change anything."""
-    from funker.project.deployer import Change
+    from funker.deploy.deployer import Change
 
     changes: list[Change] = []
     code = exit_codes.OK

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from funker.images.handler_arguments import arguments_of, required, takes_body
+from funker.images.source.handler_arguments import arguments_of, required, takes_body
 from funker.spec.function_url import urls_of
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
-    from funker.images.source import Source
+    from funker.images.source.reader import Source
     from funker.spec import FunctionConfig
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from funker.rpc.errors import CODES, CallError, FunkerError
+from funker.protocol.errors import CODES, CallError, FunkerError
 
 #: The command succeeded; a call was answered.
 OK = 0

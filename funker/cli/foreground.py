@@ -12,18 +12,18 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from funker.cli import output, recorded_calls
-from funker.cli.backend_choice import ForegroundBackend, Session
+from funker.cli import call_history, output
 from funker.cli.examples import example, over_http
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import FunctionOptions
-from funker.cli.side_by_side import side_by_side
-from funker.rpc.errors import FunctionNotFound, FunkerError, RouterUnavailable
-from funker.rpc.status import CallRecord, FunctionStatus, RouterStatus
+from funker.cli.parallel import side_by_side
+from funker.cli.session import ForegroundBackend, Session
+from funker.protocol.errors import FunctionNotFound, FunkerError, RouterUnavailable
+from funker.protocol.status import CallRecord, FunctionStatus, RouterStatus
 
 if TYPE_CHECKING:
     from funker.backends.base import Deployment, LogLine
-    from funker.images.source import Source
+    from funker.images.source.reader import Source
     from funker.project.reader import Wanted
     from funker.spec import FunctionConfig
 
@@ -78,7 +78,7 @@ class Foreground:
         """
         from funker.backends.deployment import retry_note
         from funker.backends.errors import DeployFailed
-        from funker.deploy import deploy_function
+        from funker.deploy.pipeline import deploy_function
 
         old = next(self._idle(), set()) if self.serves else set()
         with output.progress():
@@ -220,7 +220,7 @@ def opened(
     With `join` a running local controller is used. On a shared backend the names must be free
     (`NameTaken`), and `run` makes up a name.
     """
-    from funker.announcements import shown_by
+    from funker.progress_log import shown_by
 
     with contextlib.ExitStack() as until_the_end:
         with shown_by(output.note):
@@ -295,5 +295,5 @@ def config(src: str, name: str | None, flags: FunctionOptions) -> FunctionConfig
 
 def show_call(record: CallRecord) -> None:
     """Print the outcome of a call on stderr."""
-    for line in recorded_calls.described(record, now=time.time()):
+    for line in call_history.described(record, now=time.time()):
         output.note(line)

@@ -1,7 +1,7 @@
 """The options for a function's settings, which `deploy`, `run` and `dev` share.
 
 A command declares one parameter of type `FunctionOptions`; `spread` turns the parameter into an
-option for each row of `funker.function_settings`. `funker up` does the same for the controller.
+option for each row of `funker.spec.settings_table`. `funker up` does the same for the controller.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Annotated, Any, Literal
 from funker.cli import output
 from funker.cli.exit_codes import UsageError
 from funker.cli.options import setting_option
-from funker.function_settings import SETTINGS, field_of
+from funker.spec.settings_table import SETTINGS, field_of
 
 _TYPES = {
     "text": str,
@@ -52,7 +52,7 @@ class FunctionOptions:
 
         Each file is read only once, since it may be a pipe. Raises `SpecError`.
         """
-        from funker.spec.replica_variables import parse_env, parse_env_file
+        from funker.spec.replica_env import parse_env, parse_env_file
 
         variables: dict[str, str] = {}
         for file in self.given.get("env_file", ()):
@@ -94,7 +94,7 @@ class FunctionOptions:
 
     def fields(self) -> dict[str, Any]:
         """Return the fields for a `FunctionConfig`. Raises `UsageError`, `SpecError`."""
-        from funker.spec.settings_as_written import settled
+        from funker.spec.export import settled
 
         return settled(self.settings())
 

@@ -6,14 +6,14 @@ from typing import Any, get_args
 
 from typer.core import TyperCommand, TyperOption
 
-from funker import function_settings
 from funker.backends import controller_settings
+from funker.spec import settings_table
 
 #: For options that don't name a group in `rich_help_panel`.
 GENERAL = "General"
 #: In the order of `--help`.
 GROUPS: tuple[str, ...] = (
-    *get_args(function_settings.Group),
+    *get_args(settings_table.Group),
     *get_args(controller_settings.Group),
     GENERAL,
 )

@@ -18,7 +18,6 @@ import typer
 
 from funker import __version__
 from funker.cli import exit_codes, output
-from funker.cli.backend_choice import BackendName, Session
 from funker.cli.commands import (
     build,
     call,
@@ -27,14 +26,12 @@ from funker.cli.commands import (
     dev,
     functions,
     invite,
-    job_steps,  # noqa: F401 - adds commands to `jobs`
-    jobs,
     keys,
     logs,
     mcp,
     new,
     nodes,
-    open_page,
+    open_dashboard,
     project,
     rebuild,
     replay,
@@ -44,11 +41,14 @@ from funker.cli.commands import (
     up,
 )
 from funker.cli.commands.import_stack import import_stack
+from funker.cli.commands.jobs import group as jobs
+from funker.cli.commands.jobs import steps  # noqa: F401 - adds commands to `jobs`
 from funker.cli.commands.run import run as run_source
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import spread
 from funker.cli.grouped_help import EXAMPLES, GroupedCommand
-from funker.rpc.errors import FunkerError
+from funker.cli.session import BackendName, Session
+from funker.protocol.errors import FunkerError
 
 #: In the order of `funker --help`. Some are groups of commands.
 COMMANDS: dict[str, Callable[..., None] | typer.Typer] = {
@@ -76,7 +76,7 @@ COMMANDS: dict[str, Callable[..., None] | typer.Typer] = {
     "scale": scale.scale,
     "rm": functions.remove,
     "nodes": nodes.nodes,
-    "open": open_page.open_page,
+    "open": open_dashboard.open_page,
     "invite": invite.invite,
     "mcp": mcp.mcp,
     "up": up.up,

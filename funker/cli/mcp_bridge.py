@@ -12,7 +12,7 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 from funker.cli.exit_codes import UsageError
-from funker.spec import mcp_messages
+from funker.mcp import messages
 
 _writing = threading.Lock()
 
@@ -29,20 +29,20 @@ def pass_on(environ: Mapping[str, str]) -> None:
 
 
 def _send(line: bytes, url: str, headers: Mapping[str, str]) -> None:
-    message = mcp_messages.Message()
+    message = messages.Message()
     try:
-        message = mcp_messages.read(line)
+        message = messages.read(line)
         try:
-            answer = urlopen(Request(url, line, {**headers, **mcp_messages.headers_for(message)}))  # noqa: S310
+            answer = urlopen(Request(url, line, {**headers, **messages.headers_for(message)}))  # noqa: S310
         except HTTPError as error:
             answer = error
         with answer:
             for part in answer:
                 if (said := part.removeprefix(b"data: ")).startswith(b"{"):
                     _say(said.strip())
-    except (OSError, HTTPException, ValueError, mcp_messages.Refused) as error:
+    except (OSError, HTTPException, ValueError, messages.Refused) as error:
         words = f"the message didn't pass through {url}: {error}. `funker up` starts the gateway"
-        failed = message.answer(error={"code": mcp_messages.INTERNAL, "message": words})
+        failed = message.answer(error={"code": messages.INTERNAL, "message": words})
         _say(json.dumps(failed).encode())
 
 

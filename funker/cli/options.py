@@ -10,11 +10,11 @@ from typing import Annotated, Any
 
 import typer
 
-from funker.cli.backend_choice import Session
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format
-from funker.function_settings import SETTINGS
-from funker.rpc.errors import FunkerError
+from funker.cli.session import Session
+from funker.protocol.errors import FunkerError
+from funker.spec.settings_table import SETTINGS
 
 
 def functions(ctx: typer.Context, incomplete: str) -> list[str]:
@@ -187,7 +187,7 @@ def moment(text: str, *, now: float) -> float:
 
     As in docker, a date without a zone is local time.
     """
-    from funker.spec.values import SpecError, parse_duration
+    from funker.spec.parse.values import SpecError, parse_duration
 
     if text.replace(".", "", 1).isdecimal():
         return float(text)

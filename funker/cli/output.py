@@ -16,7 +16,7 @@ from enum import StrEnum
 from typing import TextIO
 
 from funker.cli.exit_codes import UsageError, describe
-from funker.rpc.errors import FunkerError
+from funker.protocol.errors import FunkerError
 
 #: Characters that the last column always gets, even in a narrow terminal.
 _LEAST = 40
@@ -233,7 +233,7 @@ def progress(*, elsewhere: bool = True) -> Iterator[Callable[[str], None]]:
 
     Elsewhere each step gets a line, or nothing is shown.
     """
-    from funker.announcements import shown_by
+    from funker.progress_log import shown_by
 
     place = (
         _moving_line()

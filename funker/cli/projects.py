@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 from funker.cli import output
 from funker.cli.exit_codes import UsageError
-from funker.rpc.errors import FunctionNotFound
+from funker.protocol.errors import FunctionNotFound
 
 if TYPE_CHECKING:
-    from funker.cli.backend_choice import Session
+    from funker.cli.session import Session
     from funker.project.reader import Project
     from funker.spec import FunctionSpec
 
@@ -80,8 +80,8 @@ def deployed_in(
 
     Raises `UsageError` unless the name means exactly one environment.
     """
-    from funker.project.deployed_environment import functions_of
-    from funker.spec.own_names import read
+    from funker.deploy.deployed_environment import functions_of
+    from funker.spec.environments import read
 
     if whole := whole_name(environment, file):
         deployed = functions_of(whole, session.backend().deployed())

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from funker.cli.exit_codes import UsageError
-from funker.rpc.caller_settings import is_host_and_port
+from funker.client.caller_settings import is_host_and_port
 
 if TYPE_CHECKING:
-    from funker.rpc.fallback import RoutedOrDirect
+    from funker.client.transport.fallback import RoutedOrDirect
 
 
 def address(text: str | None) -> str:
@@ -37,7 +37,7 @@ def opened(address: str) -> Iterator[RoutedOrDirect]:
 
     Raises `Unauthorized` for an invalid key file.
     """
-    from funker.rpc.fallback import RoutedOrDirect, open_transport
+    from funker.client.transport.fallback import RoutedOrDirect, open_transport
 
     way = open_transport({**os.environ, "FUNKER_ROUTER": address})
     assert isinstance(way, RoutedOrDirect)  # only without an address it isn't

@@ -16,28 +16,29 @@ from starlette.responses import PlainTextResponse
 from starlette.responses import Response as StarletteResponse
 from starlette.routing import Route
 
-from funker.gateway import events_api, metrics, openapi, openfaas_api, page_files, streamed_answers
-from funker.gateway.addresses import OWN_PATHS, Headers, Target, host_of, target_of
-from funker.gateway.client_address import ClientAddresses
-from funker.gateway.conversation import Conversation, run_asgi
-from funker.gateway.function_list import FunctionList
-from funker.gateway.mcp_api import Mcp
-from funker.gateway.outcome_to_response import respond
-from funker.gateway.own_answers import own_answer
-from funker.gateway.request_reader import Head
-from funker.gateway.request_to_call import URL_HINT, Request
-from funker.gateway.response import refusal
-from funker.gateway.sessions import Sessions
-from funker.gateway.shared_answers import SharedAnswers
-from funker.gateway.sign_in_api import answer_for
-from funker.gateway.tracing import Tracer
-from funker.rpc.caller_settings import max_body
-from funker.rpc.errors import CallError, PayloadTooLarge, QueueFull, call_error
-from funker.rpc.key_permissions import ASYNC
-from funker.rpc.loop_answer_reader import LoopAnswerReader
-from funker.rpc.loop_transport import LoopTransport
-from funker.rpc.messages import Call, Error, Result
-from funker.rpc.part_flow import WINDOW
+from funker.client.caller_settings import max_body
+from funker.client.transport.async_stream_reader import LoopAnswerReader
+from funker.client.transport.event_loop import LoopTransport
+from funker.gateway.api import dashboard_files, events, metrics, openapi, openfaas
+from funker.gateway.api.dashboard_cache import SharedAnswers
+from funker.gateway.api.mcp import Mcp
+from funker.gateway.api.sign_in import answer_for
+from funker.gateway.http.cycle import Conversation, run_asgi
+from funker.gateway.http.parser import Head
+from funker.gateway.http.response import refusal
+from funker.gateway.request.cache_refresh import FunctionList
+from funker.gateway.request.forwarded import ClientAddresses
+from funker.gateway.request.routes import OWN_PATHS, Headers, Target, host_of, target_of
+from funker.gateway.request.sessions import Sessions
+from funker.gateway.request.to_call import URL_HINT, Request
+from funker.gateway.request.tracing import Tracer
+from funker.gateway.response import streaming
+from funker.gateway.response.from_outcome import respond
+from funker.gateway.response.intercepts import own_answer
+from funker.protocol.errors import CallError, PayloadTooLarge, QueueFull, call_error
+from funker.protocol.flow_control import WINDOW
+from funker.protocol.key_permissions import ASYNC
+from funker.protocol.messages import Call, Error, Result
 
 #: Bytes of all bodies in memory. Above this limit, only short bodies are accepted.
 MAX_HELD = 256 * 1024 * 1024
@@ -65,10 +66,10 @@ async def healthz(_: StarletteRequest) -> StarletteResponse:
 ROUTES = [
     Route("/healthz", healthz),
     *metrics.ROUTES,
-    *events_api.ROUTES,
+    *events.ROUTES,
     *openapi.ROUTES,
-    *openfaas_api.ROUTES,
-    *page_files.ROUTES,
+    *openfaas.ROUTES,
+    *dashboard_files.ROUTES,
 ]
 
 
@@ -181,7 +182,7 @@ class App:
                     request.known = self._directory.known(target)
                 if isinstance(outcome, LoopAnswerReader):
                     http = outcome.head.http or {"status": 200}
-                    outcome = await streamed_answers.send_stream(outcome, request, conversation)
+                    outcome = await streaming.send_stream(outcome, request, conversation)
                     if self._tracer is not None and span is not None:
                         self._tracer.end(span, outcome, http["status"])
                     return

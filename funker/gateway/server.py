@@ -33,24 +33,24 @@ from collections.abc import Callable, Mapping
 
 import uvloop
 
-from funker.gateway import certificate_names
+from funker.client.transport.event_loop import LoopTransport
+from funker.client.transport.router_session import TAKEOVER_WAIT_S
+from funker.gateway.api import on_demand_tls
 from funker.gateway.app import MAX_HELD, App
-from funker.gateway.client_address import ClientAddresses, trusted_proxies
-from funker.gateway.function_list import FunctionList
-from funker.gateway.http_front import Front
-from funker.gateway.sessions import Sessions
-from funker.gateway.tracing import open_tracer
-from funker.gateway.visits import Visits
-from funker.gateway.web_requests import WebRequests
-from funker.rpc import freed_memory, process_log
-from funker.rpc.caddy_key import caddy_secret
-from funker.rpc.defaults import DEADLINE_S
-from funker.rpc.errors import FunkerError
-from funker.rpc.key_files import client_keys
-from funker.rpc.loop_transport import LoopTransport
-from funker.rpc.router_session import TAKEOVER_WAIT_S
-from funker.spec.http_address import host_name
-from funker.spec.values import parse_address, parse_duration
+from funker.gateway.http.listener import Front
+from funker.gateway.proxy.dispatch import WebRequests
+from funker.gateway.proxy.leases import Visits
+from funker.gateway.request.cache_refresh import FunctionList
+from funker.gateway.request.forwarded import ClientAddresses, trusted_proxies
+from funker.gateway.request.sessions import Sessions
+from funker.gateway.request.tracing import open_tracer
+from funker.protocol.defaults import DEADLINE_S
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_files import client_keys
+from funker.service.caddy_secret import caddy_secret
+from funker.spec.parse.values import parse_address, parse_duration
+from funker.spec.route import host_name
+from funker.util import malloc_trim, process_log
 
 log = logging.getLogger(__name__)
 
@@ -169,7 +169,7 @@ async def serve(
     sessions = Sessions(keys.secret if keys else b"")
     async with PatientTransport() as router, contextlib.AsyncExitStack() as stack:
         functions = FunctionList(router, host_name(environ.get("FUNKER_PAGE_HOST", "")))
-        await stack.enter_async_context(certificate_names.answering(asked_at, functions))
+        await stack.enter_async_context(on_demand_tls.answering(asked_at, functions))
         visits = Visits(router, patience=patience)
         app = App(
             router,
@@ -256,7 +256,7 @@ def main() -> None:
         questions = os.environ.get("FUNKER_CADDY_QUESTIONS")
         asked_at = _listener(questions, "FUNKER_CADDY_QUESTIONS") if questions else None
         crew = Crew(crew_size(os.environ))
-        freed_memory.give_back()
+        malloc_trim.give_back()
         uvloop.run(serve(os.environ, listener, asked_at, crew))
     except FunkerError as error:
         log.error(error)

@@ -22,17 +22,21 @@ from docker import DockerClient
 from docker.errors import APIError, DockerException, ImageNotFound
 from requests.exceptions import RequestException
 
-from funker.announcements import announce
 from funker.images.build_log import WITHOUT_BUILDKIT, BuildLog
-from funker.images.function_dockerfile import base_language, context, plan_function
-from funker.images.image_plan import Plan
-from funker.images.language_versions import DEFAULT_BASE, has_newer_python
-from funker.images.own_dockerfile import finish_dockerfile, here_document_line, own_image_problem
+from funker.images.dockerfiles.custom_dockerfile import (
+    finish_dockerfile,
+    here_document_line,
+    own_image_problem,
+)
+from funker.images.dockerfiles.function_dockerfile import base_language, context, plan_function
+from funker.images.dockerfiles.runtime_dockerfile import plan_runtime
+from funker.images.files.selection import SourceFile
+from funker.images.languages.language_versions import DEFAULT_BASE, has_newer_python
+from funker.images.plan import Plan
 from funker.images.runtime import runtime_files
-from funker.images.runtime_dockerfile import plan_runtime
-from funker.images.source import Source, check_syntax, read_source
-from funker.images.source_files import SourceFile
-from funker.rpc.errors import FunkerError
+from funker.images.source.reader import Source, check_syntax, read_source
+from funker.progress_log import announce
+from funker.protocol.errors import FunkerError
 
 #: Seconds: the modification time of all files in an archive, so that times don't change a layer.
 #: Zip files can't hold times before 1980.

@@ -14,7 +14,6 @@ from docker import DockerClient
 
 import funker
 from funker import packaged
-from funker.announcements import announce
 from funker.images import runtime
 from funker.images.builder import (
     Image,
@@ -25,16 +24,10 @@ from funker.images.builder import (
     inspect_image,
     platform_of,
 )
-from funker.images.image_plan import (
-    LABEL_BASE,
-    LABEL_PLATFORM,
-    TAG_DIGITS,
-    Plan,
-    digest,
-    file_digests,
-)
-from funker.images.language_versions import DEFAULT_BASE
+from funker.images.languages.language_versions import DEFAULT_BASE
+from funker.images.plan import LABEL_BASE, LABEL_PLATFORM, TAG_DIGITS, Plan, digest, file_digests
 from funker.images.registry import PullError, pull
+from funker.progress_log import announce
 
 NAME = "funker-controller"
 #: The label with the hash.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from funker.rpc.errors import FunkerError
+from funker.protocol.errors import FunkerError
 
 
 class SourceError(FunkerError):

@@ -13,10 +13,10 @@ from docker.errors import DockerException
 from requests.exceptions import RequestException
 from urllib3.exceptions import HTTPError
 
-from funker.announcements import announce
 from funker.images.build_log import error_of
-from funker.images.image_plan import TAG_DIGITS, repository
-from funker.rpc.errors import FunkerError
+from funker.images.plan import TAG_DIGITS, repository
+from funker.progress_log import announce
+from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
     from docker import DockerClient

@@ -12,12 +12,15 @@ from pathlib import Path
 from typing import Any
 
 import funker
-from funker.images.image_plan import digest, file_digests
-from funker.rpc.errors import FunkerError
-from funker.rpc.messages import PROTOCOL
-from funker.rpc.status import ReplicaStatus
+from funker.images.plan import digest, file_digests
+from funker.protocol.errors import FunkerError
+from funker.protocol.messages import PROTOCOL
+from funker.protocol.status import ReplicaStatus
 
 VARIABLE = "FUNKER_VERSION"
+#: The subpackages of `funker` in a function's image. A change in any of them makes every deployed
+#: function `outdated`.
+SHARED_PACKAGES = ("client", "protocol", "rpc", "util")
 _DIGITS = 12
 #: Python, Node.js, and the page with the licences of its libraries.
 _SUFFIXES = frozenset({".LICENSE", ".css", ".html", ".js", ".mjs", ".py", ".svg"})
@@ -36,9 +39,9 @@ def runtime_paths() -> dict[str, Path]:
     """Return where this installation has each of the runtime's files."""
     package, replica = Path(funker.__file__).parent, directory()
     paths = {"funker/__init__.py": package / "__init__.py"}
-    for root, prefix in ((package / "rpc", "funker/rpc"), (replica, "funker_runtime")):
-        paths |= code(root, prefix)
-    return paths
+    for name in SHARED_PACKAGES:
+        paths |= code(package / name, f"funker/{name}")
+    return paths | code(replica, "funker_runtime")
 
 
 def directory() -> Path:

@@ -22,9 +22,9 @@ from typing import Any
 from docker import DockerClient, from_env
 from docker.errors import APIError, ImageNotFound
 
-from funker.images.image_plan import LABEL_BASE, TAG_DIGITS
-from funker.rpc import process_log
-from funker.spec.values import parse_duration
+from funker.images.plan import LABEL_BASE, TAG_DIGITS
+from funker.spec.parse.values import parse_duration
+from funker.util import process_log
 
 log = logging.getLogger(__name__)
 

@@ -14,11 +14,11 @@ import time
 from collections.abc import Mapping
 from typing import NamedTuple, Self
 
-from funker.jobs.call_history import CallHistory
-from funker.jobs.store import REMOVE_BATCH, Store
-from funker.jobs.store_thread import StoreThread
-from funker.rpc.errors import FunkerError
-from funker.spec.values import parse_duration, parse_size
+from funker.jobs.history.collector import CallHistory
+from funker.jobs.queue.store import REMOVE_BATCH, Store
+from funker.jobs.queue.store_thread import StoreThread
+from funker.protocol.errors import FunkerError
+from funker.spec.parse.values import parse_duration, parse_size
 
 log = logging.getLogger(__name__)
 

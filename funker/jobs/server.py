@@ -24,30 +24,32 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from funker.jobs import callback_requests, retention, step_requests  # noqa: F401 - adds requests
-from funker.jobs.async_functions import AsyncFunctions
-from funker.jobs.call_history import CallHistory
-from funker.jobs.call_history_store import CallHistoryStore
-from funker.jobs.callback_urls import SETTING, AllowedHosts, connected_networks
-from funker.jobs.function_states import FunctionStates
-from funker.jobs.jobs_function import Jobs
-from funker.jobs.minutes_store import MinutesStore
-from funker.jobs.paces import Paces
-from funker.jobs.page_function import Page
-from funker.jobs.runner import Runner
-from funker.jobs.stopped_work import StoppedWork, StoreErrors
-from funker.jobs.store import Store
-from funker.jobs.store_thread import STORE_S, StoreThread
-from funker.jobs.triggers import TriggeredJobs
+from funker.client.caller_settings import max_body
+from funker.client.jobs import in_json
+from funker.client.transport.event_loop import LoopTransport
+from funker.jobs import retention
+from funker.jobs.api import step_requests  # noqa: F401 - adds requests
+from funker.jobs.api.async_function import AsyncFunctions
+from funker.jobs.api.jobs_function import Jobs
+from funker.jobs.dashboard.baselines import Paces
+from funker.jobs.dashboard.dashboard_function import Page
+from funker.jobs.dashboard.overview import FunctionStates
+from funker.jobs.history.collector import CallHistory
+from funker.jobs.history.records import CallHistoryStore
+from funker.jobs.history.rollup_store import MinutesStore
+from funker.jobs.queue import callback_sender
+from funker.jobs.queue.callback_allowlist import SETTING, AllowedHosts, connected_networks
+from funker.jobs.queue.runner import Runner
+from funker.jobs.queue.store import Store
+from funker.jobs.queue.store_thread import STORE_S, StoreThread
+from funker.jobs.triggers.dispatcher import TriggeredJobs
 from funker.jobs.volume import FILE
-from funker.rpc import process_log
-from funker.rpc.caller_settings import max_body
-from funker.rpc.errors import FunkerError, QueueFull
-from funker.rpc.jobs import in_json
-from funker.rpc.key_files import ROUTER_FILE, ROUTER_NAME, ROUTER_PORT, router_keys
-from funker.rpc.key_permissions import ASYNC, CALLBACK, JOBS, PAGE, SIGN_IN
-from funker.rpc.loop_transport import LoopTransport
-from funker.rpc.platform_function import Handler, PlatformFunction
+from funker.jobs.watchdog import StoppedWork, StoreErrors
+from funker.protocol.errors import FunkerError, QueueFull
+from funker.protocol.key_files import ROUTER_FILE, ROUTER_NAME, ROUTER_PORT, router_keys
+from funker.protocol.key_permissions import ASYNC, CALLBACK, JOBS, PAGE, SIGN_IN
+from funker.service.builtin_function import Handler, PlatformFunction
+from funker.util import process_log
 
 log = logging.getLogger(__name__)
 
@@ -104,7 +106,7 @@ async def serve(environ: Mapping[str, str]) -> None:
     served: list[tuple[str, Handler, int, int]] = [
         (JOBS, jobs, SLOTS, in_json(limit)),
         (ASYNC, AsyncFunctions(jobs), SLOTS, limit),
-        (CALLBACK, callback_requests.CallbackSender(hosts), callback_requests.SLOTS, limit),
+        (CALLBACK, callback_sender.CallbackSender(hosts), callback_sender.SLOTS, limit),
         (PAGE, page, PAGE_SLOTS, limit),
         (SIGN_IN, page.sign_in, PAGE_SLOTS, limit),
     ]

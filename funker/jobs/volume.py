@@ -15,7 +15,7 @@ import sqlite3
 import sys
 from pathlib import Path
 
-from funker.jobs.database import Database
+from funker.jobs.db.database import Database
 
 #: The store in the jobs' container.
 FILE = Path("/var/lib/funker/jobs.db")

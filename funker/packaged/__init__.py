@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from funker.rpc.errors import FunkerError
+from funker.protocol.errors import FunkerError
 
 _HERE = Path(__file__).resolve().parent
 _TOP = _HERE.parent.parent

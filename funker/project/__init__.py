@@ -1,1 +1,1 @@
-"""Projects: reading `funker.yaml`, and deploying the functions in the file."""
+"""Reads `funker.yaml`."""

@@ -7,12 +7,12 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
-from funker.project.document import Document, Path_
+from funker.project.yaml_document import Document, Path_
 from funker.spec import Config, FunctionConfig, Secret
 from funker.spec.content import LIMITS, Kind
 
 if TYPE_CHECKING:
-    from funker.images.source import Source
+    from funker.images.source.reader import Source
 
 F = TypeVar("F", Secret, Config)
 

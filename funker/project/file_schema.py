@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from funker.function_settings import SETTINGS
-from funker.project.layers import OF_PAIRS
+from funker.project.merge import OF_PAIRS
 from funker.spec import FunctionConfig
+from funker.spec.settings_table import SETTINGS
 
 _TEXTS = {"type": "object", "additionalProperties": {"type": ["string", "number", "boolean"]}}
 #: Without a value, a variable has that of the command's environment.

@@ -6,10 +6,10 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from funker.project.layers import Fields
-from funker.rpc.key_permissions import ALL, JOBS, covers
-from funker.spec.settings_as_written import settled
-from funker.spec.values import parse_patterns
+from funker.project.merge import Fields
+from funker.protocol.key_permissions import ALL, JOBS, covers
+from funker.spec.export import settled
+from funker.spec.parse.values import parse_patterns
 
 #: Replicas of a function at most. Many previews share production's nodes.
 MOST = 5

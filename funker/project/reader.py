@@ -29,13 +29,12 @@ from typing import Annotated, Any, NamedTuple, TypeVar
 
 from pydantic import BeforeValidator, Field
 
-from funker.function_settings import SETTINGS, field_of
-from funker.images.source_address import is_git
+from funker.images.source.address import is_git
 from funker.project import preview_settings
 from funker.project.contents import Content, contents_of
-from funker.project.document import Document, FileError, Path_
-from funker.project.layers import Fields, merged, parse_item
-from funker.rpc.errors import FunkerError
+from funker.project.merge import Fields, merged, parse_item
+from funker.project.yaml_document import Document, FileError, Path_
+from funker.protocol.errors import FunkerError
 from funker.spec import (
     CallPolicy,
     FunctionConfig,
@@ -47,13 +46,14 @@ from funker.spec import (
     previews,
 )
 from funker.spec.attachments import Config, Mount, Network, Secret, Value, nearest
-from funker.spec.dotenv import parse_dotenv
-from funker.spec.http_address import Address
-from funker.spec.own_names import OwnNames, is_in
-from funker.spec.settings_as_written import settled
-from funker.spec.substitution import substituted
-from funker.spec.text_files import MAX_SETTINGS, read_text
-from funker.spec.values import MAX_LIFE_S, check_name, parse_duration
+from funker.spec.environments import OwnNames, is_in
+from funker.spec.export import settled
+from funker.spec.parse.dotenv import parse_dotenv
+from funker.spec.parse.interpolation import substituted
+from funker.spec.parse.text_files import MAX_SETTINGS, read_text
+from funker.spec.parse.values import MAX_LIFE_S, check_name, parse_duration
+from funker.spec.route import Address
+from funker.spec.settings_table import SETTINGS, field_of
 
 #: Part of a text that may be empty on purpose.
 _HAS_DEFAULT = re.compile(r"\$\{\w+:?[-+]")

@@ -8,9 +8,9 @@ import time
 from collections.abc import Sequence
 
 from funker.backends.base import Backend, DeployedFunction
-from funker.project import deployed_environment
-from funker.project.deployed_environment import expired
-from funker.rpc.errors import FunkerError
+from funker.deploy import deployed_environment
+from funker.deploy.deployed_environment import expired
+from funker.protocol.errors import FunkerError
 
 log = logging.getLogger(__name__)
 

@@ -26,7 +26,8 @@ from typing import Any, TypeVar
 from funker.backends import open_fleet
 from funker.backends.base import DeployedFunction, Fleet
 from funker.backends.errors import BackendError
-from funker.reconciler import canary_release, deploy_revert, fleet_function
+from funker.protocol.errors import FunkerError
+from funker.reconciler.api import fleet_function
 from funker.reconciler.commands import (
     Command,
     ReleaseCanary,
@@ -39,9 +40,9 @@ from funker.reconciler.commands import (
 )
 from funker.reconciler.expiry import Expiry
 from funker.reconciler.planner import Planner
+from funker.reconciler.rollout import canary_release, deploy_revert
 from funker.reconciler.router_link import Link, RouterSilent, open_link
-from funker.rpc import process_log
-from funker.rpc.errors import FunkerError
+from funker.util import process_log
 
 log = logging.getLogger(__name__)
 

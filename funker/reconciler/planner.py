@@ -15,22 +15,22 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from funker.backends.address_owners import with_owners
 from funker.backends.base import DeployedFunction
-from funker.reconciler.auto_rollback import AutoRollback
-from funker.reconciler.autoscaler import Autoscaler
-from funker.reconciler.canary_decision import Canaries
+from funker.backends.route_conflicts import with_owners
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_permissions import Key
+from funker.protocol.status import NO_START, Fact, FunctionStatus, RouterStatus, functions_from_json
+from funker.reconciler.autoscaling.autoscaler import Autoscaler
 from funker.reconciler.commands import Command, Revive, RollBack, TellOperator
-from funker.reconciler.deploy_watch import DeployWatch, rollback_note
-from funker.reconciler.former_keys import FormerKeys
-from funker.reconciler.regression import Regression
-from funker.rpc.errors import FunkerError
-from funker.rpc.key_permissions import Key
-from funker.rpc.status import NO_START, Fact, FunctionStatus, RouterStatus, functions_from_json
+from funker.reconciler.key_grace_period import FormerKeys
+from funker.reconciler.rollout.auto_rollback import AutoRollback
+from funker.reconciler.rollout.canary_decision import Canaries
+from funker.reconciler.rollout.deploy_watch import DeployWatch, rollback_note
+from funker.reconciler.rollout.regression import Regression
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.canary import share_of
-from funker.spec.own_names import environments, with_own_names
-from funker.spec.version_history import number_in
+from funker.spec.environments import environments, with_own_names
+from funker.spec.versions import number_in
 
 #: Seconds without a problem after which it counts as solved.
 STEADY = 10.0

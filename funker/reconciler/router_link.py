@@ -17,11 +17,11 @@ from typing import Any
 
 import zmq
 
-from funker.rpc.connection import Connection
-from funker.rpc.errors import FunkerError
-from funker.rpc.key_files import CONTROL_PORT, ROUTER_FILE, ROUTER_NAME, Keys, router_keys
-from funker.rpc.loop_transport import LoopWatcher
-from funker.rpc.messages import Demand, Error, Message, Reply, Snapshot
+from funker.client.transport.event_loop import LoopWatcher
+from funker.protocol.connection import Connection
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_files import CONTROL_PORT, ROUTER_FILE, ROUTER_NAME, Keys, router_keys
+from funker.protocol.messages import Demand, Error, Message, Reply, Snapshot
 
 #: Seconds for an answer. The router answers within a millisecond, but the lookup of its name and
 #: the handshake take time.

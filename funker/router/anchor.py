@@ -15,14 +15,14 @@ from pathlib import Path
 
 import zmq
 
+from funker.protocol.errors import FunkerError, ProtocolError
+from funker.protocol.key_files import RouterKeys, client_keys
+from funker.protocol.messages import Query, Reply, decode, encode
 from funker.router.auth import PUBLIC_DOMAIN, Authenticator
-from funker.router.handout_ring import written
-from funker.router.remote_handouts import CLOCK, HANDOUTS
+from funker.router.failover.dispatch_log_file import written
+from funker.router.failover.dispatch_log_remote import CLOCK, HANDOUTS
 from funker.router.sockets import Listener
-from funker.rpc import process_log
-from funker.rpc.errors import FunkerError, ProtocolError
-from funker.rpc.key_files import RouterKeys, client_keys
-from funker.rpc.messages import Query, Reply, decode, encode
+from funker.util import process_log
 
 log = logging.getLogger("funker.router.anchor")  # not `__name__`, which is `__main__`
 
@@ -61,7 +61,7 @@ def main() -> None:
     """Run `python -m funker.router.anchor`.
 
     FUNKER_LISTEN is the endpoint for routers, FUNKER_HANDOUTS the directory with the notes. The
-    keys are a caller's: see `funker.rpc.key_files`.
+    keys are a caller's: see `funker.protocol.key_files`.
     """
     process_log.start("funker-anchor")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 import zmq
 from zmq.utils import z85
 
-from funker.router.core.access import fingerprint
+from funker.router.core.functions.access import fingerprint
 
 #: The ZAP domains of the router's two sockets.
 PUBLIC_DOMAIN, CONTROL_DOMAIN = b"funker", b"funker-control"

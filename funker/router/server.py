@@ -26,19 +26,25 @@ from pathlib import Path
 
 import zmq
 
-from funker.router import last_catalogue
+from funker.protocol.errors import FunkerError, PayloadTooLarge, ProtocolError, Unauthorized
+from funker.protocol.key_files import RouterKeys
+from funker.protocol.key_permissions import ALL, CONTROL, JOBS, RESERVED, Key
+from funker.protocol.messages import (
+    Call,
+    Demand,
+    Error,
+    Message,
+    Query,
+    Ready,
+    Reply,
+    Snapshot,
+    decode,
+    encode,
+)
+from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.router.auth import CONTROL_DOMAIN, PUBLIC_DOMAIN, Authenticator
-from funker.router.core import takeover_decision
-from funker.router.core.access import FINGERPRINT, Access, fingerprint
-from funker.router.core.call_log import CallLog
-from funker.router.core.catalogue import Catalogue, Reports
-from funker.router.core.handouts import Unrecorded
-from funker.router.core.handover import SETTLE_S
-from funker.router.core.liveness import LATE_S
-from funker.router.core.open_calls import Phase
-from funker.router.core.reported_facts import ReportedFacts
-from funker.router.core.router import Router
-from funker.router.core.router_events import (
+from funker.router.core import takeover
+from funker.router.core.events import (
     Action,
     CountCalls,
     Event,
@@ -51,27 +57,21 @@ from funker.router.core.router_events import (
     Unreachable,
     read_event,
 )
-from funker.router.handout_ring import HandoutRing
-from funker.router.remote_handouts import RemoteHandouts
+from funker.router.core.functions.access import FINGERPRINT, Access, fingerprint
+from funker.router.core.functions.catalogue import Catalogue, Reports
+from funker.router.core.router import Router
+from funker.router.core.state.dispatch_log import Unrecorded
+from funker.router.core.state.liveness import LATE_S
+from funker.router.core.state.open_calls import Phase
+from funker.router.core.stats.call_log import CallLog
+from funker.router.core.stats.health_reports import ReportedFacts
+from funker.router.core.stats.outbox import SETTLE_S
+from funker.router.failover import catalogue_cache
+from funker.router.failover.dispatch_log_file import HandoutRing
+from funker.router.failover.dispatch_log_remote import RemoteHandouts
 from funker.router.settings import RouterSettings, settings
 from funker.router.sockets import Listener
-from funker.rpc import freed_memory, process_log
-from funker.rpc.errors import FunkerError, PayloadTooLarge, ProtocolError, Unauthorized
-from funker.rpc.key_files import RouterKeys
-from funker.rpc.key_permissions import ALL, CONTROL, JOBS, RESERVED, Key
-from funker.rpc.messages import (
-    Call,
-    Demand,
-    Error,
-    Message,
-    Query,
-    Ready,
-    Reply,
-    Snapshot,
-    decode,
-    encode,
-)
-from funker.rpc.status import FunctionStatus, RouterStatus
+from funker.util import malloc_trim, process_log
 
 log = logging.getLogger(__name__)
 
@@ -148,7 +148,7 @@ class RouterServer:
         self._log = CallLog(first=self._core.stamp)
         self._settle_at = self._started_at
         self._directory = Path(settings.handouts) if settings.handouts else None
-        if self._directory and (body := last_catalogue.kept(self._directory)) is not None:
+        if self._directory and (body := catalogue_cache.kept(self._directory)) is not None:
             with contextlib.suppress(ProtocolError):  # from another release
                 self._on_catalogue(self._reports.recall(body), self._started_at)
 
@@ -351,13 +351,11 @@ class RouterServer:
                 self._on_catalogue(self._reports.learn(body or b"", now), now)
                 self._keep_catalogue(body or b"")
                 return _json_reply(number, self._status(for_reconciler=True).to_json())
-            case Query(number=number, what=takeover_decision.STANDING) if listener is self._control:
+            case Query(number=number, what=takeover.STANDING) if listener is self._control:
                 epoch, told_s = self.standing()
                 return _json_reply(number, {"epoch": epoch, "told_s": told_s})
-            case Query(number=number, what=takeover_decision.CATALOGUE) if (
-                listener is self._control
-            ):
-                kept = last_catalogue.kept(self._directory) if self._directory else None
+            case Query(number=number, what=takeover.CATALOGUE) if listener is self._control:
+                kept = catalogue_cache.kept(self._directory) if self._directory else None
                 return Reply(number=number, body=kept or b"")
             case Query(number=number):
                 return _json_reply(number, self._answer(peer, message))
@@ -373,7 +371,7 @@ class RouterServer:
         if self._directory is None:
             return
         try:
-            last_catalogue.keep(self._directory, catalogue)
+            catalogue_cache.keep(self._directory, catalogue)
         except OSError as error:  # then the next router waits for the reconciler
             log.error("%s: can't keep the catalogue there: %s", self._directory, error)
 
@@ -511,7 +509,7 @@ def main() -> None:
     try:
         chosen = settings(os.environ)
         if chosen.routers > 1:
-            from funker.router import standby  # a lone router starts faster without
+            from funker.router.failover import standby  # a lone router starts faster without
 
             others = standby.OtherRouters(chosen.keys, standby.all_routers)
             if not standby.stand_by(others, chosen.handouts, told.is_set):
@@ -527,7 +525,7 @@ def main() -> None:
         standby.watch_for_rivals(others, server.standing, server.stop)
     gc.freeze()
     gc.set_threshold(GARBAGE)
-    freed_memory.give_back()
+    malloc_trim.give_back()
     where = f"{chosen.listen}, the reconciler on {chosen.control}"
     log.info("serving %s, epoch %s", where, server.epoch)
     server.run()

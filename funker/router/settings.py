@@ -21,10 +21,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from funker.router.core.queue import Limits
-from funker.rpc.caller_settings import is_host_and_port
-from funker.rpc.errors import FunkerError
-from funker.rpc.key_files import CONTROL_PORT, ROUTER_FILE, ROUTER_PORT, RouterKeys, router_keys
+from funker.client.caller_settings import is_host_and_port
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_files import (
+    CONTROL_PORT,
+    ROUTER_FILE,
+    ROUTER_PORT,
+    RouterKeys,
+    router_keys,
+)
+from funker.router.core.state.queue import Limits
 
 
 class RouterSettings(NamedTuple):

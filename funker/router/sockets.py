@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 import zmq
 
-from funker.router.core.access import FINGERPRINT, NO_KEY
-from funker.rpc.connection import guard, receive, send
-from funker.rpc.key_files import RouterKeys
+from funker.protocol.connection import guard, receive, send
+from funker.protocol.key_files import RouterKeys
+from funker.router.core.functions.access import FINGERPRINT, NO_KEY
 
 #: Connections that wait to be accepted: after a restart a thousand replicas may dial at once.
 BACKLOG = 4096

@@ -1,1 +1,1 @@
-"""What callers and replicas share: the wire protocol and the client. Needs only pyzmq."""
+"""Holds `relay`, whose module path is fixed: the CLI starts it in images of any release."""

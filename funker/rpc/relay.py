@@ -27,12 +27,19 @@ from typing import Any
 
 import zmq
 
-from funker.rpc.answer_reader import AnswerReader
-from funker.rpc.caller_settings import max_body
-from funker.rpc.direct import Direct
-from funker.rpc.errors import CallError, Cancelled, FunkerError, ProtocolError, RouterUnavailable
-from funker.rpc.fallback import RoutedOrDirect, open_transport
-from funker.rpc.messages import (
+from funker.client.caller_settings import max_body
+from funker.client.transport.direct import Direct
+from funker.client.transport.fallback import RoutedOrDirect, open_transport
+from funker.client.transport.stream_reader import AnswerReader
+from funker.protocol.errors import (
+    CallError,
+    Cancelled,
+    FunkerError,
+    ProtocolError,
+    RouterUnavailable,
+)
+from funker.protocol.flow_control import WINDOW
+from funker.protocol.messages import (
     Call,
     Cancel,
     Error,
@@ -47,7 +54,6 @@ from funker.rpc.messages import (
     decode,
     encode,
 )
-from funker.rpc.part_flow import WINDOW
 
 #: The most frames of a message. Messages of the protocol have 3.
 MAX_FRAMES = 8

@@ -3,11 +3,11 @@
 from funker.spec.attachments import Config, Mount, Network, Secret
 from funker.spec.call_policy import CallPolicy
 from funker.spec.function import FunctionConfig, FunctionSpec
-from funker.spec.replica_variables import parse_env, parse_env_file
+from funker.spec.parse.values import SpecError, check_name, parse_duration, parse_pair, parse_size
+from funker.spec.replica_env import parse_env, parse_env_file
 from funker.spec.resource_limits import parse_ulimits
 from funker.spec.scale_policy import ScalePolicy
-from funker.spec.trigger_settings import Triggers
-from funker.spec.values import SpecError, check_name, parse_duration, parse_pair, parse_size
+from funker.spec.triggers import Triggers
 
 __all__ = [
     "CallPolicy",

@@ -22,7 +22,7 @@ from pydantic import (
     model_validator,
 )
 
-from funker.spec.values import SpecError, parse_size
+from funker.spec.parse.values import SpecError, parse_size
 
 _TRUE = {"", "1", "true", "yes"}
 _FALSE = {"0", "false", "no"}

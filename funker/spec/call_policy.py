@@ -8,7 +8,7 @@ from typing import Annotated
 from pydantic import BeforeValidator, Field
 
 from funker.spec.attachments import Value
-from funker.spec.values import parse_positive_duration
+from funker.spec.parse.values import parse_positive_duration
 
 
 class CallPolicy(Value):

@@ -13,11 +13,11 @@ from collections.abc import Mapping
 from dataclasses import asdict
 from typing import NamedTuple
 
-from funker.function_names import canary_of
+from funker.names.lookup import canary_of
 from funker.spec.function import FunctionSpec
-from funker.spec.trigger_settings import Triggers
-from funker.spec.values import MAX_NAME, SpecError
-from funker.spec.version_history import NOTHING_SAID, About
+from funker.spec.parse.values import MAX_NAME, SpecError
+from funker.spec.triggers import Triggers
+from funker.spec.versions import NOTHING_SAID, About
 
 #: A canary is released after so many calls, and withdrawn if it hasn't had them in so many seconds.
 CALLS, PATIENCE_S = 50, 600.0

@@ -19,19 +19,12 @@ from pydantic import (
     model_validator,
 )
 
-from funker.function_settings import Isolation, Tool
-from funker.rpc.call_ledger import HOLD_S
-from funker.rpc.defaults import MAX_SLOTS, TIMEOUT_S
-from funker.rpc.key_permissions import ALL
+from funker.protocol.call_ledger import HOLD_S
+from funker.protocol.defaults import MAX_SLOTS, TIMEOUT_S
+from funker.protocol.key_permissions import ALL
 from funker.spec.attachments import Config, Mount, Network, Secret, Value
 from funker.spec.call_policy import CallPolicy
-from funker.spec.http_address import Address, parse_origins
-from funker.spec.replica_variables import PORT_VARIABLE, check_variables
-from funker.spec.resource_limits import Ulimit, parse_generic_resources, parse_ulimits
-from funker.spec.scale_policy import ScalePolicy
-from funker.spec.schedule import Schedule
-from funker.spec.trigger_settings import Triggers
-from funker.spec.values import (
+from funker.spec.parse.values import (
     MAX_WAIT_S,
     SpecError,
     check_constraint,
@@ -41,6 +34,13 @@ from funker.spec.values import (
     parse_patterns,
     parse_size,
 )
+from funker.spec.replica_env import PORT_VARIABLE, check_variables
+from funker.spec.resource_limits import Ulimit, parse_generic_resources, parse_ulimits
+from funker.spec.route import Address, parse_origins
+from funker.spec.scale_policy import ScalePolicy
+from funker.spec.schedule import Schedule
+from funker.spec.settings_table import Isolation, Tool
+from funker.spec.triggers import Triggers
 
 #: Seconds that a replica may need to stop after its time-out: outcomes wait for the caller to
 #: acknowledge them, and the rest takes 5 s.

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from funker.spec.http_address import Address
+    from funker.spec.route import Address
 
 _THIS_MACHINE = ("127.0.0.1:", "localhost:", "[::1]:")
 

@@ -1,6 +1,6 @@
 """A function's policies as labels of its service, and back. Pure.
 
-Changing a label restarts nothing. Stack files use the same labels. `funker.function_settings` has
+Changing a label restarts nothing. Stack files use the same labels. `funker.spec.settings_table` has
 the label of each setting; the others are:
 
     funker.scale.pinned     `true`: `funker scale` has set the number of replicas, and the
@@ -20,15 +20,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from funker.function_settings import SETTINGS
-from funker.rpc.key_permissions import ALL
+from funker.protocol.key_permissions import ALL
 from funker.spec.attachments import Value
 from funker.spec.call_policy import CallPolicy
 from funker.spec.function import WATCH_S, FunctionSettings, parse_watch
-from funker.spec.http_address import parse_origins
+from funker.spec.parse.values import SpecError, is_port
+from funker.spec.route import parse_origins
 from funker.spec.scale_policy import ScalePolicy
-from funker.spec.trigger_settings import Triggers
-from funker.spec.values import SpecError, is_port
+from funker.spec.settings_table import SETTINGS
+from funker.spec.triggers import Triggers
 
 #: The version of the labels' meaning, and the label for another one.
 FORMAT, FORMAT_LABEL = "1", "funker.format"

@@ -13,7 +13,7 @@ import unicodedata
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from funker.spec.http_address import Address
+from funker.spec.route import Address
 
 #: The environment that needs no entry in funker.yaml.
 PREVIEW = "preview"

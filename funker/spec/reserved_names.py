@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from funker.rpc.key_files import ROUTER_NAME
-from funker.rpc.key_permissions import CONTROL, GATEWAY
-from funker.spec.values import SpecError
+from funker.protocol.key_files import ROUTER_NAME
+from funker.protocol.key_permissions import CONTROL, GATEWAY
+from funker.spec.parse.values import SpecError
 
 #: A function's name is also the name of its key and its DNS name. With one of these it would get
 #: the controller's rights, or traffic meant for the controller.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Literal, get_args
 
-from funker.spec.values import SpecError, parse_duration, parse_pair, parse_size
+from funker.spec.parse.values import SpecError, parse_duration, parse_pair, parse_size
 
 #: Docker's names: bytes of address space, seconds of CPU time, bytes of a written file, open files,
 #: processes.

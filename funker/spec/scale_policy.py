@@ -12,7 +12,7 @@ from typing import Annotated
 from pydantic import BeforeValidator, Field, model_validator
 
 from funker.spec.attachments import Value
-from funker.spec.values import SpecError, parse_positive_duration
+from funker.spec.parse.values import SpecError, parse_positive_duration
 
 #: Replicas that start at a time, for each core. Starts are bound by the CPU: they are quickest at
 #: about this number, and more replicas would only wait for each other.

@@ -17,7 +17,7 @@ from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
-from funker.spec.values import SpecError, parse_duration
+from funker.spec.parse.values import SpecError, parse_duration
 
 _NAMED = {
     "@yearly": "0 0 1 1 *",

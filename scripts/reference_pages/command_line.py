@@ -11,12 +11,12 @@ from typing import Any, NamedTuple, Self
 
 import typer
 
-from funker.function_settings import SETTINGS, Setting
 from funker.spec import FunctionConfig, SpecError
 from funker.spec.call_policy import CallPolicy
 from funker.spec.scale_policy import ScalePolicy
-from funker.spec.trigger_settings import Triggers
-from funker_runtime.replica_settings import Settings
+from funker.spec.settings_table import SETTINGS, Setting
+from funker.spec.triggers import Triggers
+from funker_runtime.settings import Settings
 from reference_pages import markdown, sources
 
 #: Policies. Each field has an option.

@@ -7,7 +7,7 @@ import inspect
 import re
 from types import ModuleType
 
-from funker.function_settings import SETTINGS
+from funker.spec.settings_table import SETTINGS
 from reference_pages import command_line, markdown, sources
 from reference_pages.comments import comments
 from reference_pages.rows import rows

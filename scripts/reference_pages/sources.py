@@ -7,24 +7,28 @@ from __future__ import annotations
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.cli import exit_codes, grouped_help, main
-from funker.function_settings import SETTINGS
-from funker.rpc import errors as call_errors
-from funker.rpc.router_session import ROUTER_WAIT_S
+from funker.client.transport.router_session import ROUTER_WAIT_S
+from funker.protocol import errors as call_errors
 from funker.spec import labels
+from funker.spec.settings_table import SETTINGS
 
 __all__ = ["call_errors", "exit_codes", "labels", "main"]
 
 #: By reader, the modules whose docstrings have variables as `NAME  meaning (default)`.
 VARIABLES: dict[str, tuple[str, ...]] = {
-    "Programs that call functions": ("funker.rpc.caller_settings",),
-    "Replicas": ("funker_runtime.replica_settings",),
+    "Programs that call functions": ("funker.client.caller_settings",),
+    "Replicas": ("funker_runtime.settings",),
     "Programs that are run for a call": ("funker_runtime.handlers.program_handler",),
     "Router": ("funker.router.settings",),
-    "Gateway": ("funker.gateway.server", "funker.gateway.openfaas_api", "funker.gateway.metrics"),
+    "Gateway": (
+        "funker.gateway.server",
+        "funker.gateway.api.openfaas",
+        "funker.gateway.api.metrics",
+    ),
     "Jobs": ("funker.jobs.server", "funker.jobs.retention"),
-    "Reconciler": ("funker.reconciler.fleet_function", "funker.reconciler.router_link"),
+    "Reconciler": ("funker.reconciler.api.fleet_function", "funker.reconciler.router_link"),
     "Local controller": ("funker.backends.local.paths",),
-    "All processes of the controller": ("funker.rpc.process_log",),
+    "All processes of the controller": ("funker.util.process_log",),
 }
 #: Defaults that callers pass to a module.
 DEFAULTS: dict[str, object] = {"FUNKER_ROUTER_WAIT": ROUTER_WAIT_S}

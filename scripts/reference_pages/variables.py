@@ -8,7 +8,7 @@ from importlib import import_module
 
 from funker import packaged
 from funker.spec import SpecError
-from funker.spec.values import parse_duration
+from funker.spec.parse.values import parse_duration
 from reference_pages import command_line, markdown, sources
 from reference_pages.defaults import defaults, read_by
 from reference_pages.rows import Row, rows

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from funker.rpc.key_files import make_keys, parse
+from funker.protocol.key_files import make_keys, parse
 from tests.conformance.peers import Dial, Peers, Routed, Start
 from tests.conformance.replica import Replica
 from tests.conformance.runtimes import RUNTIMES, Runtime

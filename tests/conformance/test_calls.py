@@ -7,7 +7,7 @@ import secrets
 
 import pytest
 
-from funker.rpc.messages import (
+from funker.protocol.messages import (
     BYTES,
     JSON,
     TEXT,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from funker.rpc.messages import Ack, Bye, Result
+from funker.protocol.messages import Ack, Bye, Result
 from tests.conformance.peers import Dial
 from tests.conformance.replica import Replica
 

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from funker.rpc.messages import Accept, Ack, Cancel, Error, Result
+from funker.protocol.messages import Accept, Ack, Cancel, Error, Result
 from tests.conformance.peers import Dial, Start
 from tests.conformance.replica import Replica
 from tests.conformance.runtimes import Runtime

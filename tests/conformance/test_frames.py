@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import zmq
 
-from funker.rpc.messages import Error, Pong, Result
+from funker.protocol.messages import Error, Pong, Result
 from tests.conformance.peers import Dial
 from tests.conformance.replica import Replica
 from tests.conformance.wire import PATIENCE, Caller

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from funker.rpc.messages import Accept, Ack, Busy, Bye, Result
+from funker.protocol.messages import Accept, Ack, Busy, Bye, Result
 from tests.conformance.peers import Dial, Start
 from tests.conformance.replica import Replica
 from tests.conformance.wire import PATIENCE, Caller, made

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from funker.rpc.messages import Accept, Ack, Busy, Result
+from funker.protocol.messages import Accept, Ack, Busy, Result
 from tests.conformance.peers import Dial, Routed, Start
 from tests.conformance.replica import Replica
 from tests.conformance.wire import Caller, body_of, made

@@ -11,8 +11,19 @@ import zmq
 from zmq.auth import CURVE_ALLOW_ANY
 from zmq.auth.thread import ThreadAuthenticator
 
-from funker.rpc.key_files import make_keys, parse
-from funker.rpc.messages import Accept, Ack, Busy, Bye, Cancel, Error, Failed, Output, Ready, Result
+from funker.protocol.key_files import make_keys, parse
+from funker.protocol.messages import (
+    Accept,
+    Ack,
+    Busy,
+    Bye,
+    Cancel,
+    Error,
+    Failed,
+    Output,
+    Ready,
+    Result,
+)
 from tests.conformance.peers import Dial, Peers, Routed, Start
 from tests.conformance.runtimes import Runtime
 from tests.conformance.wire import PATIENCE

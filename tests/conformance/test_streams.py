@@ -6,9 +6,9 @@ import json
 
 import pytest
 
-from funker.rpc.framed_parts import PartReader
-from funker.rpc.messages import BYTES, Cancel, Error, Message, More, Part, Result
-from funker.rpc.part_flow import WINDOW
+from funker.protocol.flow_control import WINDOW
+from funker.protocol.framing import PartReader
+from funker.protocol.messages import BYTES, Cancel, Error, Message, More, Part, Result
 from tests.conformance.peers import Dial, Start
 from tests.conformance.replica import Replica
 from tests.conformance.runtimes import Runtime

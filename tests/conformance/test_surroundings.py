@@ -6,7 +6,7 @@ import json
 import time
 from typing import Any
 
-from funker.rpc.messages import Result
+from funker.protocol.messages import Result
 from tests.conformance.peers import Dial, Start
 from tests.conformance.replica import Replica
 from tests.conformance.wire import PATIENCE, Caller

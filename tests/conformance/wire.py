@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 import zmq
 
-from funker.rpc.connection import guard
-from funker.rpc.messages import (
+from funker.protocol.connection import guard
+from funker.protocol.messages import (
     JSON,
     Ack,
     Call,

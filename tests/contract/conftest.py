@@ -25,10 +25,10 @@ from funker.backends.base import Backend, Controller, Deployment, Transport
 from funker.backends.errors import BackendError
 from funker.backends.local.backend import Local
 from funker.backends.local.process import remove_tree
-from funker.images.source import read_source
-from funker.rpc import errors
-from funker.rpc.call_encoding import decode_value, encode_value, invoke
-from funker.rpc.status import FunctionStatus, RouterStatus
+from funker.client.call_encoding import decode_value, encode_value, invoke
+from funker.images.source.reader import read_source
+from funker.protocol import errors
+from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionSpec
 from tests.swarm import kept_controller
 
@@ -162,7 +162,7 @@ def _local() -> Iterator[Backend]:
 @contextlib.contextmanager
 def _swarm() -> Iterator[Backend]:
     from funker.backends.swarm.backend import Swarm
-    from funker.backends.swarm.engine import connect
+    from funker.backends.swarm.engine.client import connect
 
     reason = os.environ.get("FUNKER_NO_ENGINE", "")
     with contextlib.closing(connect()) as engine:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import AddressTaken
-from funker.project.deployer import Deployer
+from funker.deploy.deployer import Deployer
 from tests.waiting import until
 
 

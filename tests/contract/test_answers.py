@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from funker.rpc import errors
-from funker.rpc.messages import JSON, MAX_BODY
+from funker.protocol import errors
+from funker.protocol.messages import JSON, MAX_BODY
 
 pytestmark = pytest.mark.release  # tests/conformance covers the runtime in every run
 

@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import Overtaken
-from funker.function_names import canary_of
-from funker.reconciler.canary_release import carry_out
+from funker.names.lookup import canary_of
+from funker.protocol.errors import FunctionError
 from funker.reconciler.commands import ReleaseCanary
-from funker.rpc.errors import FunctionError
+from funker.reconciler.rollout.canary_release import carry_out
 from funker.spec.canary import as_canary
-from funker.spec.version_history import About
+from funker.spec.versions import About
 from tests.effort import pause
 from tests.waiting import until
 

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import DeployFailed, NoPolicy
-from funker.rpc import errors
-from funker.rpc.status import CallRecord
+from funker.protocol import errors
+from funker.protocol.status import CallRecord
 from funker.spec import CallPolicy, ScalePolicy
 from tests.effort import pause
 from tests.waiting import until

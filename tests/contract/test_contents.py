@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import BackendError, MissingResource, NameTaken
-from funker.spec.version_history import About, rollback_target
+from funker.spec.versions import About, rollback_target
 
 
 def test_a_secret_is_created_read_and_removed(platform: Any) -> None:

@@ -12,13 +12,13 @@ from typing import Any
 
 import pytest
 
-from funker.cli import function_status
-from funker.deploy import open_source, prepared
-from funker.rpc.errors import CallError, FunctionCrashed, FunctionTimeout
-from funker.rpc.status import FunctionStatus, RouterStatus
+from funker.cli.views import function_status
+from funker.deploy.pipeline import open_source, prepared
+from funker.protocol.errors import CallError, FunctionCrashed, FunctionTimeout
+from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionConfig
-from funker.spec.settings_as_written import settled
-from funker.spec.version_history import NoVersion, rollback_target
+from funker.spec.export import settled
+from funker.spec.versions import NoVersion, rollback_target
 from tests.waiting import until
 
 #: With CRASH, each process exits after LIFETIME_S. CRASH=replica kills the whole replica.

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from funker.rpc import errors
-from funker.rpc.messages import BYTES, JSON, MAX_BODY, Call, Error
+from funker.protocol import errors
+from funker.protocol.messages import BYTES, JSON, MAX_BODY, Call, Error
 from tests.waiting import PATIENCE, result_of
 
 pytestmark = pytest.mark.release  # tests/conformance covers the runtime in every run

@@ -21,11 +21,11 @@ from pathlib import Path
 
 import pytest
 
-from funker.announcements import shown_by
 from funker.backends.local import agent_api
 from funker.backends.local.state import StateDirectory
-from funker.rpc.errors import CallError
-from funker.spec.version_history import About
+from funker.progress_log import shown_by
+from funker.protocol.errors import CallError
+from funker.spec.versions import About
 from tests.command_line import Finished, Funker
 from tests.contract.conftest import Platform
 from tests.swarm.forwarder import forwarding

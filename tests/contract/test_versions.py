@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from funker.announcements import shown_by
 from funker.backends.base import Seen
 from funker.backends.errors import DeployFailed, Overtaken, Removed
-from funker.rpc.errors import FunctionNotFound
-from funker.spec.version_history import About, is_same, rollback_target
+from funker.progress_log import shown_by
+from funker.protocol.errors import FunctionNotFound
+from funker.spec.versions import About, is_same, rollback_target
 from tests.contract.test_changes import load, until_more
 from tests.waiting import until
 

@@ -13,7 +13,7 @@ import docker
 import pytest
 
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.engine import connect
+from funker.backends.swarm.engine.client import connect
 from tests.command_line import Funker
 from tests.docs.pages import PAGES, Section, Step, Type, Write, sections
 from tests.docs.reader import Reader, ports

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
-from funker.rpc.errors import FunkerError
+from funker.protocol.errors import FunkerError
 from tests.faults import processes, schedule
 from tests.faults.checker import Verdict, check
 from tests.faults.ground import JOBS, PATIENCE, RECONCILER, ROUTER, Ground

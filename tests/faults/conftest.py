@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from funker.backends.errors import BackendError
-from funker.backends.swarm.engine import connect
+from funker.backends.swarm.engine.client import connect
 from tests.effort import by_tier
 from tests.faults.ground import Ground
 from tests.faults.local_ground import LocalGround

@@ -20,8 +20,8 @@ from typing import Any
 
 from funker.backends.base import Backend, Prepared
 from funker.backends.local.process import remove_tree
-from funker.images.source import read_source
-from funker.rpc.status import FunctionStatus, RouterStatus
+from funker.images.source.reader import read_source
+from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionSpec
 from tests.faults import ledger, processes
 from tests.faults.processes import Process

@@ -24,8 +24,8 @@ from pathlib import Path
 from typing import Any
 
 import funker
-from funker.rpc.jobs import FINAL, answered, ask_jobs
-from funker.rpc.publishing import described
+from funker.client.events import described
+from funker.client.jobs import FINAL, answered, ask_jobs
 
 #: Letters in a call's text, without the key.
 LENGTHS = (10, 100, 2000)

@@ -21,8 +21,8 @@ from docker.models.containers import Container
 
 from funker.backends.base import Prepared
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.engine import Engine
-from funker.images.source import read_source
+from funker.backends.swarm.engine.client import Engine
+from funker.images.source.reader import read_source
 from tests.faults import processes
 from tests.faults.ground import PATIENCE, PROGRAM, Ground, as_word
 from tests.faults.processes import Process

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from funker.rpc.call_encoding import decode_value, encode_value, invoke
+from funker.client.call_encoding import decode_value, encode_value, invoke
 from funker.spec import Triggers
 from tests.effort import by_tier
 from tests.faults import ledger, plans

@@ -29,10 +29,10 @@ import pytest
 import zmq
 
 import funker
-from funker.rpc import shared_transports
-from funker.rpc.direct import Direct
-from funker.rpc.fallback import RoutedOrDirect
-from funker.rpc.messages import Call, Message, Ping, Pong, decode, encode
+from funker.client.transport import pool
+from funker.client.transport.direct import Direct
+from funker.client.transport.fallback import RoutedOrDirect
+from funker.protocol.messages import Call, Message, Ping, Pong, decode, encode
 from tests import processes, warm_python
 from tests.ports import free_port
 
@@ -401,8 +401,8 @@ def _no_router(monkeypatch: pytest.MonkeyPatch) -> None:
 def _close_clients() -> Iterator[None]:
     """Close the client's transports after each test. Normally they last as long as the process."""
     yield
-    made = list(shared_transports._made.values())
-    shared_transports._made.clear()
+    made = list(pool._made.values())
+    pool._made.clear()
     for threads in (one for one in made if isinstance(one, ThreadPoolExecutor)):
         threads.shutdown()
     for transport in (one for one in made if isinstance(one, Direct | RoutedOrDirect)):

@@ -32,7 +32,7 @@ def script(*words: str, cwd: Path = ROOT) -> subprocess.CompletedProcess[str]:
 
 
 def test_behind_an_option_the_name_of_a_suite_is_that_options_value():
-    done = script("tests/unit/router/core/test_queue.py", "-m", "swarm")
+    done = script("tests/unit/router/core/state/test_queue.py", "-m", "swarm")
     assert "0 selected" in done.stdout, done.stdout + done.stderr
     assert done.returncode == 5  # pytest's exit code if no test is selected
 

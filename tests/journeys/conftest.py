@@ -92,7 +92,7 @@ def _local() -> Iterator[LocalHome]:
 @contextlib.contextmanager
 def _swarm() -> Iterator[Home]:
     from funker.backends.swarm.backend import Swarm
-    from funker.backends.swarm.engine import connect
+    from funker.backends.swarm.engine.client import connect
 
     if reason := os.environ.get("FUNKER_NO_ENGINE", ""):
         pytest.skip(reason)

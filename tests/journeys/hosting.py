@@ -15,8 +15,8 @@ import docker
 import pytest
 
 from funker.backends.local.backend import Local
-from funker.images.language_versions import DEFAULT_BASE
-from funker.rpc.status import FunctionStatus, RouterStatus
+from funker.images.languages.language_versions import DEFAULT_BASE
+from funker.protocol.status import FunctionStatus, RouterStatus
 from tests.journeys.conftest import Home, LocalHome
 from tests.journeys.website import Website
 from tests.ports import free_port

@@ -8,9 +8,9 @@ import urllib.request
 
 import pytest
 
+from funker.images.files.selection import select_files
+from funker.images.languages.build_step import Tree
 from funker.images.languages.python_packages import packages
-from funker.images.languages.step import Tree
-from funker.images.source_files import select_files
 from tests.journeys.conftest import LocalHome
 
 JSON = "application/json"

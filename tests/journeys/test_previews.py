@@ -18,12 +18,12 @@ import docker
 import pytest
 from ruamel.yaml import YAML
 
-from funker.project.deploy_by_key import KeyDeployer
+from funker.deploy.remote import KeyDeployer
 from funker.project.reader import Wanted
-from funker.rpc.errors import FunkerError
-from funker.rpc.key_permissions import PREVIEW
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_permissions import PREVIEW
 from funker.spec import FunctionConfig
-from funker.spec.own_names import OwnNames
+from funker.spec.environments import OwnNames
 from tests.journeys.conftest import Home
 from tests.ports import free_port
 from tests.waiting import until

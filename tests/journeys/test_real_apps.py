@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from funker.gateway.request_reader import REQUEST_S
+from funker.gateway.http.parser import REQUEST_S
 from tests.integration.local.conftest import MachineOfItsOwn
 from tests.integration.local.test_https import Https
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.integration.page.conftest import axe  # noqa: F401
+from tests.integration.dashboard.conftest import axe  # noqa: F401
 from tests.journeys.conftest import LocalHome
 
 APP = """

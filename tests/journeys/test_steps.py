@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from funker.jobs.store import Store
-from funker.rpc.call_encoding import answer, encode_value, invoke
-from funker.rpc.jobs import answered
+from funker.client.call_encoding import answer, encode_value, invoke
+from funker.client.jobs import answered
+from funker.jobs.queue.store import Store
 from tests.integration.local.conftest import PATIENCE
 from tests.journeys.conftest import Home, LocalHome
 from tests.waiting import until

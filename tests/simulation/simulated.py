@@ -8,11 +8,11 @@ import random
 from collections import Counter
 from collections.abc import Callable
 
-from funker.rpc.call_ledger import Identity
-from funker.rpc.messages import Call, Message
-from funker_runtime import replica_events as served
+from funker.protocol.call_ledger import Identity
+from funker.protocol.messages import Call, Message
+from funker_runtime import events as served
 from funker_runtime.replica import Replica
-from funker_runtime.replica_settings import Settings
+from funker_runtime.settings import Settings
 
 
 class Time:

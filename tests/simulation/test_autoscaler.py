@@ -16,8 +16,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from funker.reconciler.autoscaler import room_to_start
-from funker.reconciler.scale_decision import WINDOW, ScaleHistory, Stats, decide
+from funker.reconciler.autoscaling.autoscaler import room_to_start
+from funker.reconciler.autoscaling.recommender import WINDOW, ScaleHistory, Stats, decide
 from funker.spec import ScalePolicy
 
 #: CPU seconds of a start, and cores. Together they limit the starts per second.

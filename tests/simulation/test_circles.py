@@ -18,10 +18,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from funker.router.core.circles import STILL_S
-from funker.router.core.router import Router
-from funker.router.core.router_events import Action, Received, Send, Tick, Unreachable
-from funker.rpc.messages import (
+from funker.protocol.messages import (
     Ack,
     Call,
     Cancel,
@@ -33,6 +30,9 @@ from funker.rpc.messages import (
     Result,
     decode,
 )
+from funker.router.core.events import Action, Received, Send, Tick, Unreachable
+from funker.router.core.router import Router
+from funker.router.core.scheduling.deadlocks import STILL_S
 from tests.effort import tries
 from tests.simulation.simulated import Time
 

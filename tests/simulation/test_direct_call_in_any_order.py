@@ -7,7 +7,7 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from funker.rpc.direct_call import (
+from funker.client.transport.direct_call import (
     GRACE_S,
     Action,
     CallerCancelled,
@@ -25,7 +25,7 @@ from funker.rpc.direct_call import (
     SendTo,
     Tick,
 )
-from funker.rpc.messages import (
+from funker.protocol.messages import (
     Accept,
     Ack,
     Busy,

@@ -18,10 +18,10 @@ from collections import Counter
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from funker.rpc import direct_call
-from funker.rpc.call_ledger import Identity
-from funker.rpc.messages import Call, Error, Message, Result
-from funker_runtime import replica_events as served
+from funker.client.transport import direct_call
+from funker.protocol.call_ledger import Identity
+from funker.protocol.messages import Call, Error, Message, Result
+from funker_runtime import events as served
 from tests.effort import tries
 from tests.simulation.simulated import SimulatedMachine, Time
 

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from funker.health.pace import Pace
-from funker.jobs.minutes_store import MinutesStore
-from funker.jobs.paces import Paces, Present
-from funker.jobs.store import Store
-from funker.router.core.call_log import CallLog
-from funker.rpc.call_minutes import MINUTE_S, CallMinute, place_of
-from funker.rpc.messages import Query
-from funker.rpc.status import CallRecord
+from funker.jobs.dashboard.baselines import Paces, Present
+from funker.jobs.history.rollup_store import MinutesStore
+from funker.jobs.queue.store import Store
+from funker.protocol.messages import Query
+from funker.protocol.status import CallRecord
+from funker.router.core.stats.call_log import CallLog
+from funker.telemetry.latency_regression import Pace
+from funker.telemetry.rollups import MINUTE_S, CallMinute, place_of
 from tests.effort import by_tier
 
 START = 1_700_000_040  # a whole minute

@@ -7,8 +7,9 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from funker.rpc.call_ledger import Identity
-from funker.rpc.messages import (
+from funker.protocol.call_ledger import Identity
+from funker.protocol.heartbeat import HOLD_S
+from funker.protocol.messages import (
     Accept,
     Ack,
     Busy,
@@ -21,10 +22,7 @@ from funker.rpc.messages import (
     Pong,
     Result,
 )
-from funker.rpc.router_presence import HOLD_S
-from funker_runtime.idle_peers import BYE_S, PROBE_S
-from funker_runtime.replica import FAILED_S, Replica, State
-from funker_runtime.replica_events import (
+from funker_runtime.events import (
     Action,
     Answered,
     Died,
@@ -42,7 +40,9 @@ from funker_runtime.replica_events import (
     Terminate,
     Tick,
 )
-from funker_runtime.replica_settings import Settings
+from funker_runtime.idle_peers import BYE_S, PROBE_S
+from funker_runtime.replica import FAILED_S, Replica, State
+from funker_runtime.settings import Settings
 from funker_runtime.slot import DEATH_S, REFILL_S
 
 SESSION = "5e55" * 8

@@ -25,8 +25,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from funker.function_names import canary_of
-from funker.router.core.takeover_decision import (
+from funker.names.lookup import canary_of
+from funker.protocol.messages import Error, Result
+from funker.protocol.retry_policy import CallPolicy
+from funker.router.core.takeover import (
     HEAD_START_S,
     SILENCE_S,
     ControlPort,
@@ -34,10 +36,8 @@ from funker.router.core.takeover_decision import (
     Standby,
     should_leave,
 )
-from funker.rpc.messages import Error, Result
-from funker.rpc.retries import CallPolicy
 from funker.spec import ScalePolicy
-from funker_runtime import replica_events as served
+from funker_runtime import events as served
 from tests.effort import by_tier, tries
 from tests.simulation.world import (
     FUNCTIONS,

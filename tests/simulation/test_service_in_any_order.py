@@ -5,8 +5,19 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from funker.rpc.messages import Ack, Busy, Call, Cancel, Error, Message, Ping, Pong, Ready, Result
-from funker.rpc.platform_function_session import (
+from funker.protocol.messages import (
+    Ack,
+    Busy,
+    Call,
+    Cancel,
+    Error,
+    Message,
+    Ping,
+    Pong,
+    Ready,
+    Result,
+)
+from funker.service.builtin_session import (
     Action,
     CancelHandler,
     PlatformFunctionSession,

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from funker.jobs import steps
-from funker.jobs.store import Job, NewJob, State, Store
-from funker.rpc.messages import JSON, PAUSE, Error, Result
+from funker.jobs.queue import steps
+from funker.jobs.queue.store import Job, NewJob, State, Store
+from funker.protocol.messages import JSON, PAUSE, Error, Result
 
 NAMES = [f"step {number}" for number in range(8)]
 

@@ -13,20 +13,32 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, cast
 
 from funker.backends.base import DeployedFunction
+from funker.client.transport import router_session
+from funker.protocol import heartbeat, retry_policy
+from funker.protocol.call_ledger import Identity
+from funker.protocol.messages import (
+    Ack,
+    Bye,
+    Call,
+    Error,
+    Message,
+    Ping,
+    Pong,
+    Result,
+    decode,
+    encode,
+)
+from funker.protocol.status import RouterStatus
 from funker.reconciler.commands import Command, SetReplicas
 from funker.reconciler.planner import Planner
-from funker.router.core import router_events
-from funker.router.core.catalogue import Catalogue, Reports
-from funker.router.core.handouts import GIVEN_UP, NOT_HANDED_OUT, Handout
-from funker.router.core.liveness import LATE_S
-from funker.router.core.open_calls import Phase
+from funker.router.core import events
+from funker.router.core.functions.catalogue import Catalogue, Reports
 from funker.router.core.router import Router
-from funker.rpc import retries, router_presence, router_session
-from funker.rpc.call_ledger import Identity
-from funker.rpc.messages import Ack, Bye, Call, Error, Message, Ping, Pong, Result, decode, encode
-from funker.rpc.status import RouterStatus
+from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT, Handout
+from funker.router.core.state.liveness import LATE_S
+from funker.router.core.state.open_calls import Phase
 from funker.spec import CallPolicy, ScalePolicy
-from funker_runtime import replica_events as served
+from funker_runtime import events as served
 from funker_runtime.replica import State
 from tests.deployed import deployed
 from tests.simulation.simulated import SimulatedMachine, Time
@@ -47,7 +59,7 @@ class World(Time):
         deadline: float,
         hang: bool = True,
         router_wait: float = float("inf"),
-        rules: Mapping[str, retries.CallPolicy] | None = None,
+        rules: Mapping[str, retry_policy.CallPolicy] | None = None,
         failures: float | None = None,
     ) -> None:
         super().__init__(seed, trouble=trouble)
@@ -92,8 +104,8 @@ class World(Time):
     def some(self, low: float, high: float) -> float:
         return self.random.uniform(low, high)
 
-    def has_rules(self, call: Call) -> retries.CallPolicy:
-        rules = self.rules.get(call.function, retries.CallPolicy())
+    def has_rules(self, call: Call) -> retry_policy.CallPolicy:
+        rules = self.rules.get(call.function, retry_policy.CallPolicy())
         return rules._replace(idempotent=rules.idempotent or call.idempotent)
 
     def scale(self, function: str, replicas: int) -> None:
@@ -336,8 +348,8 @@ class SimulatedRouter:
         self.alive = True
         self.wires: dict[bytes, Wire] = {}
         # What to note and send, and the attempts that would come too early.
-        self._notes: list[router_events.NoteHandout] = []
-        self._outbox: list[router_events.Send] = []
+        self._notes: list[events.NoteHandout] = []
+        self._outbox: list[events.Send] = []
         self._decided_at = world.now
         self._not_before: dict[str, float] = {}
         self._reports = Reports()
@@ -349,7 +361,7 @@ class SimulatedRouter:
         if world.rules and world.reconciler is None:
             wait = 0.0 if world.lives == 1 else world.some(0, 1)
             world.after(wait, self.learn)
-        self._feed(router_events.Tick())
+        self._feed(events.Tick())
 
     def learn(self) -> None:
         """Take in the functions and their policies."""
@@ -371,7 +383,7 @@ class SimulatedRouter:
             self.world.after(wait, lambda: self.hear(wire, message))
             return
         peer = wire.dealer.peer
-        self._feed(router_events.Received(peer, message, cast(Sequence[bytes], (message, b""))))
+        self._feed(events.Received(peer, message, cast(Sequence[bytes], (message, b""))))
         if isinstance(message, Error) and message.code in FAILURES and message.id is not None:
             self._note_backoff(message.id)
 
@@ -400,7 +412,7 @@ class SimulatedRouter:
             self._plan(self.machine.close(self.world.now))
             self.world.after(GOODBYE_S, self.die)
 
-    def _feed(self, event: router_events.Event) -> None:
+    def _feed(self, event: events.Event) -> None:
         if not self.alive:
             return
         self._plan(self.machine.on(event, self.world.now))
@@ -410,16 +422,16 @@ class SimulatedRouter:
             self._wake_at = due
             self.world.after(max(due - self.world.now, 0), self._tick)
 
-    def _plan(self, actions: Sequence[router_events.Action]) -> None:
+    def _plan(self, actions: Sequence[events.Action]) -> None:
         """Send the messages a moment later, after everything else that arrives until then."""
         if not self._outbox:
             self._decided_at = self.world.now
             self.world.after(self.world.random.choice([0, 0, 0.0003, 0.002]), self._flush)
             self._pause()
         for action in actions:
-            if isinstance(action, router_events.Send):
+            if isinstance(action, events.Send):
                 self._outbox.append(action)
-            elif isinstance(action, router_events.NoteHandout):
+            elif isinstance(action, events.NoteHandout):
                 self._notes.append(action)
 
     def _pause(self) -> None:
@@ -441,13 +453,13 @@ class SimulatedRouter:
         wait = max(0.0, self._sleeps_until - self.world.now)
         self.world.after(wait, lambda: self._deliver(outbox, late))
 
-    def _deliver(self, outbox: Sequence[router_events.Send], late: bool) -> None:
+    def _deliver(self, outbox: Sequence[events.Send], late: bool) -> None:
         """Report failed sends after all other messages."""
         if not self.alive:
             return
         for action in [a for a in outbox if (late and a.call) or not self._send(a)]:
             self._plan(
-                self.machine.on(router_events.Unreachable(action.peer, action.call), self.world.now)
+                self.machine.on(events.Unreachable(action.peer, action.call), self.world.now)
             )
 
     def _tell_demand(self) -> None:
@@ -463,7 +475,7 @@ class SimulatedRouter:
         call = self.machine._open.get(id)
         if call is not None and call.phase is Phase.RETRYING:
             rules = self.world.rules[call.function]
-            wait = retries.delay(id, call.attempt - 1, rules.backoff)
+            wait = retry_policy.delay(id, call.attempt - 1, rules.backoff)
             self._not_before.setdefault(f"{id}.{call.attempt}", self.world.now + wait)
 
     def _tick(self) -> None:
@@ -474,9 +486,9 @@ class SimulatedRouter:
             self._wake_at = self._sleeps_until
             self.world.after(self._sleeps_until - self.world.now, self._tick)
         else:
-            self._feed(router_events.Tick())
+            self._feed(events.Tick())
 
-    def _send(self, action: router_events.Send) -> bool:
+    def _send(self, action: events.Send) -> bool:
         message = action.message
         if not isinstance(message, Message):
             # Forwarded messages are objects here; messages for replicas are encoded.
@@ -666,7 +678,7 @@ class SimulatedReconciler:
 
     def _observed(self, function: str) -> DeployedFunction:
         world = self.world
-        rules = world.rules.get(function, retries.CallPolicy())
+        rules = world.rules.get(function, retry_policy.CallPolicy())
         return deployed(
             name=function,
             wanted=world.wanted[function],
@@ -758,9 +770,9 @@ class SimulatedCaller:
             world,
             b"C%d" % number,
             immediate=False,
-            connected=lambda: self.feed(router_presence.Connected()),
+            connected=lambda: self.feed(heartbeat.Connected()),
             receive=self._receive,
-            disconnected=lambda: self.feed(router_presence.Disconnected()),
+            disconnected=lambda: self.feed(heartbeat.Disconnected()),
         )
         world.callers.append(self)
 
@@ -862,7 +874,7 @@ def play(
     until: float,
     hang: bool = True,
     router_wait: float = float("inf"),
-    rules: Mapping[str, retries.CallPolicy] | None = None,
+    rules: Mapping[str, retry_policy.CallPolicy] | None = None,
     failures: float | None = None,
     policies: Mapping[str, ScalePolicy] | None = None,
     over: float = 3.0,
@@ -915,7 +927,7 @@ def check(world: World) -> None:
             outcomes, starts = caller.outcomes[id], world.started[id]
             rules = world.has_rules(call)
             assert rules.idempotent or starts <= 1, (id, starts)
-            tries = max(1 + rules.retries, retries.LOST_TRIES)
+            tries = max(1 + rules.retries, retry_policy.LOST_TRIES)
             assert starts <= tries * world.lives, "tried again and again"
             assert len(outcomes) == (1 if caller.alive else len(outcomes)) <= 1, (id, outcomes)
             for outcome in outcomes:

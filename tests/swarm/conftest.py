@@ -28,7 +28,7 @@ import pytest
 from docker.models.containers import Container
 
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.engine import connect
+from funker.backends.swarm.engine.client import connect
 from tests.cluster import Cluster, another_lab
 from tests.swarm import kept_controller
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from docker import DockerClient
 
 from funker.images import builder, controller_image
-from funker.images.source import read_source
+from funker.images.source.reader import read_source
 
 ADD = Path(__file__).resolve().parents[2] / "examples" / "add"
 

@@ -13,14 +13,14 @@ from docker import DockerClient
 from docker.models.containers import Container
 
 from funker.backends.errors import NoController
-from funker.backends.swarm import relay_process
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.control_plane.components import ANCHOR_LABEL
-from funker.backends.swarm.engine import connect
+from funker.backends.swarm.engine.client import connect
+from funker.backends.swarm.relay import process as relay_process
+from funker.backends.swarm.services.components import ANCHOR_LABEL
+from funker.client.call_encoding import invoke
 from funker.images import builder
-from funker.rpc.call_encoding import invoke
-from funker.rpc.errors import PayloadTooLarge, ReplicaLost, RouterUnavailable
-from funker.rpc.messages import BYTES, MAX_BODY
+from funker.protocol.errors import PayloadTooLarge, ReplicaLost, RouterUnavailable
+from funker.protocol.messages import BYTES, MAX_BODY
 from funker.spec import FunctionSpec
 
 Names = Callable[..., str]

@@ -18,7 +18,6 @@ from docker import DockerClient
 from docker.models.containers import Container
 from docker.types import EndpointSpec, Healthcheck, RestartPolicy
 
-from funker.announcements import shown_by
 from funker.backends.errors import (
     DeployFailed,
     ImageMissing,
@@ -27,15 +26,17 @@ from funker.backends.errors import (
     NetworkUnusable,
     NoNodeFits,
 )
-from funker.backends.swarm import relay_process, trial
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.engine import connect
-from funker.backends.swarm.relay_process import RelayContainer
-from funker.backends.swarm.services import Services
+from funker.backends.swarm.engine.client import connect
+from funker.backends.swarm.relay import process
+from funker.backends.swarm.relay.process import RelayContainer
+from funker.backends.swarm.rollout import preflight
+from funker.backends.swarm.services.function_services import Services
+from funker.client.call_encoding import invoke
 from funker.images import builder
-from funker.rpc.call_encoding import invoke
-from funker.rpc.errors import AmbiguousFunction, FunctionNotFound, ReplicaLost
-from funker.rpc.messages import BYTES, MAX_BODY
+from funker.progress_log import shown_by
+from funker.protocol.errors import AmbiguousFunction, FunctionNotFound, ReplicaLost
+from funker.protocol.messages import BYTES, MAX_BODY
 from funker.spec import FunctionSpec, Network, Secret
 
 Names = Callable[..., str]
@@ -213,7 +214,7 @@ def test_a_broken_update_leaves_the_old_version_alone(
             swarm.deploy(spec.changed(image=image))
         assert caught.value.hint.endswith("that was deployed before still serves.")
         assert _service(engine, spec.name) == before
-        assert engine.services.list(filters={"label": f"{trial.TRIAL_LABEL}={spec.name}"}) == []
+        assert engine.services.list(filters={"label": f"{preflight.TRIAL_LABEL}={spec.name}"}) == []
     assert swarm.deploy(spec).outcome == "unchanged"
     assert _call(swarm, spec.name, '{"value": 1}') == b"1"
 
@@ -236,13 +237,13 @@ def test_trials_of_killed_deploys_are_removed(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def left() -> list[str]:
-        filters = {"label": f"{trial.TRIAL_LABEL}={spec.name}"}
+        filters = {"label": f"{preflight.TRIAL_LABEL}={spec.name}"}
         return [str(service.name) for service in engine.services.list(filters=filters)]
 
     def leave() -> None:
         stored = _service(engine, spec.name)["Spec"]
         none = {"Mode": {"Replicated": {"Replicas": 0}}}  # replicas would only take time
-        services.create(trial.trial_spec(stored, secrets.token_hex(2)) | none)
+        services.create(preflight.trial_spec(stored, secrets.token_hex(2)) | none)
         assert len(left()) == 1
 
     swarm.deploy(spec)
@@ -253,10 +254,10 @@ def test_trials_of_killed_deploys_are_removed(
         swarm.deploy(spec.changed(env={"A": "1"}))
         assert left() == []
         leave()
-        trial.clear_old_trials(connection)
+        preflight.clear_old_trials(connection)
         assert len(left()) == 1  # the trial's deploy may still run
-        monkeypatch.setattr(trial, "_ABANDONED_S", 0.0)
-        trial.clear_old_trials(connection)
+        monkeypatch.setattr(preflight, "_ABANDONED_S", 0.0)
+        preflight.clear_old_trials(connection)
         assert left() == []
         leave()
     swarm.remove(spec.name)
@@ -532,7 +533,7 @@ def _await_removal(container: Container) -> None:
 def _relays(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Return a list that collects the IDs of new relays. Relays don't use anchors meanwhile."""
     made: list[str] = []
-    monkeypatch.setattr(relay_process, "_open_anchored", lambda *_, **__: None)
+    monkeypatch.setattr(process, "_open_anchored", lambda *_, **__: None)
     start = RelayContainer.__init__
 
     def remembered(self: RelayContainer, *given: Any, **more: Any) -> None:

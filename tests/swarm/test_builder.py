@@ -13,9 +13,9 @@ import pytest
 from docker import DockerClient
 
 import funker
-from funker.announcements import shown_by
 from funker.images.builder import BaseImageError, BuildError, Image, build
-from funker.images.language_versions import DEFAULT_BASE
+from funker.images.languages.language_versions import DEFAULT_BASE
+from funker.progress_log import shown_by
 
 ROOT = Path(__file__).resolve().parents[2]
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
@@ -30,7 +30,7 @@ LABEL = "funker.test.function"
 #: number of 4 bytes. They are 1 for unchecked hashes.
 INSPECTION = """
 import json, os, pathlib, sys
-import funker, funker.rpc, funker_runtime, zmq, handler
+import funker, funker.client, funker_runtime, zmq, handler
 
 def flags(module):
     return int.from_bytes(pathlib.Path(module.__cached__).read_bytes()[4:8], "little")
@@ -46,7 +46,7 @@ files = {str(p.relative_to(r.parent)) for r in roots for p in r.rglob("*.py")}
 print(json.dumps({
     "uid": os.getuid(), "gid": os.getgid(), "home": os.environ["HOME"], "cwd": os.getcwd(),
     "user": __import__("pwd").getpwuid(os.getuid()).pw_name,
-    "flags": [flags(m) for m in (funker, funker.rpc, funker_runtime, zmq, handler)],
+    "flags": [flags(m) for m in (funker, funker.client, funker_runtime, zmq, handler)],
     "compiled_stdlib": pathlib.Path(json.__cached__).exists(),
     "read_only": refused("/app/x") and not refused("/tmp/x"),
     "files": sorted(files),
@@ -143,7 +143,8 @@ def test_an_image_holds_a_compiled_function_and_runs_it_unprivileged_and_read_on
         "compiled_stdlib": True,
         "read_only": True,
     }
-    replica = ("funker/__init__.py", "funker/rpc/", "funker_runtime/")
+    shared = ("funker/client/", "funker/protocol/", "funker/rpc/", "funker/util/")
+    replica = ("funker/__init__.py", *shared, "funker_runtime/")
     assert [file for file in files if not file.startswith(replica)] == []
 
 

@@ -13,7 +13,7 @@ import threading
 import docker.errors
 import pytest
 
-from funker.backends.swarm.relay_process import RELAY_LABEL
+from funker.backends.swarm.relay.process import RELAY_LABEL
 from tests.command_line import FUNKER
 
 SLEEPER = """\

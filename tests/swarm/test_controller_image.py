@@ -14,9 +14,9 @@ from docker import DockerClient
 from docker.models.containers import Container
 
 from funker import packaged
-from funker.announcements import shown_by
 from funker.images import controller_image
-from funker.images.language_versions import DEFAULT_BASE
+from funker.images.languages.language_versions import DEFAULT_BASE
+from funker.progress_log import shown_by
 
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 MANIFEST = "application/vnd.oci.image.manifest.v1+json"

@@ -18,7 +18,7 @@ from docker import DockerClient
 from docker.models.services import Service
 from docker.types import EndpointSpec, NetworkAttachmentConfig, RestartPolicy, SecretReference
 
-from funker.images.language_versions import DEFAULT_BASE
+from funker.images.languages.language_versions import DEFAULT_BASE
 
 pytestmark = pytest.mark.release
 

@@ -23,9 +23,9 @@ from docker import DockerClient
 
 from funker.backends.base import Transport
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.engine import connect
-from funker.rpc import errors
-from funker.rpc.call_encoding import decode_value, encode_value, invoke
+from funker.backends.swarm.engine.client import connect
+from funker.client.call_encoding import decode_value, encode_value, invoke
+from funker.protocol import errors
 from tests.command_line import FUNKER
 from tests.limits import NEVER_S
 from tests.waiting import result_of

@@ -6,7 +6,7 @@ from typing import Any
 
 from docker import DockerClient
 
-from funker.rpc.key_files import make_keys, parse
+from funker.protocol.key_files import make_keys, parse
 
 
 def test_up_takes_over_the_keys_of_the_first_release(engine: DockerClient, funker: Any) -> None:

@@ -20,12 +20,12 @@ from docker.types import EndpointSpec, RestartPolicy, SecretReference, ServiceMo
 from funker.backends.base import DeployedFunction
 from funker.backends.errors import BackendError, EngineUnavailable, NoNodeFits
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.docker_context import endpoint
-from funker.backends.swarm.engine import Engine, connect
+from funker.backends.swarm.engine.client import Engine, connect
+from funker.backends.swarm.engine.docker_context import endpoint
 from funker.backends.swarm.fleet import SwarmFleet
-from funker.backends.swarm.network import ensure_network
+from funker.backends.swarm.services.network import ensure_network
+from funker.client.call_encoding import invoke
 from funker.images import builder
-from funker.rpc.call_encoding import invoke
 from funker.spec import ScalePolicy
 from tests.deployed import deployed
 from tests.limits import NEVER_S

@@ -18,11 +18,11 @@ import pytest
 from ruamel.yaml import YAML
 
 from funker import Unauthorized, call
-from funker.announcements import shown_by
 from funker.backends.base import Prepared
 from funker.backends.swarm import images
-from funker.backends.swarm.engine import connect
-from funker.images.source import read_source
+from funker.backends.swarm.engine.client import connect
+from funker.images.source.reader import read_source
+from funker.progress_log import shown_by
 from tests.ports import free_port
 from tests.swarm.test_watchdog import BASE, watchdog_image
 from tests.waiting import until
@@ -41,11 +41,11 @@ PAUSE_S = 1.5
 #: `funker.*`.
 ASK = """
 import sys
-from funker.rpc.call_encoding import invoke
-from funker.rpc.errors import CallError
-from funker.rpc.key_files import ROUTER_FILE, router_keys
-from funker.rpc.messages import MAX_BODY
-from funker.rpc.routed import Routed
+from funker.client.call_encoding import invoke
+from funker.protocol.errors import CallError
+from funker.protocol.key_files import ROUTER_FILE, router_keys
+from funker.protocol.messages import MAX_BODY
+from funker.client.transport.threaded import Routed
 
 router = Routed("funker-router:5571", keys=router_keys(ROUTER_FILE).as_client, max_body=MAX_BODY)
 try:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 from docker import DockerClient
 
-from funker.images.language_versions import DEFAULT_BASE
+from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.swarm.conftest import Names, task_of
 from tests.swarm.test_plane import UNCHANGED, ends, stack_deploy, tasks
 

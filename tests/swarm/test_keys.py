@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from docker import DockerClient
 
-from funker.rpc.key_files import parse
+from funker.protocol.key_files import parse
 
 CALL = """
 import os, sys

@@ -15,10 +15,10 @@ import pytest
 
 from funker.backends.errors import ImageMissing, NotAManager, SubnetClash
 from funker.backends.swarm.backend import Swarm
-from funker.backends.swarm.docker_context import Endpoint
-from funker.backends.swarm.engine import Engine
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.docker_context import Endpoint
+from funker.client.call_encoding import invoke
 from funker.images import builder, controller_image, registry
-from funker.rpc.call_encoding import invoke
 from funker.spec import FunctionSpec
 from tests.waiting import until
 

@@ -18,8 +18,8 @@ import docker
 import pytest
 import zmq
 
-from funker.rpc.key_files import Keys, client_keys, make_keys, secure
-from funker.rpc.messages import Query, Reply, decode, encode
+from funker.protocol.key_files import Keys, client_keys, make_keys, secure
+from funker.protocol.messages import Query, Reply, decode, encode
 
 if TYPE_CHECKING:
     from tests.command_line import Funker

@@ -14,8 +14,8 @@ import docker
 import pytest
 
 from funker.backends.swarm import pruning_job
-from funker.backends.swarm.engine import connect
-from funker.images.image_plan import LABEL_BASE, TAG_DIGITS
+from funker.backends.swarm.engine.client import connect
+from funker.images.plan import LABEL_BASE, TAG_DIGITS
 from tests.waiting import until
 
 #: Seconds for one job on each node.

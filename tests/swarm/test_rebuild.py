@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 from docker import DockerClient
 
-from funker.images import builder, runtime_renewal
+from funker.images import builder, runtime_upgrade
 from funker.images.builder import build
-from funker.images.language_versions import DEFAULT_BASE
+from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.images.runtime import current_version, runtime_files
-from funker.spec.version_history import DEPLOY_LABEL, NUMBER_LABEL
+from funker.spec.versions import DEPLOY_LABEL, NUMBER_LABEL
 
 pytestmark = [pytest.mark.swarm, pytest.mark.release, pytest.mark.usefixtures("control_plane")]
 
@@ -20,18 +20,18 @@ BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 HANDLER = """\
 import os
 
-import funker.rpc
+import funker.client
 
 
 def handle():
     told = os.environ
-    return [funker.rpc.__doc__, told["FUNKER_VERSION"], told["COLOUR"], os.getuid()]
+    return [funker.client.__doc__, told["FUNKER_VERSION"], told["COLOUR"], os.getuid()]
 """
 
 
 def _other_version(note: str) -> dict[str, bytes]:
-    """Return the runtime's files, with this docstring in `funker.rpc`."""
-    return runtime_files() | {"funker/rpc/__init__.py": f'"""{note}"""\n'.encode()}
+    """Return the runtime's files, with this docstring in `funker.client`."""
+    return runtime_files() | {"funker/client/__init__.py": f'"""{note}"""\n'.encode()}
 
 
 def test_rebuild_renews_the_runtime_and_changes_nothing_else(
@@ -61,8 +61,8 @@ def test_rebuild_renews_the_runtime_and_changes_nothing_else(
 
     # The next rebuild replaces the same layers as this rebuild.
     first = service["TaskTemplate"]["ContainerSpec"]["Image"]
-    monkeypatch.setattr(runtime_renewal, "runtime_files", lambda: _other_version("Of later."))
-    second = runtime_renewal.renew(first, name=name, docker=engine)
+    monkeypatch.setattr(runtime_upgrade, "runtime_files", lambda: _other_version("Of later."))
+    second = runtime_upgrade.renew(first, name=name, docker=engine)
     assert second is not None
     layers = [len(engine.images.get(id).attrs["RootFS"]["Layers"]) for id in (first, second.id)]
     assert layers[0] == layers[1]

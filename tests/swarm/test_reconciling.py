@@ -23,10 +23,10 @@ import requests
 from docker import DockerClient
 from docker.types import EndpointSpec, RestartPolicy, SecretReference, ServiceMode
 
-from funker.backends.swarm.docker_context import Endpoint
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.network import ensure_network
-from funker.images.language_versions import DEFAULT_BASE
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.docker_context import Endpoint
+from funker.backends.swarm.services.network import ensure_network
+from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.ports import free_port
 from tests.swarm.forwarder import forwarding
 

@@ -16,10 +16,10 @@ import docker
 import pytest
 from docker import DockerClient
 
-from funker.backends.swarm.engine import connect
+from funker.backends.swarm.engine.client import connect
 from funker.backends.swarm.images import adopt
 from funker.images.builder import Image
-from funker.images.language_versions import DEFAULT_BASE
+from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.images.registry import PushError, push
 from tests.command_line import Funker
 from tests.ports import free_port

@@ -11,7 +11,7 @@ from typing import Any
 import docker
 import pytest
 
-from funker.backends.swarm.control_plane import memory
+from funker.backends.swarm.control_plane import saved_settings
 from tests.cluster import Cluster, another_lab
 from tests.command_line import Funker
 from tests.http_load import under_load
@@ -30,7 +30,7 @@ PORT = 8080
 PARTS = ("anchor", "router", "reconciler", "jobs", "gateway")
 ROLLED_BACK = "The controller was rolled back"
 #: Commands that make other versions of the controller.
-NEXT_SCHEMA = "sed -i 's/^VERSION = len(STEPS) + 1/&0/' jobs/schema.py"
+NEXT_SCHEMA = "sed -i 's/^VERSION = len(STEPS) + 1/&0/' jobs/db/schema.py"
 SLOW_GATEWAY = "sed -i '1i import time; time.sleep(6)' gateway/__main__.py"
 
 
@@ -68,7 +68,8 @@ def state(manager: docker.DockerClient) -> dict[str, Any]:
         "labels": {node.id: node.attrs["Spec"]["Labels"] for node in manager.nodes.list()},
         "secrets": {secret.name for secret in manager.secrets.list()},
         "memory": [
-            config["Spec"]["Data"] for config in manager.api.configs({"label": memory.LABEL})
+            config["Spec"]["Data"]
+            for config in manager.api.configs({"label": saved_settings.LABEL})
         ],
     }
 

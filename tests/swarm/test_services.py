@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from docker import DockerClient
 
-from funker.backends.swarm.service_reader import unix_time
+from funker.backends.swarm.services.service_reader import unix_time
 from tests.swarm.conftest import Names
 
 HANDLER = """

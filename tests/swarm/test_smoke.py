@@ -15,7 +15,7 @@ import pytest
 from docker import DockerClient
 
 from funker.images import builder
-from funker.images.language_versions import DEFAULT_BASE
+from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.command_line import Funker
 from tests.ports import free_port
 from tests.swarm.conftest import Names

@@ -88,7 +88,7 @@ except funker.CallError as error:
 #: Ends when each function has an idle replica.
 UNTIL_IDLE = """
 import json, sys, time
-from funker.rpc.direct import Direct
+from funker.client.transport.direct import Direct
 
 direct = Direct()
 for name in json.loads(sys.argv[1]):

@@ -10,7 +10,7 @@ import pytest
 from docker import DockerClient
 
 from funker.images import builder
-from funker.images.language_versions import DEFAULT_BASE
+from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.swarm.conftest import Names
 
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE

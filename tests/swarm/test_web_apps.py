@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 import pytest
 from docker import DockerClient
 
-from funker.images import builder, server_image
-from funker.images.language_versions import DEFAULT_BASE
+from funker.images import builder, web_image
+from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.swarm.conftest import Names
 
 if TYPE_CHECKING:
@@ -111,9 +111,9 @@ def test_an_image_without_a_shell_serves_as_an_unprivileged_user(
     assert container.attrs["Config"]["User"] == "10001:10001"
 
     # An update needs a health check that works without a shell.
-    monkeypatch.setattr(server_image, "runtime_version", lambda _: "later")
+    monkeypatch.setattr(web_image, "runtime_version", lambda _: "later")
     old = engine.services.list(filters={"name": name})[0].attrs["Spec"]["TaskTemplate"]
-    renewed = server_image.renew(
+    renewed = web_image.renew(
         engine.images.get(old["ContainerSpec"]["Image"]).attrs, name, docker=engine
     )
     funker.ok("deploy", "--image", renewed.id, "--port", "80", "--public", name)

@@ -19,7 +19,7 @@ import pytest
 from docker import DockerClient
 
 from funker import __version__
-from funker.images.language_versions import DEFAULT_BASE
+from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.cluster import Cluster
 from tests.ports import free_port
 

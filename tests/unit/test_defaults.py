@@ -10,29 +10,29 @@ from typing import Any
 import pytest
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
-from funker.backends.swarm.network import DEFAULT_SUBNET
-from funker.function_settings import SETTINGS, field_of
+from funker.backends.swarm.services.network import DEFAULT_SUBNET
+from funker.client import caller_settings
+from funker.client.transport.router_session import ROUTER_WAIT_S
 from funker.gateway import server as gateway
 from funker.images import unused_images
 from funker.jobs import retention
+from funker.protocol.defaults import DEADLINE_S
 from funker.router import settings as router_settings
-from funker.rpc import caller_settings
-from funker.rpc.defaults import DEADLINE_S
-from funker.rpc.router_session import ROUTER_WAIT_S
 from funker.spec import FunctionConfig, ScalePolicy, parse_duration
-from funker.spec.values import parse_size
-from funker_runtime import replica_settings
+from funker.spec.parse.values import parse_size
+from funker.spec.settings_table import SETTINGS, field_of
+from funker_runtime import settings
 
 COMPOSE = (Path(__file__).parents[2] / "compose.yaml").read_text()
-REPLICA = replica_settings.settings({})
+REPLICA = settings.settings({})
 ROUTER = router_settings.settings({"FUNKER_INSECURE": "1"}).limits
 KEPT = retention.Retention.read({})
 #: The module that documents a variable, the variable, and the default in the code.
 VARIABLES: list[tuple[ModuleType, str, float]] = [
-    (replica_settings, "FUNKER_TIMEOUT", REPLICA.timeout),
-    (replica_settings, "FUNKER_LOAD_TIMEOUT", REPLICA.load_timeout),
-    (replica_settings, "FUNKER_MAX_BODY", REPLICA.max_body),
-    (replica_settings, "FUNKER_LOG_LIMIT", REPLICA.log_limit),
+    (settings, "FUNKER_TIMEOUT", REPLICA.timeout),
+    (settings, "FUNKER_LOAD_TIMEOUT", REPLICA.load_timeout),
+    (settings, "FUNKER_MAX_BODY", REPLICA.max_body),
+    (settings, "FUNKER_LOG_LIMIT", REPLICA.log_limit),
     (caller_settings, "FUNKER_MAX_BODY", caller_settings.max_body({})),
     (caller_settings, "FUNKER_ROUTER_WAIT", ROUTER_WAIT_S),
     (router_settings, "FUNKER_MAX_BODY", ROUTER.body),

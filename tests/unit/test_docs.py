@@ -5,9 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from funker.jobs import jobs_function, page_function, step_requests  # noqa: F401 - adds requests
-from funker.reconciler import fleet_function
-from funker.rpc.messages import KINDS
+from funker.jobs.api import jobs_function
+from funker.jobs.dashboard import dashboard_function
+from funker.protocol.messages import KINDS
+from funker.reconciler.api import fleet_function
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCUMENTS = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
@@ -38,5 +39,5 @@ def test_the_page_on_the_controllers_functions_has_each_request() -> None:
     text = (ROOT / "docs/reference/controller-functions.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| (`[^|]+`) \|", text, re.MULTILINE)
     told = {word for row in rows for word in re.findall(r"`(\w+)`", row)} - {"do"}
-    modules = (fleet_function, page_function, jobs_function)
+    modules = (fleet_function, dashboard_function, jobs_function)
     assert told == {do for module in modules for do in module.REQUESTS} - OF_THE_PAGE

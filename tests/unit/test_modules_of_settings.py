@@ -10,7 +10,7 @@ import pytest
 
 import funker
 import funker_runtime
-from funker.function_settings import SETTINGS, Setting
+from funker.spec.settings_table import SETTINGS, Setting
 
 MOST = 5
 #: Words that mean other things, too. Only the setting's option, variable and label count.

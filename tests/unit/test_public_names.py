@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import funker
-from funker.rpc import errors
+from funker.protocol import errors
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 
@@ -86,7 +86,7 @@ def test_importing_funker_loads_nothing_that_costs() -> None:
 def test_importing_the_client_costs_no_more_than_zmq_and_json() -> None:
     allowed = loaded_by("import zmq, json, socket, random", HEAVY)
     assert "zmq" in allowed
-    assert loaded_by("import funker.rpc.client", [*HEAVY, *NOT_THERE]) == allowed
+    assert loaded_by("import funker.client.functions", [*HEAVY, *NOT_THERE]) == allowed
 
 
 def test_making_a_handle_costs_no_more_than_importing_the_client() -> None:
@@ -96,7 +96,7 @@ def test_making_a_handle_costs_no_more_than_importing_the_client() -> None:
 
 def test_a_replicas_front_loads_nothing_that_costs() -> None:
     allowed = loaded_by("import zmq, json, socket, random", HEAVY)
-    assert loaded_by("import funker_runtime.front", [*HEAVY, *NOT_THERE]) == allowed
+    assert loaded_by("import funker_runtime.main_loop", [*HEAVY, *NOT_THERE]) == allowed
 
 
 def test_a_replicas_worker_is_forked_before_zmq_is_loaded() -> None:

@@ -7,16 +7,16 @@ from pathlib import Path
 from funker.backends.local import logs
 from funker.backends.local.state import StateDirectory
 from funker.backends.swarm.control_plane import secrets
-from funker.backends.swarm.service_spec import CLIENT_SECRET
-from funker.health.pace import QUEUE, Counts
-from funker.rpc.call_minutes import CallMinute
-from funker.spec import canary, own_names, reserved_names
+from funker.backends.swarm.services.service_spec import CLIENT_SECRET
+from funker.spec import canary, environments, reserved_names
+from funker.telemetry.latency_regression import QUEUE, Counts
+from funker.telemetry.rollups import CallMinute
 
 
 def test_the_controller_s_secrets_and_labels_are_the_reserved_ones() -> None:
     own = {getattr(secrets, name) for name in dir(secrets) if name.endswith("_SECRET")}
     assert own | {CLIENT_SECRET} == reserved_names.SECRETS
-    assert {canary.LABEL, own_names.LABEL, own_names.PROJECT_LABEL} == reserved_names.LABELS
+    assert {canary.LABEL, environments.LABEL, environments.PROJECT_LABEL} == reserved_names.LABELS
 
 
 def test_time_in_a_function_called_queue_isn_t_time_in_the_queue() -> None:

@@ -8,56 +8,45 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
-from funker import keys
-from funker.backends.local import forked_module, rollout, snapshot
-from funker.backends.swarm import fleet, relay_client, relay_process, service_reader, tasks
+from funker.backends.local import forked_module, rollout
+from funker.backends.local.builder import snapshot
+from funker.backends.swarm import fleet
 from funker.backends.swarm.control_plane import component_update, stack
+from funker.backends.swarm.relay import client, process
+from funker.backends.swarm.services import service_reader, tasks
 from funker.cli.commands import call
-from funker.gateway import (
-    certificate_names,
-    client_connection,
-    function_list,
-    http_front,
-    platform_calls,
-    request_reader,
-    streamed_answers,
-    visits,
-)
-from funker.health import troubles
+from funker.client import jobs
+from funker.client.transport import base, direct, direct_call, router_session, threaded
+from funker.deploy import keys, remote
+from funker.gateway.api import builtin_calls, on_demand_tls
+from funker.gateway.http import connection as client_connection
+from funker.gateway.http import listener, parser
+from funker.gateway.proxy import leases
+from funker.gateway.request import cache_refresh
+from funker.gateway.response import streaming
 from funker.images import unused_images
-from funker.jobs import call_history, jobs_function, page_function, runner, stopped_work, store
 from funker.jobs import server as jobs_server
-from funker.project import deploy_by_key
-from funker.reconciler import fleet_function, former_keys, loop, router_link
-from funker.router import remote_handouts, standby
+from funker.jobs import watchdog
+from funker.jobs.api import jobs_function
+from funker.jobs.dashboard import dashboard_function
+from funker.jobs.history import collector
+from funker.jobs.queue import runner, store
+from funker.protocol import connection, defaults, heartbeat
+from funker.protocol.call_ledger import HOLD_S
+from funker.reconciler import key_grace_period, loop, router_link
+from funker.reconciler.api import fleet_function
 from funker.router import server as router_server
-from funker.router.core import (
-    catalogue,
-    circles,
-    handover,
-    liveness,
-    long_polls,
-    open_calls,
-    recovery,
-    reported_facts,
-    takeover_decision,
-)
-from funker.rpc import (
-    connection,
-    defaults,
-    direct,
-    direct_call,
-    jobs,
-    routed,
-    router_presence,
-    router_session,
-    transport,
-)
-from funker.rpc.call_ledger import HOLD_S
+from funker.router.core import long_polls, recovery, takeover
+from funker.router.core.functions import catalogue
+from funker.router.core.scheduling import deadlocks
+from funker.router.core.state import liveness, open_calls
+from funker.router.core.stats import health_reports, outbox
+from funker.router.failover import dispatch_log_remote, standby
 from funker.spec import content, parse_duration
 from funker.spec.function import GRACE
-from funker_runtime import front, idle_peers, log, replica, router_connection, slot
-from funker_runtime.handlers import http_server_handler
+from funker.telemetry import function_conditions
+from funker_runtime import idle_peers, log, main_loop, replica, router_connection, slot
+from funker_runtime.handlers.web import server_handler
 from funker_runtime.isolation import no_isolation, shared_process_starter, worker_events
 
 CLONE = Path(__file__).parents[2]
@@ -97,9 +86,9 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "a router sends calls between two batches of messages"),
     ],
     "routers, callers and replicas know who is there": [
-        (2 * router_presence.PING_S, liveness.SUSPECT_S,
+        (2 * heartbeat.PING_S, liveness.SUSPECT_S,
             "a replica stays in service if one of its PINGs comes late"),
-        (2 * router_presence.PING_S, router_presence.SILENCE_S,
+        (2 * heartbeat.PING_S, heartbeat.SILENCE_S,
             "a client stays connected if one PONG comes late"),
         (liveness.SWEEP_S, liveness.PROBE_S,
             "a router looks at its peers more often than it asks them"),
@@ -109,7 +98,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "a suspect replica may come back"),
         (CALLER_CONNECTS, liveness.RETURN_S,
             "a caller may connect again"),
-        (router_presence.SILENCE_S + REPLICA_CONNECTS, liveness.REJOIN_S,
+        (heartbeat.SILENCE_S + REPLICA_CONNECTS, liveness.REJOIN_S,
             "a replica notices a broken connection, and connects again"),
         (connection.HEARTBEAT_MS, connection.HEARTBEAT_TIMEOUT_MS,
             "ZeroMQ asks before it closes a silent connection"),
@@ -117,26 +106,26 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "a client that was slowed down still counts broken handshakes"),
     ],
     "another router takes over": [
-        (standby.STANDBY_LOOK_S + standby._PATIENCE_S, takeover_decision.LOOK_S,
+        (standby.STANDBY_LOOK_S + standby._PATIENCE_S, takeover.LOOK_S,
             "the whole time between two looks counts"),
-        (takeover_decision.LOOK_S, takeover_decision.SILENCE_S,
+        (takeover.LOOK_S, takeover.SILENCE_S,
             "a single look proves no silence"),
-        (takeover_decision.LOOK_S, takeover_decision.HEAD_START_S,
+        (takeover.LOOK_S, takeover.HEAD_START_S,
             "a standby sees that the one before it serves"),
-        (takeover_decision.SILENCE_S + takeover_decision.HEAD_START_S,
+        (takeover.SILENCE_S + takeover.HEAD_START_S,
             router_session.TAKEOVER_WAIT_S,
             "the gateway waits for the second standby"),
-        (router_presence.SILENCE_S, router_session.ROUTER_WAIT_S,
+        (heartbeat.SILENCE_S, router_session.ROUTER_WAIT_S,
             "a caller looks for another router before it calls without one"),
-        (standby._REPEAT_S, takeover_decision.MUTE_S,
+        (standby._REPEAT_S, takeover.MUTE_S,
             "a router that hangs was asked more than once"),
-        (loop.ASK + router_link.TIMEOUT, takeover_decision.OLDER_S,
+        (loop.ASK + router_link.TIMEOUT, takeover.OLDER_S,
             "the reconciler keeps speaking to the better router"),
         (loop.ASK, catalogue.NEXT_S,
             "no list of functions is overdue before the next one comes"),
     ],
     "the next router finds each call": [
-        (remote_handouts.PATIENCE_S + remote_handouts.PAUSE_S, recovery.RECOVERY_S,
+        (dispatch_log_remote.PATIENCE_S + dispatch_log_remote.PAUSE_S, recovery.RECOVERY_S,
             "the notes of other nodes arrive before a call runs again"),
         (recovery.LEAST_S, recovery.RECOVERY_S,
             "a router's first seconds count as waiting"),
@@ -144,13 +133,13 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "idempotent calls run again before other calls are given up"),
         (recovery.REPLACED_S, liveness.LOST_S,
             "a missing replica is given up sooner if another one has its place"),
-        (router_presence.SILENCE_S + CALLER_CONNECTS, router_presence.ASKED_S,
+        (heartbeat.SILENCE_S + CALLER_CONNECTS, heartbeat.ASKED_S,
             "a replica stays until callers have asked the next router"),
-        (router_presence.SILENCE_S + CALLER_CONNECTS, recovery.ANSWERED_S,
+        (heartbeat.SILENCE_S + CALLER_CONNECTS, recovery.ANSWERED_S,
             "a caller may ask again for an answer that was passed on"),
         (connection.HEARTBEAT_TIMEOUT_MS / 1000 + liveness.REJOIN_S, HOLD_S,
             "an outcome outlasts a dead connection that nobody has noticed"),
-        (recovery.KEPT_S + remote_handouts.PATIENCE_S, HOLD_S,
+        (recovery.KEPT_S + dispatch_log_remote.PATIENCE_S, HOLD_S,
             "a replica's BUSY proves that a call hasn't run"),
         (HOLD_S, open_calls.REMEMBER_S,
             "a router knows an ended call while a replica keeps the outcome"),
@@ -186,17 +175,17 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "so does the error for a handler that goes on"),
         (open_calls.GRACE_S, direct_call.GRACE_S,
             "the router's error reaches the caller"),
-        (direct_call.GRACE_S, transport.CANCELLED_S,
+        (direct_call.GRACE_S, base.CANCELLED_S,
             "the outcome of a cancelled call reaches its thread"),
         (direct_call.GRACE_S, call.CANCEL_S,
             "`funker call` hears of it after Ctrl-C"),
     ],
     "a replica ends": [
-        (http_server_handler.END_S, slot.DEATH_S,
+        (server_handler.END_S, slot.DEATH_S,
             "a call's own web server may end in order"),
-        (http_server_handler.STAYED_END_S, shared_process_starter.END_S,
+        (server_handler.STAYED_END_S, shared_process_starter.END_S,
             "so may a lasting web server"),
-        (replica.ROUTER_S + front.LINGER_MS / 1000 + worker_events.OUTPUT_S,
+        (replica.ROUTER_S + main_loop.LINGER_MS / 1000 + worker_events.OUTPUT_S,
             service_reader._DEFAULT_GRACE,
             "a replica has left before Docker kills it"),
         (replica.KILLED_S, defaults.FAILED_S,
@@ -207,9 +196,9 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "the router passes its last answers on"),
         (loop.GOODBYE_S, killed("reconciler"),
             "the reconciler answers its last calls"),
-        (call_history.CLOSE_S + 2 * jobs_server.GOODBYE_S, killed("jobs"),
+        (collector.CLOSE_S + 2 * jobs_server.GOODBYE_S, killed("jobs"),
             "the jobs' process answers its last calls and releases its lease"),
-        (http_front.HANDOVER_S + http_front.GOODBYE_S + http_front.STOP_S + visits.GOODBYE_S,
+        (listener.HANDOVER_S + listener.GOODBYE_S + listener.STOP_S + leases.GOODBYE_S,
             min(killed("gateway"), forked_module.GRACE_S),
             "the gateway finishes its requests, with and without Docker"),
         (written("grace_period", CADDY), written("stop_grace_period:", CADDY),
@@ -218,48 +207,48 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "new requests wait in Caddy for the next gateway"),
     ],
     "what has stopped is noticed": [
-        (stopped_work.REPORT_S, loop.JOBS_SILENT_S,
+        (watchdog.REPORT_S, loop.JOBS_SILENT_S,
             "the reconciler looks for no jobs' process that reports"),
-        (stopped_work.REPORT_S, reported_facts.GOOD_FOR_S,
+        (watchdog.REPORT_S, health_reports.GOOD_FOR_S,
             "a report counts until the next one"),
-        (stopped_work.LOOK_S + stopped_work.REPORT_S, troubles.STOPPED_S,
+        (watchdog.LOOK_S + watchdog.REPORT_S, function_conditions.STOPPED_S,
             "one slow look is no trouble"),
-        (loop.POLL, circles.STILL_S,
+        (loop.POLL, deadlocks.STILL_S,
             "the autoscaler may start replicas before calls count as stuck"),
     ],
     "questions get answers": [
-        (transport.NEWS_S, long_polls.WAIT_S,
+        (base.NEWS_S, long_polls.WAIT_S,
             "a router holds a question for as long as its client asks for"),
         (jobs.WAIT_S, jobs_function.WAIT_S,
             "so does the jobs' process"),
         (jobs_function.WAIT_S, defaults.DEADLINE_S,
             "a request for a job's result ends before the gateway gives up"),
-        (2 * handover.SETTLE_S, page_function.STORED_S,
+        (2 * outbox.SETTLE_S, dashboard_function.STORED_S,
             "the page waits until a new call is stored"),
         (loop.POLL + router_link.TIMEOUT, keys._PATIENCE_S,
             "a command waits until the router knows a new key"),
-        (fleet_function.IMAGE_S, platform_calls.ANSWER_S,
+        (fleet_function.IMAGE_S, builtin_calls.ANSWER_S,
             "clients of the gateway hear of a misspelled image"),
-        (function_list.PATIENCE_S, certificate_names._QUESTION_S,
+        (cache_refresh.PATIENCE_S, on_demand_tls._QUESTION_S,
             "Caddy may ask about a name that is new"),
-        (relay_process._PATIENCE + router_session.ROUTER_WAIT_S + router_session.QUERY_S,
-            relay_client._ANSWER_PATIENCE,
+        (process._PATIENCE + router_session.ROUTER_WAIT_S + router_session.QUERY_S,
+            client._ANSWER_PATIENCE,
             "a relay that finds no router says so"),
-        (direct_call.GRACE_S, relay_client._PATIENCE,
+        (direct_call.GRACE_S, client._PATIENCE,
             "a relay sends the outcome of an overdue call"),
-        (direct_call.GRACE_S + (direct.LINGER_MS + routed.LINGER_MS) / 1000, relay_client._LEAVE,
+        (direct_call.GRACE_S + (direct.LINGER_MS + threaded.LINGER_MS) / 1000, client._LEAVE,
             "a relay cancels its calls before it is removed"),
     ],
     "HTTP connections": [
         (CADDY_IDLE, client_connection.KEEP_ALIVE_S,
             "Caddy sends no request over a connection that the gateway closes"),
-        (streamed_answers.QUIET_S, NGINX_SILENT,
+        (streaming.QUIET_S, NGINX_SILENT,
             "nginx sees that an answer goes on"),
-        (http_server_handler.KEPT_S, SERVER_UNUSED,
+        (server_handler.KEPT_S, SERVER_UNUSED,
             "no request meets a web server that closes its connection"),
         (client_connection.STALLED_S, HOLD_S,
             "the gateway drops a client that doesn't read, and not the replica"),
-        (request_reader.REQUEST_S, HOLD_S,
+        (parser.REQUEST_S, HOLD_S,
             "nor does the replica drop a client that doesn't send"),
     ],
     "deploys": [
@@ -273,19 +262,19 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "Docker sees a broken version end during a stack's update"),
         (loop.POLL + connection.REFUSED_MAX_S + REPLICA_CONNECTS, rollout._HEARD_S,
             "a new replica registers before a local deploy ends"),
-        (tasks.PATIENCE, deploy_by_key._PATIENCE_S,
+        (tasks.PATIENCE, remote._PATIENCE_S,
             "a deploy by key says why it failed"),
         (tasks.PATIENCE, fleet._UNUSED_KEY_S,
             "a function's key stays until the function is there"),
-        (deploy_by_key._PATIENCE_S, min(content.NEW_S, snapshot.KEEP_S, unused_images._UNDER_WAY),
+        (remote._PATIENCE_S, min(content.NEW_S, snapshot.KEEP_S, unused_images._UNDER_WAY),
             "so do its files, source and image"),
-        (defaults.TIMEOUT_S + GRACE, former_keys.STAY_S,
+        (defaults.TIMEOUT_S + GRACE, key_grace_period.STAY_S,
             "old replicas finish their calls with the former key"),
-        (router_presence.LONGEST_SILENCE_S, former_keys.NEW_ROUTER_S,
+        (heartbeat.LONGEST_SILENCE_S, key_grace_period.NEW_ROUTER_S,
             "they reach a new router with this key"),
-        (router_presence.LONGEST_SILENCE_S, stack._JOBS_S,
+        (heartbeat.LONGEST_SILENCE_S, stack._JOBS_S,
             "`funker up` waits until the jobs' process has found the router"),
-        (killed("gateway") + router_presence.LONGEST_SILENCE_S, component_update.REPLICA_TIMEOUT_S,
+        (killed("gateway") + heartbeat.LONGEST_SILENCE_S, component_update.REPLICA_TIMEOUT_S,
             "and until an old replica has stopped, and the new one has found the router"),
         (component_update.REPLICA_TIMEOUT_S, component_update.REPLICA_DELAY_S,
             "`funker up` rolls a broken replica back before the swarm stops the next one"),

@@ -23,19 +23,22 @@ import sys
 import time
 from collections.abc import Callable
 
-from funker.backends.local import leftovers
+from funker.backends.local import orphans
 from funker.backends.local.agent_api import Request, Server, Status
-from funker.backends.local.caddy_process import CaddyProcess
+from funker.backends.local.control_plane.caddy_process import CaddyProcess
+from funker.backends.local.control_plane.controller_process import (
+    GatewayProcess,
+    controller_processes,
+)
 from funker.backends.local.controller_keys import ensure_keys
-from funker.backends.local.controller_process import GatewayProcess, controller_processes
-from funker.backends.local.leftovers import LeftoverProcesses
+from funker.backends.local.orphans import LeftoverProcesses
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.supervisor import Supervisor
 from funker.images.runtime import program_version
-from funker.rpc import process_log
-from funker.rpc.errors import FunkerError
+from funker.protocol.errors import FunkerError
 from funker.spec import FunctionSpec, SpecError
+from funker.util import process_log
 
 log = logging.getLogger("funker.backends.local.agent")  # this module runs as `__main__`
 
@@ -219,7 +222,7 @@ def main() -> None:
                     file.write("ready\n")
             agent.run()
             if agent.orphaned:
-                leftovers.clear(state)
+                orphans.clear(state)
                 remove_tree(state.root)
             os._exit(0)  # at once, or the next agent would find this process
     except FunkerError as error:

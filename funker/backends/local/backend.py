@@ -16,7 +16,6 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NoReturn
 
 from funker.backends import deployment
-from funker.backends.address_owners import with_owners
 from funker.backends.base import (
     Controller,
     DeployedFunction,
@@ -31,17 +30,12 @@ from funker.backends.base import (
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, without_defaults
 from funker.backends.errors import BackendError, NoController, NoPolicy, Unsupported
 from funker.backends.labelled_store import StoreBackend
-from funker.backends.local import (
-    agent_api,
-    control_plane,
-    function_secrets,
-    logs,
-    secret_replacement,
-    snapshot,
-    up_options,
-)
-from funker.backends.local.file_store import FileStore
+from funker.backends.local import agent_api, function_secrets, logs, secret_replacement
+from funker.backends.local.builder import snapshot
+from funker.backends.local.control_plane import lifecycle, saved_settings
+from funker.backends.local.control_plane.saved_settings import UpOptions
 from funker.backends.local.fleet import change, deployed_function, deployed_functions, notify_agent
+from funker.backends.local.preflight import try_out
 from funker.backends.local.rollout import (
     LocalRollout,
     rotate_key,
@@ -49,17 +43,17 @@ from funker.backends.local.rollout import (
     wait_for_replicas,
 )
 from funker.backends.local.state import Record, StateDirectory
-from funker.backends.local.trial import try_out
-from funker.backends.local.up_options import UpOptions
-from funker.function_names import choose
-from funker.function_settings import SETTINGS
-from funker.rpc.key_files import keys_in
-from funker.rpc.key_permissions import Key
+from funker.backends.local.store import FileStore
+from funker.backends.route_conflicts import with_owners
+from funker.names.lookup import choose
+from funker.protocol.key_files import keys_in
+from funker.protocol.key_permissions import Key
 from funker.spec import FunctionSpec
-from funker.spec.version_history import NOTHING_SAID, About, Version, unnumbered
+from funker.spec.settings_table import SETTINGS
+from funker.spec.versions import NOTHING_SAID, About, Version, unnumbered
 
 if TYPE_CHECKING:
-    from funker.images.source import Source
+    from funker.images.source.reader import Source
 
 _NO_IMAGES = "Images are for a swarm: a local function is deployed from its source."
 
@@ -97,7 +91,7 @@ class Local(StoreBackend):
 
         Raises `SourceError` or a `BackendError` such as `RequirementsFailed`.
         """
-        from funker.images.source import check_syntax
+        from funker.images.source.reader import check_syntax
 
         if tag:
             _refuse("tag")
@@ -280,12 +274,12 @@ class Local(StoreBackend):
             self._full_name(name)
         agent_api.ask(self._state, "status")
         given = self._environ.get("FUNKER_KEY_FILE")
-        return control_plane.connected(self._state, keys_in(given) if given else None)
+        return lifecycle.connected(self._state, keys_in(given) if given else None)
 
     @contextlib.contextmanager
     def controller(self) -> Iterator[Controller]:
         agent_api.ask(self._state, "status")
-        with control_plane.connected(self._state) as controller:
+        with lifecycle.connected(self._state) as controller:
             yield controller
 
     # The controller
@@ -297,7 +291,7 @@ class Local(StoreBackend):
         return self._setting("FUNKER_PREVIEW_HOST")
 
     def _setting(self, name: str) -> str:
-        options = up_options.read(self._state, control_plane.running(self._state))
+        options = saved_settings.read(self._state, lifecycle.running(self._state))
         return options.settings.get(name, "")
 
     def gateway(self) -> str:
@@ -318,11 +312,11 @@ class Local(StoreBackend):
             # Functions have the settings `base` and `registry`, too, so their variables may be set.
             if row.only == "swarm" and row.option not in SETTINGS:
                 _refuse(row.option, "Leave it out: it is for the controller of a swarm.")
-        before = up_options.read(self._state, control_plane.running(self._state))
+        before = saved_settings.read(self._state, lifecycle.running(self._state))
         wanted = before.updated(given, self._environ, reset=reset)
         if wanted.https:
             _require_caddy(wanted, self._environ)
-        return control_plane.up(self._state, environ=self._environ, options=wanted)
+        return lifecycle.up(self._state, environ=self._environ, options=wanted)
 
     def runtime_versions(self, names: Collection[str]) -> dict[str, str]:
         """All functions have the controller's runtime."""
@@ -334,7 +328,7 @@ class Local(StoreBackend):
 
     def down(self) -> list[str]:
         """Stop the controller and all replicas. Busy replicas finish their calls first."""
-        changes = control_plane.down(self._state)
+        changes = lifecycle.down(self._state)
         count = len(self._state.records()) if changes else 0
         if count:
             names = "1 function stays" if count == 1 else f"{count} functions stay"
@@ -383,7 +377,7 @@ class Local(StoreBackend):
         return deployment.Running(record.spec, record.updated, works)
 
     def _status(self) -> agent_api.Status:
-        return control_plane.running(self._state) or {"functions": {}}
+        return lifecycle.running(self._state) or {"functions": {}}
 
     def _full_name(self, name: str) -> str:
         return choose(name, dict.fromkeys(self._state.stored(), ""))

@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 from funker.backends.labelled_store import KeyStore
-from funker.backends.local.file_store import FileStore
 from funker.backends.local.state import StateDirectory
-from funker.rpc.caddy_key import make_caddy_key
-from funker.rpc.key_files import make_client_key, make_keys, read, router_keys
-from funker.rpc.key_permissions import GATEWAY, gateway_key
+from funker.backends.local.store import FileStore
+from funker.protocol.key_files import make_client_key, make_keys, read, router_keys
+from funker.protocol.key_permissions import GATEWAY, gateway_key
+from funker.service.caddy_secret import make_caddy_key
 
 
 def ensure_keys(state: StateDirectory) -> None:

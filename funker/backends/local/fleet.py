@@ -14,10 +14,10 @@ from funker.backends.errors import NoController
 from funker.backends.labelled_store import KeyStore
 from funker.backends.local import agent_api
 from funker.backends.local.controller_keys import public_half
-from funker.backends.local.file_store import FileStore
 from funker.backends.local.state import NotUnderstood, Record, StateDirectory
-from funker.rpc.errors import FunkerError, Unauthorized
-from funker.rpc.key_permissions import Key, function_key
+from funker.backends.local.store import FileStore
+from funker.protocol.errors import FunkerError, Unauthorized
+from funker.protocol.key_permissions import Key, function_key
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import read_policies, write_policies
 

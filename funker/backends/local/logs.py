@@ -17,9 +17,9 @@ from typing import IO, Literal
 
 from funker.backends.base import LogLine
 from funker.backends.log_lines import unwrapped
-from funker.rpc.defaults import LOG_LINE
-from funker.rpc.messages import whole_characters
-from funker.spec.values import rfc3339
+from funker.protocol.defaults import LOG_LINE
+from funker.protocol.messages import whole_characters
+from funker.spec.parse.values import rfc3339
 
 #: Bytes of one file. A function has at most two.
 MAX_SIZE = 4 * 1024 * 1024

@@ -15,11 +15,11 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from funker.announcements import shown_by
-from funker.backends.local import snapshot
+from funker.backends.local.builder import snapshot
 from funker.backends.local.state import StateDirectory
-from funker.rpc.errors import FunkerError
-from funker_runtime.lifeline import lifeline
+from funker.progress_log import shown_by
+from funker.protocol.errors import FunkerError
+from funker_runtime.parent_pipe import lifeline
 
 #: Seconds before the next try after a failure.
 RETRY_S = 30.0

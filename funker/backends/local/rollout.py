@@ -10,19 +10,20 @@ from collections.abc import Iterator, Mapping
 from contextlib import nullcontext
 from dataclasses import replace
 
-from funker.announcements import announce
 from funker.backends import restarts
 from funker.backends.base import Permit
 from funker.backends.deployment import Written, old_version_serves, with_replicas
 from funker.backends.errors import BackendError, DeployFailed, Overtaken, Removed, Unverified
 from funker.backends.labelled_store import VersionStore
-from funker.backends.local import agent_api, logs, snapshot
-from funker.backends.local.control_plane import wait_for_replica
+from funker.backends.local import agent_api, logs
+from funker.backends.local.builder import snapshot
+from funker.backends.local.control_plane.lifecycle import wait_for_replica
 from funker.backends.local.controller_keys import make_function_key, public_half
-from funker.backends.local.file_store import FileStore
 from funker.backends.local.fleet import notify_agent
+from funker.backends.local.preflight import try_out
 from funker.backends.local.state import Record, StateDirectory
-from funker.backends.local.trial import try_out
+from funker.backends.local.store import FileStore
+from funker.progress_log import announce
 from funker.spec import FunctionSpec
 
 #: Seconds for a new replica to register with the router.

@@ -7,11 +7,11 @@ import secrets
 from collections.abc import Iterator
 from pathlib import Path
 
-from funker.announcements import announce
 from funker.backends import restarts
 from funker.backends.local import function_secrets, running
 from funker.backends.local.rollout import LocalRestart
 from funker.backends.local.state import Record, StateDirectory
+from funker.progress_log import announce
 
 
 def set_secret(

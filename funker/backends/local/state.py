@@ -6,9 +6,9 @@
     code/HASH                an immutable snapshot of a function's files, described by HASH.json
     secrets/, configs/       files for functions
     keys/NAME.json           a created key, without the secret half
-    client-key               the key of the owner's programs; see `funker.rpc.key_files`
+    client-key               the key of the owner's programs; see `funker.protocol.key_files`
     router-key, gateway-key  the keys of the router and the gateway
-    jobs.db                  jobs and results; see `funker.jobs.store`
+    jobs.db                  jobs and results; see `funker.jobs.queue.store`
     options.json             the options of `funker up`
     controller.json          the agent's process and addresses, for people
     lock                     locked by the agent, and names the agent's process
@@ -40,10 +40,10 @@ from typing import IO, Any
 from funker import __version__
 from funker.backends.errors import BackendError
 from funker.backends.local import paths
-from funker.rpc.errors import FunctionNotFound
+from funker.protocol.errors import FunctionNotFound
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.content import Kind
-from funker.spec.replica_variables import environment
+from funker.spec.replica_env import environment
 
 #: The version of functions' files; the oldest files have none. A new version is for changes
 #: that older releases would misread, not for new fields.

@@ -20,15 +20,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from funker.backends.local import function_secrets, restore, runtime_files, snapshot
+from funker.backends.local import function_secrets, restore
+from funker.backends.local.builder import runtime_files, snapshot
 from funker.backends.local.controller_keys import ensure_function_key
 from funker.backends.local.logs import Journal
 from funker.backends.local.process import ReplicaProcess
-from funker.backends.local.replica_restarts import Failure, Pool, Start, Stop
+from funker.backends.local.restart_policy import Failure, Pool, Start, Stop
 from funker.backends.local.state import Record, StateDirectory
-from funker.rpc.errors import FunkerError
+from funker.protocol.errors import FunkerError
 from funker.spec import FunctionSpec
-from funker.spec.replica_variables import IMAGE_VARIABLE, environment
+from funker.spec.replica_env import IMAGE_VARIABLE, environment
 from funker.spec.scale_policy import STARTS_PER_CORE
 
 log = logging.getLogger(__name__)

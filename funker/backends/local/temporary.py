@@ -12,8 +12,8 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from funker.backends.local import control_plane
 from funker.backends.local.backend import Local
+from funker.backends.local.control_plane import lifecycle
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 
@@ -33,11 +33,11 @@ class TemporaryController:
     def end(self, state: StateDirectory) -> None:
         """Stop the controller after the last call. Ctrl-C kills running calls."""
         if self._at_once:
-            control_plane.hurry(state)
+            lifecycle.hurry(state)
         try:
-            control_plane.down(state)
+            lifecycle.down(state)
         except KeyboardInterrupt:
-            control_plane.down(state)
+            lifecycle.down(state)
 
 
 @contextlib.contextmanager
@@ -49,7 +49,7 @@ def temporary_controller(environ: Mapping[str, str]) -> Iterator[TemporaryContro
     try:
         made = TemporaryController(state, environ)
         try:
-            control_plane.up(state, environ=environ, parent=reader)
+            lifecycle.up(state, environ=environ, parent=reader)
             yield made
         finally:
             made.end(state)

@@ -14,7 +14,6 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
 from funker.backends import deployment
-from funker.backends.address_owners import with_owners
 from funker.backends.base import (
     Controller,
     DeployedFunction,
@@ -28,28 +27,27 @@ from funker.backends.base import (
 )
 from funker.backends.errors import BackendError, NameTaken
 from funker.backends.labelled_store import StoreBackend
-from funker.backends.swarm import (
-    function_keys,
-    function_secrets,
-    key_rotation,
-    logs,
-    rollout,
-    trial,
+from funker.backends.route_conflicts import with_owners
+from funker.backends.swarm import function_secrets, key_rotation
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.relay.process import open_controller, open_relay
+from funker.backends.swarm.rollout import preflight, version_update
+from funker.backends.swarm.services import components, function_keys, logs
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import NETWORK, network_names
+from funker.backends.swarm.services.references import has_client_key, image_config
+from funker.backends.swarm.services.service_reader import spec_of, stack_of
+from funker.backends.swarm.services.service_status import (
+    deployed_function,
+    details_of,
+    node_reports,
 )
-from funker.backends.swarm.control_plane import components
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.network import NETWORK, network_names
-from funker.backends.swarm.relay_process import open_controller, open_relay
-from funker.backends.swarm.resource_lookup import has_client_key, image_config
-from funker.backends.swarm.service_reader import spec_of, stack_of
-from funker.backends.swarm.service_status import deployed_function, details_of, node_reports
-from funker.backends.swarm.services import Services
-from funker.backends.swarm.swarm_store import SwarmStore
+from funker.backends.swarm.services.store import SwarmStore
 from funker.spec import FunctionSpec, SpecError
-from funker.spec.version_history import NOTHING_SAID, About, Version, unnumbered
+from funker.spec.versions import NOTHING_SAID, About, Version, unnumbered
 
 if TYPE_CHECKING:
-    from funker.images.source import Source
+    from funker.images.source.reader import Source
 
 
 class Swarm(StoreBackend):
@@ -123,14 +121,16 @@ class Swarm(StoreBackend):
     ) -> Deployment:
         """Try a new version beside the old one, then update the service."""
         with self._engine.errors():
-            running = rollout.running(self._engine, self._services.named(spec.name))
+            running = version_update.running(self._engine, self._services.named(spec.name))
             spec = deployment.begin(spec, running, self._versions, about=about)
-            service = rollout.ServiceRollout(self._engine, spec, subnet=self._subnet, permit=permit)
+            service = version_update.ServiceRollout(
+                self._engine, spec, subnet=self._subnet, permit=permit
+            )
             return deployment.deploy(spec, service, self._versions, network=self.network, seen=seen)
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
         with self._engine.errors():
-            service = rollout.ServiceRollout(self._engine, spec, subnet=self._subnet)
+            service = version_update.ServiceRollout(self._engine, spec, subnet=self._subnet)
             before, after = service.preview()
         return before and unnumbered(before), after
 
@@ -147,18 +147,18 @@ class Swarm(StoreBackend):
     def versions(self, name: str) -> Sequence[Version]:
         service = self._services.function(name)
         stored = self._versions.of(service["Spec"]["Name"])
-        return deployment.known_versions(stored, rollout.running(self._engine, service))
+        return deployment.known_versions(stored, version_update.running(self._engine, service))
 
     def roll_back(self, version: Version, *, about: About) -> Deployment:
         """All replicas of the present version stop at once, busy replicas after their call."""
         assert version.spec is not None
         with self._engine.errors():
             seen = Seen(version.spec, is_exact=False)
-            running = rollout.running(self._engine, self._services.named(version.spec.name))
+            running = version_update.running(self._engine, self._services.named(version.spec.name))
             spec = deployment.begin(
                 version.spec, running, self._versions, about=about, back_to=version.number
             )
-            service = rollout.Rollback(self._engine, spec, subnet=self._subnet)
+            service = version_update.Rollback(self._engine, spec, subnet=self._subnet)
             return deployment.deploy(spec, service, self._versions, network=self.network, seen=seen)
 
     def functions(self) -> list[DeployedFunction]:
@@ -209,7 +209,7 @@ class Swarm(StoreBackend):
                 f"{name} belongs to the stack {stack}",
                 hint=f"Take it out of the stack's file, or `docker stack rm {stack}`.",
             )
-        trial.clear_trials(self._engine, service["Spec"]["Name"])
+        preflight.clear_trials(self._engine, service["Spec"]["Name"])
         # First, since the rest may be interrupted, and a new function of this name has no versions.
         self._versions.forget(service["Spec"]["Name"])
         self._services.remove(service, wait=wait)
@@ -218,7 +218,7 @@ class Swarm(StoreBackend):
     def scale(self, name: str, replicas: int, *, wait: bool = True) -> None:
         service = self._services.function(name)
         with self._engine.errors():
-            rollout.scale(self._engine, service, replicas, wait=wait)
+            version_update.scale(self._engine, service, replicas, wait=wait)
 
     def unpin(self, name: str) -> None:
         service = self._services.function(name)

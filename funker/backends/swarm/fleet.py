@@ -21,11 +21,14 @@ import docker.errors
 from funker.backends.base import DeployedFunction
 from funker.backends.errors import BackendError
 from funker.backends.labelled_store import KeyStore
-from funker.backends.swarm import function_keys, placement, pruning_job
+from funker.backends.swarm import pruning_job
 from funker.backends.swarm.control_plane import jobs_node
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.network import NETWORK, network_names
-from funker.backends.swarm.service_reader import (
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.rollout.preflight import clear_old_trials
+from funker.backends.swarm.services import function_keys, placement
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import NETWORK, network_names
+from funker.backends.swarm.services.service_reader import (
     Service,
     is_routed,
     is_updating,
@@ -33,13 +36,11 @@ from funker.backends.swarm.service_reader import (
     policies_of,
     stack_of,
 )
-from funker.backends.swarm.service_status import deployed_function
-from funker.backends.swarm.services import Services
-from funker.backends.swarm.swarm_store import SwarmStore
-from funker.backends.swarm.tasks import why_ending, why_missing
-from funker.backends.swarm.trial import clear_old_trials
-from funker.rpc.errors import FunkerError
-from funker.rpc.key_permissions import Key
+from funker.backends.swarm.services.service_status import deployed_function
+from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.services.tasks import why_ending, why_missing
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_permissions import Key
 
 #: Seconds that replicas may be missing before `observe` asks for the reason. A one-shot replica is
 #: missing for a moment after each call.

@@ -15,10 +15,10 @@ from collections.abc import Mapping, Sequence
 from funker.backends import restarts
 from funker.backends.errors import BackendError, MissingResource, NameTaken
 from funker.backends.labelled_store import Item
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.service_change import ServiceEdit
-from funker.backends.swarm.service_reader import container_of
-from funker.backends.swarm.swarm_store import SwarmStore
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.rollout.service_change import ServiceEdit
+from funker.backends.swarm.services.service_reader import container_of
+from funker.backends.swarm.services.store import SwarmStore
 
 _LABEL = "funker.secret"
 #: Marks a secret whose value comes from a key for `funker.fleet`, not from an operator.

@@ -13,12 +13,12 @@ from typing import Any
 
 from docker.auth import resolve_repository_name
 
-from funker.announcements import announce
 from funker.backends.errors import ImageMissing, Removed
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.placement import able, hostname, node_state
-from funker.backends.swarm.tasks import Task, has_no_image, problem_of, state_of
-from funker.backends.swarm.temporary_service import once_per_node, running, tasks_when
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.placement import able, hostname, node_state
+from funker.backends.swarm.services.tasks import Task, has_no_image, problem_of, state_of
+from funker.backends.swarm.services.temporary_service import once_per_node, running, tasks_when
+from funker.progress_log import announce
 
 #: The controller's service that runs on every node with access to the controller's image.
 _ANCHOR = "funker_anchor"

@@ -9,16 +9,16 @@ from typing import Any
 
 import docker.errors
 
-from funker.announcements import announce
 from funker.backends.base import Prepared
 from funker.backends.errors import LOGIN_HINT, BackendError, ImageMissing
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.service_reader import Service, container_of
-from funker.images import builder, server_image
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.service_reader import Service, container_of
+from funker.images import builder, web_image
 from funker.images.builder import Image
 from funker.images.registry import push, pushed_before
 from funker.images.runtime import version_in_image
-from funker.images.source import Source
+from funker.images.source.reader import Source
+from funker.progress_log import announce
 
 #: Digits of an ID that docker shows. Fewer digits are a name.
 _ID_DIGITS = 12
@@ -58,7 +58,7 @@ def prepare(
     image = None
     if source.port is not None and source.own_dockerfile:  # with any base
         theirs = builder.build_dockerfile(planned, docker=docker)
-        image = server_image.build(
+        image = web_image.build(
             engine.api.inspect_image(theirs),
             source.name,
             source.port,
@@ -99,10 +99,10 @@ def adopt(
     if here and by_digest and not is_exact and _has_newer(engine, here.tag, found):
         local = _pull(engine, here.tag)
         found, by_digest = _described(engine, reference, local)
-    server = server_image.build(found, function, port, docker=engine.client, base=base)
+    server = web_image.build(found, function, port, docker=engine.client, base=base)
     if server is not None:
         return _pushed(engine, server, registry)
-    options = server_image.options(found["Config"], port)
+    options = web_image.options(found["Config"], port)
     image = replace(local, name=function or local.name, remedies=options)
     if is_exact or (by_digest and not registry):
         return _prepared(replace(image, tag=reference), reference if is_exact else by_digest)

@@ -7,17 +7,17 @@ from __future__ import annotations
 
 import contextlib
 
-from funker.announcements import announce
 from funker.backends import restarts
 from funker.backends.errors import BackendError, MissingResource
-from funker.backends.swarm import function_keys
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.function_keys import ROUTER_LABEL
-from funker.backends.swarm.service_change import ServiceEdit
-from funker.backends.swarm.service_reader import Service, is_key
-from funker.backends.swarm.service_spec import CLIENT_SECRET
-from funker.backends.swarm.services import Services
-from funker.backends.swarm.swarm_store import SwarmStore
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.rollout.service_change import ServiceEdit
+from funker.backends.swarm.services import function_keys
+from funker.backends.swarm.services.function_keys import ROUTER_LABEL
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.service_reader import Service, is_key
+from funker.backends.swarm.services.service_spec import CLIENT_SECRET
+from funker.backends.swarm.services.store import SwarmStore
+from funker.progress_log import announce
 from funker.spec.labels import KEY_LABEL
 
 

@@ -14,14 +14,19 @@ from typing import Any
 import docker.errors
 
 from funker.backends.labelled_store import VersionStore
-from funker.backends.swarm.control_plane import components
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.network import STACK_LABEL
-from funker.backends.swarm.service_reader import Service, constraints_of, container_of, stack_of
-from funker.backends.swarm.services import Services
-from funker.backends.swarm.swarm_store import SwarmStore
-from funker.backends.swarm.tasks import OVER, state_of
-from funker.backends.swarm.temporary_service import FEW_RESOURCES, once_per_node, own_name
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import STACK_LABEL
+from funker.backends.swarm.services.service_reader import (
+    Service,
+    constraints_of,
+    container_of,
+    stack_of,
+)
+from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.services.tasks import OVER, state_of
+from funker.backends.swarm.services.temporary_service import FEW_RESOURCES, once_per_node, own_name
 from funker.images.unused_images import hashes
 
 #: The name of the service and of its config.

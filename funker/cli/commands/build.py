@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from funker.cli import options, output
-from funker.cli.backend_choice import backend_of
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, render_one
+from funker.cli.session import backend_of
 
 if TYPE_CHECKING:
-    from funker.images.source import Source
+    from funker.images.source.reader import Source
     from funker.spec import FunctionConfig
 
 
@@ -115,7 +115,7 @@ def is_source(text: str) -> bool:
 
     Sources are `add/`, `./add`, any existing path, and git addresses.
     """
-    from funker.images.source_address import is_git
+    from funker.images.source.address import is_git
 
     is_path = text.startswith((".", "/", "~")) or text.endswith(("/", ".py"))
     return is_path or Path(text).exists() or is_git(text)
@@ -123,8 +123,8 @@ def is_source(text: str) -> bool:
 
 def opened(config: FunctionConfig, *, update: bool = False) -> Source:
     """Return a function's source, and show how it is fetched."""
-    from funker.announcements import shown_by
-    from funker.deploy import open_source
+    from funker.deploy.pipeline import open_source
+    from funker.progress_log import shown_by
 
     with shown_by(output.note):
         return open_source(config, update=update)

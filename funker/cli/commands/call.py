@@ -19,8 +19,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
-from funker.cli import answer_printing, options, output, router_address
-from funker.cli.backend_choice import Session
+from funker.cli import options, output, router_address
 from funker.cli.call_body import (
     NOTHING,
     Payload,
@@ -32,12 +31,14 @@ from funker.cli.call_body import (
 )
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data
-from funker.rpc.errors import CallError
-from funker.rpc.key_permissions import is_reserved
+from funker.cli.session import Session
+from funker.cli.views import results
+from funker.protocol.errors import CallError
+from funker.protocol.key_permissions import is_reserved
 
 if TYPE_CHECKING:
-    from funker.rpc.messages import Call
-    from funker.rpc.transport import Transport
+    from funker.client.transport.base import Transport
+    from funker.protocol.messages import Call
 
 #: Seconds of silence on stdin until the command says what it is waiting for.
 _STDIN_PATIENCE = 1.0
@@ -97,9 +98,9 @@ def call(
     json: options.Json = False,
 ) -> None:
     """Call a function and print the response."""
-    from funker.rpc.call_encoding import result_of
-    from funker.rpc.messages import Error, Result
-    from funker.spec.values import parse_duration
+    from funker.client.call_encoding import result_of
+    from funker.protocol.messages import Error, Result
+    from funker.spec.parse.values import parse_duration
 
     form = options.chosen(format, json, default=Format.TABLE)
     sent = payload(arguments or [], data, content_type)
@@ -114,7 +115,7 @@ def call(
             try:
                 made = new_call()
                 if stream:
-                    replica = answer_printing.print_parts(ways, made, form, body=sent.rest)
+                    replica = results.print_parts(ways, made, form, body=sent.rest)
                 else:
                     outcome = ways.begin(made, body=sent.rest)
                     assert isinstance(outcome, Result | Error)  # streaming wasn't requested
@@ -127,7 +128,7 @@ def call(
             if verbose:
                 output.note(f"call {made.id} of {full_name}, answered by {replica or 'a replica'}")
             if result is not None:
-                answer_printing.print_answer(result.body or b"", result.content_type, form)
+                results.print_answer(result.body or b"", result.content_type, form)
             return
         sent.at_once()
         samples = _measured(
@@ -138,7 +139,7 @@ def call(
 
 def _new_call(name: str, sent: Payload, limits: Mapping[str, Any], *, idempotent: bool) -> Call:
     """Return a call with the body in `sent`. `limits` has the given time limits in seconds."""
-    from funker.rpc.call_encoding import request
+    from funker.client.call_encoding import request
 
     call = request(name, sent.body, sent.content_type, idempotent=idempotent, **limits)
     return call.replace(upload=sent.rest is not None, firm="deadline" in limits)
@@ -167,8 +168,8 @@ def transport(
             yield transport, full_name
         return
     router_address.checked(address, "--address")
-    from funker.rpc.caller_settings import max_body
-    from funker.rpc.direct import Direct
+    from funker.client.caller_settings import max_body
+    from funker.client.transport.direct import Direct
 
     direct = Direct(address=address, max_body=max_body())
     try:

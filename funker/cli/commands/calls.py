@@ -12,12 +12,12 @@ from typing import Annotated, Any
 import typer
 
 from funker.cli import options, output
-from funker.cli.backend_choice import Session
-from funker.cli.call_tree import drawn
+from funker.cli.call_history import DIGITS, asking
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, milliseconds, render, size
-from funker.cli.recorded_calls import DIGITS, asking
-from funker.rpc.status import CallRecord
+from funker.cli.session import Session
+from funker.cli.views.call_tree import drawn
+from funker.protocol.status import CallRecord
 
 #: The engine allows no longer name.
 NAME = 63

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from funker.cli import options, output
-from funker.cli.backend_choice import Session
+from funker.cli.author import who
 from funker.cli.canary_watch import watch
 from funker.cli.commands import build
 from funker.cli.deploy_all import deploy_all, deploy_all_by_key, done, preview
@@ -23,15 +23,15 @@ from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import FunctionOptions
 from funker.cli.output import Format, render_one
 from funker.cli.projects import project_of, reject_environment_as_variable
-from funker.cli.signature import who
+from funker.cli.session import Session
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend, Deployment
-    from funker.images.source import Source
-    from funker.project.deployer import Deployer
+    from funker.deploy.deployer import Deployer
+    from funker.images.source.reader import Source
     from funker.project.reader import Project, Wanted
     from funker.spec import FunctionConfig
-    from funker.spec.version_history import About
+    from funker.spec.versions import About
 
 
 def deploy(
@@ -149,7 +149,7 @@ def deploy(
         hint = "Run this in the project's directory, or add `--file`. `funker init` writes one."
         raise UsageError(f"{flag} needs a project, and there is no funker.yaml", hint=hint)
     if key:
-        from funker.project.deploy_by_key import KeyDeployer
+        from funker.deploy.remote import KeyDeployer
 
         engines = {"--canary": canary, "--dry-run": dry_run, "--prune": prune, "--keep": keep}
         if needed := [flag for flag, value in engines.items() if value]:
@@ -201,7 +201,7 @@ def deploy(
             raise typer.Exit(preview(deployer, chosen, left, form))
         code = deploy_all(deployer, chosen, left, form, left_out=_left_out(project, chosen))
         if (own := project.own_names) and (own.branch or own.expires) and not code:
-            from funker.project.deployed_environment import urls
+            from funker.deploy.deployed_environment import urls
 
             _introduce_environment(project, urls(backend, project.label))
         raise typer.Exit(watch(backend, deployer.canaries, share) if deployer.canaries else code)
@@ -248,8 +248,8 @@ def _deployer(
 ) -> Deployer:
     """Raises `NoController` for a canary: only a controller can decide about the new version."""
     from funker.cli.call_body import from_words
-    from funker.project.checks import check
-    from funker.project.deployer import Deployer
+    from funker.deploy.deployer import Deployer
+    from funker.deploy.smoke_tests import check
 
     if share:
         with backend.controller():
@@ -280,10 +280,10 @@ def _function_to_deploy(
             else "Usage: funker deploy SRC [NAME]",
         )
     origin = _origin(words, image=image, flags=flags)
-    from funker.project.layers import merged
+    from funker.project.merge import merged
     from funker.project.reader import Wanted, of_directory
     from funker.spec import FunctionConfig
-    from funker.spec.settings_as_written import settled
+    from funker.spec.export import settled
 
     own = {} if image else of_directory(origin["source"], os.environ, warn=output.warn)
     settings = merged(own, settings)
@@ -298,7 +298,7 @@ def _origin(words: Sequence[str], *, image: str | None, flags: FunctionOptions) 
             if name in flags.given:
                 raise UsageError(f"--{name} and --image exclude each other")
         return {"image": image, "name": words[0] if words else build.basename(image)}
-    from funker.images.git import default_name
+    from funker.images.source.git import default_name
     from funker.project.reader import own_file
 
     words = words or (["."] if own_file(".") else [])
@@ -316,16 +316,16 @@ def _origin(words: Sequence[str], *, image: str | None, flags: FunctionOptions) 
 
 def _with_last_deploy(deployer: Deployer, wanted: Wanted, *, keep: bool) -> Wanted:
     """With `keep`, add the options of the last deploy. Else warn about options that are lost."""
-    from funker.project import last_deploy
+    from funker.project import last_applied
     from funker.spec import FunctionConfig
-    from funker.spec.settings_as_written import settled
+    from funker.spec.export import settled
 
     before = deployer.before.get(wanted.name)
     if before is None:
         return wanted
-    earlier = last_deploy.read(before.labels, before.env)
-    settings = last_deploy.together(earlier, wanted.settings) if keep else wanted.settings
-    if lost := last_deploy.lost(earlier, settings):
+    earlier = last_applied.read(before.labels, before.env)
+    settings = last_applied.together(earlier, wanted.settings) if keep else wanted.settings
+    if lost := last_applied.lost(earlier, settings):
         hint = "This deploy's options exclude them" if keep else "`--keep` keeps them"
         flags = ", ".join(lost)
         output.warn(f"{wanted.name} loses options of its last deploy: {flags}. {hint}")

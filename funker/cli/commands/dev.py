@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 import typer
 
 from funker.cli import exit_codes, foreground, options, output
-from funker.cli.backend_choice import Session
 from funker.cli.commands import logs
 from funker.cli.exit_codes import UsageError
 from funker.cli.foreground import Foreground
 from funker.cli.function_options import FunctionOptions
 from funker.cli.projects import project_of, reject_environment_as_variable
-from funker.rpc.errors import FunkerError
+from funker.cli.session import Session
+from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
     from funker.backends.base import LogLine
-    from funker.images.source import Source
+    from funker.images.source.reader import Source
     from funker.project.reader import Wanted
 
 #: Milliseconds without a change until a burst of changes counts as over, and the longest burst.
@@ -59,8 +59,8 @@ def dev(
     source is broken, the last working version keeps serving. Functions run on this machine, or with
     --backend swarm as services on the swarm.
     """
-    from funker.deploy import open_source
-    from funker.project.deployer import located
+    from funker.deploy.deployer import located
+    from funker.deploy.pipeline import open_source
 
     reject_environment_as_variable(flags.bare_variables, file)
     wanted = _wanted(src, name, flags, file, environment)
@@ -122,7 +122,7 @@ def _wanted(
 
 def _local(src: str) -> Path:
     """Raises `UsageError` for a git address."""
-    from funker.images.source_address import is_git
+    from funker.images.source.address import is_git
 
     if not Path(src).exists() and is_git(src):
         raise UsageError(

@@ -11,19 +11,20 @@ from typing import TYPE_CHECKING, Annotated, Any, cast
 
 import typer
 
-from funker.cli import exit_codes, function_status, options, output, preview_rows
-from funker.cli.backend_choice import Session, backend_of
+from funker.cli import exit_codes, options, output
 from funker.cli.canary_watch import canaries_of
 from funker.cli.exit_codes import UsageError
-from funker.cli.function_status import Live
 from funker.cli.output import Format, age, columns_of, milliseconds, render
+from funker.cli.parallel import side_by_side
 from funker.cli.projects import deployed_in, whole_name
-from funker.cli.side_by_side import side_by_side
-from funker.function_names import choose
-from funker.rpc.status import FunctionStatus
+from funker.cli.session import Session, backend_of
+from funker.cli.views import function_status, preview_rows
+from funker.cli.views.function_status import Live
+from funker.names.lookup import choose
+from funker.protocol.status import FunctionStatus
+from funker.spec.environments import is_preview
 from funker.spec.function_url import urls_of
-from funker.spec.own_names import is_preview
-from funker.spec.parameters import read as read_signature
+from funker.spec.signature import read as read_signature
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend, DeployedFunction
@@ -151,7 +152,7 @@ def remove(
     yes: options.Yes = False,
 ) -> None:
     """Remove functions. Running calls may finish."""
-    from funker.project import deployed_environment, pending_deploys
+    from funker.deploy import deployed_environment, pending_deploys
 
     session: Session = ctx.obj
     if key:
@@ -195,7 +196,7 @@ def remove(
 
 
 def _remove_by_key(key: str, whole: str, session: Session) -> None:
-    from funker.project.deploy_by_key import KeyDeployer
+    from funker.deploy.remote import KeyDeployer
 
     if whole.count("/") < 2:
         hint = "Name one like `--environment shop/preview/42`."
@@ -320,7 +321,7 @@ def _warnings(found: Sequence[Live]) -> list[str]:
 
 
 def _urls(functions: Sequence[DeployedFunction], backend: Backend) -> dict[str, list[str]]:
-    from funker.spec.http_address import Address
+    from funker.spec.route import Address
 
     addresses = {function.name: Address.read(function.http) for function in functions}
     hosts = {address.host for address in addresses.values() if address}

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from funker.cli import options, output
-from funker.cli.backend_choice import backend_of
 from funker.cli.exit_codes import UsageError
-from funker.function_settings import Isolation
+from funker.cli.session import backend_of
+from funker.spec.settings_table import Isolation
 
 if TYPE_CHECKING:
     from funker.backends.base import Prepared
@@ -93,8 +93,8 @@ def _with_runtime(function: FunctionConfig, adopt: Callable[..., Prepared]) -> F
 
 def _read(path: Path) -> dict[str, Any]:
     """Read a YAML file with all values as text. Raises `UsageError`, `FileError`."""
-    from funker.project.document import Document
-    from funker.spec.substitution import substituted
+    from funker.project.yaml_document import Document
+    from funker.spec.parse.interpolation import substituted
 
     missing: list[str] = []
 

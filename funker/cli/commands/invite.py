@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from funker.cli import options, output
-from funker.cli.backend_choice import backend_of
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, render
-from funker.rpc.key_permissions import PAGE, Key, covers
+from funker.cli.session import backend_of
+from funker.protocol.key_permissions import PAGE, Key, covers
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend, DeployedFunction
@@ -48,8 +48,8 @@ def invite(
     Each link works once, within 7 days. Invite the same person again for new links. `funker keys rm
     NAME` revokes the access.
     """
-    from funker.keys import create_key
-    from funker.spec.values import MAX_LIFE_S, parse_duration, parse_patterns
+    from funker.deploy.keys import create_key
+    from funker.spec.parse.values import MAX_LIFE_S, parse_duration, parse_patterns
 
     form = options.chosen(format, json, default=Format.TABLE)
     lasts = parse_duration(expires, field="expires", most=MAX_LIFE_S)
@@ -89,7 +89,7 @@ def web_apps(backend: Backend) -> list[DeployedFunction]:
 def url_of(app: DeployedFunction, backend: Backend) -> str:
     """Return the address that is best for a browser. Raises `UsageError`."""
     from funker.spec.function_url import urls_of
-    from funker.spec.http_address import Address
+    from funker.spec.route import Address
 
     urls = urls_of(app.name, Address.read(app.http), backend.gateway(), https=backend.https())
     if not urls:
@@ -111,7 +111,7 @@ def door_of(app: DeployedFunction, backend: Backend) -> str:
 
 def codes(backend: Backend, key: Key, number: int, lasts: float) -> Sequence[str]:
     """Return codes, each of which signs the key's owner in once."""
-    from funker.rpc.call_encoding import answer, encode_value, request
+    from funker.client.call_encoding import answer, encode_value, request
 
     kind, body = encode_value({"do": "invite_to_app", "credential": key.token, "lasts": lasts})
     with backend.controller() as controller:

@@ -8,18 +8,18 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from funker.cli import options, output
-from funker.cli.backend_choice import Session, backend_of
 from funker.cli.commands.up import tell
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, as_data, columns_of, render
 from funker.cli.projects import whole_name
-from funker.rpc.errors import FunkerError
-from funker.rpc.key_permissions import PREVIEW
+from funker.cli.session import Session, backend_of
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_permissions import PREVIEW
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
-    from funker.keys import NewKey
-    from funker.rpc.key_permissions import Key
+    from funker.deploy.keys import NewKey
+    from funker.protocol.key_permissions import Key
 
 app = typer.Typer(
     help="Manage API keys. Each key may call and serve specific functions.",
@@ -99,8 +99,8 @@ def create(
     The key file on stdout is for FUNKER_KEY_FILE, and the token is for HTTP.
     """
     form = options.chosen(format, json, default=Format.TABLE)
-    from funker.keys import create_key, replace_key
-    from funker.spec.values import MAX_LIFE_S, parse_duration
+    from funker.deploy.keys import create_key, replace_key
+    from funker.spec.parse.values import MAX_LIFE_S, parse_duration
 
     lasts = parse_duration(expires, field="expires", most=MAX_LIFE_S) if expires else None
     backend = backend_of(ctx)
@@ -145,8 +145,8 @@ def _warn_of_function(backend: Backend, key: Key) -> None:
 
 def _for_this_project(call: list[str]) -> list[str]:
     """Limit a key for previews to the project in this directory."""
-    from funker.project.document import FileError
-    from funker.spec.values import parse_patterns
+    from funker.project.yaml_document import FileError
+    from funker.spec.parse.values import parse_patterns
 
     if PREVIEW not in (patterns := parse_patterns(call, field="call")):
         return call
@@ -181,7 +181,7 @@ def remove(
 
     Lists each key's unfinished jobs, which will fail without it.
     """
-    from funker.keys import remove_key
+    from funker.deploy.keys import remove_key
 
     backend, removed = backend_of(ctx), []
     try:
@@ -195,7 +195,7 @@ def remove(
 
 
 def _warn_of_jobs(backend: Backend, name: str) -> None:
-    from funker.keys import dependent_jobs
+    from funker.deploy.keys import dependent_jobs
 
     rescue = f"`funker jobs transfer --from {name} --to KEY`"
     try:
@@ -219,7 +219,7 @@ def rotate(
     names: options.Functions,
 ) -> None:
     """Rotate the keys of functions. Their replicas are replaced without losing calls."""
-    from funker.keys import rotate_key
+    from funker.deploy.keys import rotate_key
 
     for name in names:
         with output.progress():
@@ -240,14 +240,14 @@ def init(ctx: typer.Context, format: options.Output = None, json: options.Json =
 def shared(ctx: typer.Context, format: options.Output = None, json: options.Json = False) -> None:
     """Print the key file for stack files. The key may call and serve all functions."""
     form = options.chosen(format, json, default=Format.TABLE)
-    from funker.rpc.key_files import parse
+    from funker.protocol.key_files import parse
 
     text = backend_of(ctx).client_key()
     output.data(as_data(parse(text), form) or text)
 
 
 def _fields(key: Key) -> dict[str, object]:
-    from funker.spec.values import date_and_time
+    from funker.spec.parse.values import date_and_time
 
     ends = date_and_time(key.expires).isoformat(timespec="seconds")
     return {

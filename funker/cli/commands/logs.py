@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from funker.cli import options, output, recorded_calls, router_address
-from funker.cli.backend_choice import Session
+from funker.cli import call_history, options, output, router_address
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format
-from funker.rpc.errors import FunctionNotFound, FunkerError, RouterUnavailable
-from funker.rpc.status import CallRecord
+from funker.cli.session import Session
+from funker.protocol.errors import FunctionNotFound, FunkerError, RouterUnavailable
+from funker.protocol.status import CallRecord
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend, LogLine
@@ -83,9 +83,9 @@ def _show_call(
     record: CallRecord | None = None
     problem: FunkerError | None = None
     try:
-        with recorded_calls.asking(session, name, way) as history:
+        with call_history.asking(session, name, way) as history:
             record = history.find(id)
-    except (NoController, RouterUnavailable, recorded_calls.Forgotten) as error:
+    except (NoController, RouterUnavailable, call_history.Forgotten) as error:
         if router_address.address(way):
             raise
         problem = error
@@ -102,7 +102,7 @@ def _show_call(
         lines = _remembered(record)
     for line in lines if tail is None else lines[max(0, len(lines) - tail) :]:
         output.data(as_object(line) if json else f"{line.text}\n")
-    for text in recorded_calls.described(record, now=time.time()) if record else ():
+    for text in call_history.described(record, now=time.time()) if record else ():
         output.note(text)
 
 

@@ -12,11 +12,11 @@ from urllib.parse import quote
 import typer
 
 from funker.cli import options, output
-from funker.cli.backend_choice import Session
-from funker.cli.commands.open_page import new_key, page_address
+from funker.cli.commands.open_dashboard import new_key, page_address
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data
-from funker.rpc.key_permissions import covers
+from funker.cli.session import Session
+from funker.protocol.key_permissions import covers
 
 _CLIENTS = {
     "claude": "Claude Code: run",
@@ -57,8 +57,8 @@ def mcp(
     Prints the configuration to paste into an MCP client. It contains the token of a new key, which
     may call only these functions.
     """
-    from funker.spec.parameters import read
-    from funker.spec.values import MAX_LIFE_S, parse_duration, parse_patterns
+    from funker.spec.parse.values import MAX_LIFE_S, parse_duration, parse_patterns
+    from funker.spec.signature import read
 
     session: Session = ctx.obj
     if stdio:

@@ -71,7 +71,7 @@ def new(
     ] = None,
 ) -> None:
     """Create a new function from a template."""
-    from funker.spec.values import check_name
+    from funker.spec.parse.values import check_name
 
     directory = Path(path).expanduser()
     name = check_name(directory.resolve().name)

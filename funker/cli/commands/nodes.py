@@ -7,8 +7,8 @@ from dataclasses import asdict
 import typer
 
 from funker.cli import options, output
-from funker.cli.backend_choice import backend_of
 from funker.cli.output import Format, columns_of
+from funker.cli.session import backend_of
 
 _COLUMNS = columns_of("name", "state", "role", "functions", "controller", "lacks")
 

@@ -10,11 +10,11 @@ from typing import Annotated, Any
 import typer
 
 from funker.cli import options, output
-from funker.cli.backend_choice import Session, backend_of
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import as_json, as_yaml
 from funker.cli.projects import project_of
-from funker.rpc.errors import FunkerError
+from funker.cli.session import Session, backend_of
+from funker.protocol.errors import FunkerError
 
 _HEAD = """\
 # The functions that `funker deploy` deploys. `funker config` shows them with all defaults.
@@ -64,7 +64,7 @@ def config(
         session: Session = ctx.obj
         session.prefer(project.context)
         from funker.backends.stack_file import stack_file
-        from funker.project.deployer import Deployer
+        from funker.deploy.deployer import Deployer
 
         backend = session.backend()
         with output.progress():
@@ -75,7 +75,7 @@ def config(
                 output.warn(f"{function.name}: stack files have no `tmpfs-mode`, so it is left out")
         output.data(stack_file(made))
         return
-    from funker.spec.settings_as_written import written
+    from funker.spec.export import written
 
     content: dict[str, Any] = {"name": project.name} if project.name else {}
     content["functions"] = {one.name: written(one.config) for one in wanted}
@@ -93,7 +93,7 @@ def init(
     The file lists the functions below the directory, and deployed functions that belong to no
     project.
     """
-    from funker.project.first_file import first_file
+    from funker.project.scaffold import first_file
 
     file = directory / "funker.yaml"
     if file.exists():

@@ -6,10 +6,11 @@ from typing import Annotated
 
 import typer
 
-from funker.cli import exit_codes, function_status, options, output
-from funker.cli.backend_choice import Session, renew_runtime
+from funker.cli import exit_codes, options, output
 from funker.cli.exit_codes import UsageError
-from funker.rpc.errors import FunkerError
+from funker.cli.session import Session, renew_runtime
+from funker.cli.views import function_status
+from funker.protocol.errors import FunkerError
 
 
 def rebuild(

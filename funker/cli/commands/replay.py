@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from funker.cli import foreground, options, output
-from funker.cli.answer_printing import print_answer
-from funker.cli.commands.jobs import ask
+from funker.cli.commands.jobs.group import ask
 from funker.cli.output import Format
-from funker.rpc.errors import FunctionNotFound
+from funker.cli.views.results import print_answer
+from funker.protocol.errors import FunctionNotFound
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
@@ -40,7 +40,7 @@ def replay(
     The call runs in the image that the job used, with the function's current environment variables,
     limits and secrets. Logs go to stderr and the result to stdout. The job itself doesn't change.
     """
-    from funker.rpc.call_encoding import request, result_of
+    from funker.client.call_encoding import request, result_of
 
     form = options.chosen(format, json, default=Format.TABLE)
     job = ask(ctx, None, {"do": "replay", "id": id})
@@ -65,7 +65,7 @@ def config_of(
     """Return the job's function with a new name. Raises `SpecError`, `ImageMissing`."""
     from funker.backends.errors import ImageMissing
     from funker.spec import FunctionConfig, parse_env
-    from funker.spec.server_defaults import with_server_defaults
+    from funker.spec.web_defaults import with_server_defaults
 
     name, image = job["function"], job["image"]
     settings: dict[str, Any] = {"timeout": timeout}

@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from funker.cli import options, output
-from funker.cli.backend_choice import backend_of
+from funker.cli.author import who
 from funker.cli.canary_watch import canaries_of
 from funker.cli.deploy_all import done, shown
 from funker.cli.output import Format, age, columns_of, render
-from funker.cli.signature import who
+from funker.cli.session import backend_of
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
-    from funker.spec.version_history import Version
+    from funker.spec.versions import Version
 
 _COLUMNS = columns_of("version", "age", "by", "commit", "image", "note")
 #: Characters of a line in the table.
@@ -36,7 +36,7 @@ def versions(
     """
     form = options.chosen(format, json, default=Format.TABLE)
     found = backend_of(ctx).versions(name)
-    from funker.spec.version_history import given_up
+    from funker.spec.versions import given_up
 
     bad, now = given_up(found), time.time()
     if form is Format.TABLE:
@@ -60,8 +60,8 @@ def diff(
 ) -> None:
     """Show the differences between two versions of a function."""
     found = backend_of(ctx).versions(name)
-    from funker.project.deployer import compared
-    from funker.spec.version_history import rollback_target
+    from funker.deploy.deployer import compared
+    from funker.spec.versions import rollback_target
 
     new = rollback_target(name, found, after or (found[0].number if found else None))
     older = [each.number for each in found if each.number < new.number]
@@ -94,8 +94,8 @@ def rollback(
         output.data(f"{name}\n")
         output.note(f"{', '.join(canaries)} gets no more calls; {name} stays as it is")
         return
-    from funker.backends.address_owners import require_free
-    from funker.spec.version_history import rollback_target
+    from funker.backends.route_conflicts import require_free
+    from funker.spec.versions import rollback_target
 
     target = rollback_target(name, backend.versions(name), version)
     assert target.spec is not None

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from funker.cli import call_body, exit_codes, foreground, options, output
-from funker.cli.answer_printing import print_answer
 from funker.cli.commands import build
 from funker.cli.commands.logs import print_line
 from funker.cli.exit_codes import UsageError
 from funker.cli.foreground import Foreground
 from funker.cli.function_options import FunctionOptions
 from funker.cli.output import Format
+from funker.cli.views.results import print_answer
 
 if TYPE_CHECKING:
     from funker.cli.call_body import Payload
@@ -86,7 +86,7 @@ def _serve(function: Foreground, *, restart: bool) -> int:
 
 def _call(function: Foreground, sent: Payload) -> None:
     """Make one call and print the answer. Raises `CallError`."""
-    from funker.rpc.call_encoding import invoke
+    from funker.client.call_encoding import invoke
 
     with function.backend.transport(function.name) as transport:
         result = invoke(transport, function.name, sent.body, sent.content_type)

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from funker.cli import options, output
-from funker.cli.backend_choice import backend_of
 from funker.cli.exit_codes import UsageError
+from funker.cli.session import backend_of
 
 if TYPE_CHECKING:
     from funker.backends.base import DeployedFunction

@@ -9,8 +9,8 @@ from typing import Annotated
 import typer
 
 from funker.cli import options, output
-from funker.cli.backend_choice import backend_of
 from funker.cli.exit_codes import UsageError
+from funker.cli.session import backend_of
 
 app = typer.Typer(
     help="Manage secrets. `funker deploy --secret NAME` gives a function access to one.",

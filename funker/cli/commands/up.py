@@ -12,10 +12,10 @@ import typer
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, ControllerSetting
 from funker.cli import options, output
-from funker.cli.backend_choice import backend_of
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import option
 from funker.cli.output import Format, as_data
+from funker.cli.session import backend_of
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
@@ -129,7 +129,7 @@ def _check(given: Mapping[str, str]) -> None:
 
 def _require_free(host: str, backend: Backend) -> None:
     """Raise `UsageError` if a function has the dashboard's host name."""
-    from funker.backends.address_owners import owner_of_host
+    from funker.backends.route_conflicts import owner_of_host
 
     if owner := owner_of_host(host.lower(), backend.functions()):
         raise UsageError(

@@ -16,8 +16,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Any, NamedTuple
 
-from funker.images.languages.step import Packages, Step, Tree, join, lies_in
-from funker.images.source_files import SourceFile, generated
+from funker.images.files.selection import SourceFile, generated
+from funker.images.languages.build_step import Packages, Step, Tree, join, lies_in
 
 MODULES = "node_modules"
 #: Which package manager wrote each lock file.

@@ -17,7 +17,7 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from funker.images.errors import SourceError
-from funker.images.languages.step import Step, Tree, join, lies_in
+from funker.images.languages.build_step import Step, Tree, join, lies_in
 
 
 class Language(NamedTuple):

@@ -24,7 +24,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from funker.images.errors import SourceError
-from funker.images.languages.step import Packages, Step, Tree, join, lies_in
+from funker.images.languages.build_step import Packages, Step, Tree, join, lies_in
 
 #: Lines of a requirements.txt that refer to other files: options, addresses, and what pip takes for
 #: a path because of a slash or the ending of an archive.

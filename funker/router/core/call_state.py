@@ -59,28 +59,28 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from itertools import chain
 
-from funker.router.core.access import UNDECIDED, Access
-from funker.router.core.call_log import record
-from funker.router.core.circles import Circles
-from funker.router.core.deadlines import Deadlines
-from funker.router.core.early_refusals import hopeless, refusal
+from funker.protocol.call_ledger import HOLD_S
+from funker.protocol.defaults import LONGEST_STREAM_S
+from funker.protocol.key_permissions import JOBS
+from funker.protocol.messages import Ack, Busy, Call, Cancel, Error
+from funker.router.core.events import Action, LogCall, NoteHandout, Send
 from funker.router.core.fast_codec import header
-from funker.router.core.function_lookup import FunctionLookup
-from funker.router.core.handouts import GIVEN_UP, NOT_HANDED_OUT
-from funker.router.core.liveness import SWEEP_S, Caller, Callers
-from funker.router.core.open_calls import GRACE_S, STOPPED, EndedCalls, OpenCall, Phase
-from funker.router.core.queue import Limits
-from funker.router.core.receipts import RawContents
+from funker.router.core.functions.access import UNDECIDED, Access
+from funker.router.core.functions.function_lookup import FunctionLookup
+from funker.router.core.leases import Visits, no_visits
 from funker.router.core.recovery import LOOK_S, Lost, NextStep, Place, Recovery
-from funker.router.core.replicas import Due, FunctionPool, Orphan, Replica, Replicas
-from funker.router.core.router_events import Action, LogCall, NoteHandout, Send
-from funker.router.core.scheduler import Scheduler
-from funker.router.core.web_visits import Visits, no_visits
-from funker.rpc.call_contents import BEGINNING
-from funker.rpc.call_ledger import HOLD_S
-from funker.rpc.defaults import LONGEST_STREAM_S
-from funker.rpc.key_permissions import JOBS
-from funker.rpc.messages import Ack, Busy, Call, Cancel, Error
+from funker.router.core.scheduling.deadlocks import Circles
+from funker.router.core.scheduling.load_shedding import hopeless, refusal
+from funker.router.core.scheduling.scheduler import Scheduler
+from funker.router.core.state.deadlines import Deadlines
+from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT
+from funker.router.core.state.liveness import SWEEP_S, Caller, Callers
+from funker.router.core.state.open_calls import GRACE_S, STOPPED, EndedCalls, OpenCall, Phase
+from funker.router.core.state.queue import Limits
+from funker.router.core.state.replicas import Due, FunctionPool, Orphan, Replica, Replicas
+from funker.router.core.stats.call_log import record
+from funker.router.core.stats.records import RawContents
+from funker.telemetry.payload_samples import BEGINNING
 
 log = logging.getLogger(__name__)
 

@@ -14,8 +14,8 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from funker.rpc.lean_json import dumps, loads
-from funker.rpc.messages import Call
+from funker.protocol.messages import Call
+from funker.util.fast_json import dumps, loads
 
 #: Fields that the router sets, or that only the router needs.
 _RENEWED = {

@@ -16,7 +16,7 @@ from __future__ import annotations
 import itertools
 from typing import NamedTuple
 
-from funker.rpc.messages import Query
+from funker.protocol.messages import Query
 
 #: `status`: replicas join or leave. `calls`: calls end.
 TOPICS = ("status", "calls")

@@ -17,13 +17,13 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import NamedTuple
 
-from funker.router.core.function_lookup import FunctionLookup
-from funker.router.core.handouts import GIVEN_UP, NOT_HANDED_OUT, Handout, Handouts
-from funker.router.core.liveness import KEEP_MAX_S, LOST_S
-from funker.router.core.open_calls import OpenCall, Phase
-from funker.router.core.replicas import Replica, Replicas
-from funker.rpc.call_ledger import HOLD_S
-from funker.rpc.messages import Call, Error
+from funker.protocol.call_ledger import HOLD_S
+from funker.protocol.messages import Call, Error
+from funker.router.core.functions.function_lookup import FunctionLookup
+from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT, Handout, Handouts
+from funker.router.core.state.liveness import KEEP_MAX_S, LOST_S
+from funker.router.core.state.open_calls import OpenCall, Phase
+from funker.router.core.state.replicas import Replica, Replicas
 
 #: Seconds of waiting for a call's replica before the call may run again, and at least at each
 #: router.

@@ -9,32 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from hashlib import blake2b
 
-from funker.router.core.access import Access
-from funker.router.core.call_state import CallStates
-from funker.router.core.catalogue import Catalogue, Names
-from funker.router.core.deadlines import Deadlines
-from funker.router.core.demand import Histogram
-from funker.router.core.fast_codec import json_text, pong
-from funker.router.core.function_lookup import FunctionLookup
-from funker.router.core.handouts import Handouts, Unrecorded
-from funker.router.core.liveness import LOST_S, REJOIN_S, SUSPECT_S, SWEEP_S, Caller, Callers, Peer
-from funker.router.core.long_polls import LongPolls
-from funker.router.core.open_calls import OpenCall, Phase
-from funker.router.core.queue import Limits
-from funker.router.core.recovery import Recovery
-from funker.router.core.replicas import Due, Orphan, Replica, Replicas
-from funker.router.core.router_events import (
-    Action,
-    Event,
-    LogOutput,
-    Passing,
-    Received,
-    Send,
-    Unreachable,
-)
-from funker.router.core.scheduler import Scheduler
-from funker.router.core.web_visits import Visits, ask_back
-from funker.rpc.messages import (
+from funker.protocol.messages import (
     PROTOCOL,
     Accept,
     Ack,
@@ -54,8 +29,33 @@ from funker.rpc.messages import (
     Result,
     Served,
 )
-from funker.rpc.served_requests import ServedRequests
-from funker.rpc.status import CallRecord, FunctionStatus
+from funker.protocol.status import CallRecord, FunctionStatus
+from funker.router.core.call_state import CallStates
+from funker.router.core.events import Action, Event, LogOutput, Passing, Received, Send, Unreachable
+from funker.router.core.fast_codec import json_text, pong
+from funker.router.core.functions.access import Access
+from funker.router.core.functions.catalogue import Catalogue, Names
+from funker.router.core.functions.function_lookup import FunctionLookup
+from funker.router.core.leases import Visits, ask_back
+from funker.router.core.long_polls import LongPolls
+from funker.router.core.recovery import Recovery
+from funker.router.core.scheduling.scheduler import Scheduler
+from funker.router.core.state.deadlines import Deadlines
+from funker.router.core.state.demand import Histogram
+from funker.router.core.state.dispatch_log import Handouts, Unrecorded
+from funker.router.core.state.liveness import (
+    LOST_S,
+    REJOIN_S,
+    SUSPECT_S,
+    SWEEP_S,
+    Caller,
+    Callers,
+    Peer,
+)
+from funker.router.core.state.open_calls import OpenCall, Phase
+from funker.router.core.state.queue import Limits
+from funker.router.core.state.replicas import Due, Orphan, Replica, Replicas
+from funker.telemetry.proxy_stats import ServedRequests
 
 #: Characters of a function's name. Each call repeats the name in its header.
 MAX_NAME = 1024

@@ -28,10 +28,10 @@ import os
 import sys
 from typing import TYPE_CHECKING, NoReturn
 
-from funker_runtime.handlers.handler import Handler
 from funker_runtime.handlers.loader import load, prepared
+from funker_runtime.invocation.handler import Handler
 from funker_runtime.isolation import worker
-from funker_runtime.replica_settings import (
+from funker_runtime.settings import (
     GATEWAY_URL,
     SettingError,
     Settings,
@@ -42,7 +42,7 @@ from funker_runtime.replica_settings import (
 )
 
 if TYPE_CHECKING:
-    from funker_runtime.isolation.workers import Workers
+    from funker_runtime.isolation.base import Workers
 
 
 def handle(handler: Handler) -> NoReturn:
@@ -77,7 +77,7 @@ def _load(options: Settings) -> Handler:
 
         words = parse(command) if isinstance(command, str) else command
         if options.server_port:
-            from funker_runtime.handlers.http_server_handler import Server
+            from funker_runtime.handlers.web.server_handler import Server
 
             # If the server got the front's port first, the front could never listen.
             is_taken = options.listen.endswith(f":{options.server_port}")
@@ -119,9 +119,9 @@ def _give_back_environment() -> None:
 
 def _serve(find: worker.Finder, default_name: str) -> NoReturn:
     if snapshot := os.environ.get("FUNKER_COPY_OF"):
-        from funker_runtime import own_files
+        from funker_runtime import scratch_copy
 
-        own_files.enter_copy(snapshot, os.environ["FUNKER_SCRATCH"])
+        scratch_copy.enter_copy(snapshot, os.environ["FUNKER_SCRATCH"])
     token = ""
     try:
         options = settings(os.environ)
@@ -174,7 +174,7 @@ def _serve(find: worker.Finder, default_name: str) -> NoReturn:
         from funker_runtime.isolation.container_isolation import ContainerIsolation
 
         workers = ContainerIsolation(*forked, log)
-    from funker_runtime.front import Front
+    from funker_runtime.main_loop import Front
 
     Front(options, own, workers, log).run()
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from funker.rpc.messages import Bye
-from funker.rpc.router_presence import BYE_S
-from funker_runtime.replica_events import ROUTER, Send
+from funker.protocol.heartbeat import BYE_S
+from funker.protocol.messages import Bye
+from funker_runtime.events import ROUTER, Send
 
 #: Seconds for a peer to call after «idle».
 PROBE_S = 5.0

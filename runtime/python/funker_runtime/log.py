@@ -23,7 +23,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
-from funker.rpc.defaults import LOG_LINE
+from funker.protocol.defaults import LOG_LINE
 
 #: Bytes to read at once.
 CHUNK = 65536

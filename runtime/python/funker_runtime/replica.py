@@ -33,9 +33,10 @@ from collections.abc import Iterator
 from enum import Enum
 from typing import TYPE_CHECKING, Any
 
-from funker.rpc.call_ledger import HOLD_S, CallLedger, Identity, Verdict
-from funker.rpc.defaults import FAILED_S, SHARED_SLOTS
-from funker.rpc.messages import (
+from funker.protocol.call_ledger import HOLD_S, CallLedger, Identity, Verdict
+from funker.protocol.defaults import FAILED_S, SHARED_SLOTS
+from funker.protocol.heartbeat import ACCEPT_S, NEVER, RouterPresence
+from funker.protocol.messages import (
     Ack,
     Call,
     Cancel,
@@ -49,9 +50,7 @@ from funker.rpc.messages import (
     Pong,
     Result,
 )
-from funker.rpc.router_presence import ACCEPT_S, NEVER, RouterPresence
-from funker_runtime.idle_peers import IdlePeers
-from funker_runtime.replica_events import (
+from funker_runtime.events import (
     ROUTER,
     Action,
     AdmitAnswer,
@@ -79,10 +78,11 @@ from funker_runtime.replica_events import (
     Terminate,
     Tick,
 )
+from funker_runtime.idle_peers import IdlePeers
 from funker_runtime.slot import BEAT_S, DEATH_S, GONE_S, Run, Slot, Worker
 
 if TYPE_CHECKING:
-    from funker_runtime.replica_settings import Settings
+    from funker_runtime.settings import Settings
 
 #: Seconds instead of `FAILED_S` after a kill during loading, if a supervisor delays the restart:
 #: enough to tell the router.
@@ -383,7 +383,7 @@ class Replica:
         elif self._router.is_up:
             run.accept_at = now + ACCEPT_S
         if run.call.upload:
-            from funker.rpc.part_flow import WINDOW, Inflow  # most replicas never need it
+            from funker.protocol.flow_control import WINDOW, Inflow  # most replicas never need it
 
             run.body, run.room = Inflow(), WINDOW
             run.part_crossed(now)
@@ -413,7 +413,7 @@ class Replica:
         if not run.call.stream or run.stream is not None:  # never from a handler of this runtime
             self._actions.append(Kill(slot.number))
             return
-        from funker.rpc.part_flow import Outflow
+        from funker.protocol.flow_control import Outflow
 
         first = Part(
             id=run.call.id,
@@ -460,7 +460,7 @@ class Replica:
         """The worker has read more of the body."""
         if run is None or run.body is None or not run.is_undecided:
             return
-        from funker.rpc.part_flow import WINDOW
+        from funker.protocol.flow_control import WINDOW
 
         if size + WINDOW // 2 > run.room:
             run.room = size + WINDOW

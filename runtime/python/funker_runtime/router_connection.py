@@ -7,10 +7,10 @@ import sys
 import time
 from collections.abc import Iterator
 
-from funker.rpc.connection import Connection
-from funker.rpc.key_files import Keys
-from funker.rpc.router_presence import Connected
-from funker_runtime.replica_events import ROUTER, Event, Received, RouterConnected
+from funker.protocol.connection import Connection
+from funker.protocol.heartbeat import Connected
+from funker.protocol.key_files import Keys
+from funker_runtime.events import ROUTER, Event, Received, RouterConnected
 
 #: The longest time between two tries to connect, in milliseconds. Each try looks the name up again.
 RECONNECT_MAX_MS = 500

@@ -17,14 +17,14 @@ from __future__ import annotations
 from enum import Enum
 from typing import TYPE_CHECKING
 
-from funker.rpc.call_ledger import HOLD_S
-from funker.rpc.messages import Call, Error, Result
-from funker.rpc.router_presence import NEVER
-from funker_runtime.replica_events import Action, Kill, Release, Start
+from funker.protocol.call_ledger import HOLD_S
+from funker.protocol.heartbeat import NEVER
+from funker.protocol.messages import Call, Error, Result
+from funker_runtime.events import Action, Kill, Release, Start
 
 if TYPE_CHECKING:
-    from funker.rpc.part_flow import Inflow, Outflow
-    from funker_runtime.replica_settings import Settings
+    from funker.protocol.flow_control import Inflow, Outflow
+    from funker_runtime.settings import Settings
 
 #: Seconds for a disconnected caller to connect again and to ask for its call.
 GONE_S = 2.0

@@ -12,8 +12,8 @@ import select
 import time
 from collections.abc import Iterable
 
-from funker.rpc.defaults import LOG_LINE
-from funker.rpc.messages import text_of_end, whole_characters
+from funker.protocol.defaults import LOG_LINE
+from funker.protocol.messages import text_of_end, whole_characters
 from funker_runtime.log import Log
 
 #: Bytes of output to send with an error.

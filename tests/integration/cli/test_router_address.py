@@ -10,8 +10,8 @@ import sys
 import pytest
 import zmq
 
-from funker.rpc.key_files import client_keys, secure
-from funker.rpc.messages import Query, decode, encode
+from funker.protocol.key_files import client_keys, secure
+from funker.protocol.messages import Query, decode, encode
 from tests.ports import free_port
 from tests.waiting import until
 from tests.warm_python import Popen

@@ -15,12 +15,12 @@ from typing import Any, NamedTuple
 import pytest
 import zmq
 
+from funker.client.transport.threaded import Routed
+from funker.protocol.key_files import client_keys, parse
+from funker.protocol.key_permissions import Key
 from funker.reconciler.router_link import open_link
-from funker.rpc.key_files import client_keys, parse
-from funker.rpc.key_permissions import Key
-from funker.rpc.routed import Routed
+from tests.integration.client.conftest import Hub, run_in_thread
 from tests.integration.conftest import Served
-from tests.integration.rpc.conftest import Hub, run_in_thread
 from tests.ports import free_port
 from tests.warm_python import Popen
 

@@ -9,8 +9,8 @@ from urllib.parse import quote
 
 import pytest
 
+from tests.integration.client.conftest import Hub
 from tests.integration.gateway.conftest import PATIENCE, Gateway, await_visits, web_settings
-from tests.integration.rpc.conftest import Hub
 
 OK = b"HTTP/1.1 200 OK\r\n"
 TWO = OK + b"content-length: 2\r\n\r\nok"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from tests.integration.client.conftest import Hub
 from tests.integration.gateway.conftest import Gateway
-from tests.integration.rpc.conftest import Hub
 
 
 def test_without_a_router_metrics_are_unavailable(hub: Hub, start: Callable[..., Gateway]) -> None:

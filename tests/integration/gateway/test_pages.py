@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page
 
-from funker.rpc.key_permissions import Key
+from funker.protocol.key_permissions import Key
 from tests.browser import TIMEOUT_MS
+from tests.integration.client.conftest import Hub
 from tests.integration.conftest import Served
 from tests.integration.gateway.conftest import Gateway, report
-from tests.integration.rpc.conftest import Hub
 from tests.waiting import until
 
 PAGE = "def handle(): return '<!doctype html><title>page</title>'"

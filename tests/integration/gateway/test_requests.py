@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from funker.rpc.key_permissions import Key
+from funker.protocol.key_permissions import Key
+from tests.integration.client.conftest import Hub
 from tests.integration.conftest import News, Served
 from tests.integration.gateway.conftest import PATIENCE, Answer, Gateway, report
-from tests.integration.rpc.conftest import Hub
 from tests.waiting import until
 
 ADD = "def handle(x=0, y=0): return x + y"

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
+from tests.integration.client.conftest import Hub
 from tests.integration.conftest import Served
 from tests.integration.gateway.conftest import Gateway, await_visits, report
-from tests.integration.rpc.conftest import Hub
 
 #: OTLP's numbers for a span's kind and status.
 SERVER, ERROR = 2, 2

@@ -15,10 +15,10 @@ from urllib.parse import quote
 
 import pytest
 
-from funker.gateway import visits
+from funker.gateway.proxy import leases
+from tests.integration.client.conftest import Hub
 from tests.integration.conftest import Served
 from tests.integration.gateway.conftest import PATIENCE, Gateway, await_visits, report
-from tests.integration.rpc.conftest import Hub
 from tests.waiting import until
 
 
@@ -331,7 +331,7 @@ def test_a_web_app_serves_without_a_router_over_the_visits_that_are_open(
     await_visits(gateway)
     with _websocket(gateway):  # keeps a visit open until the router has stopped
         hub.stop()
-    time.sleep(4 * visits.KEPT_S)
+    time.sleep(4 * leases.KEPT_S)
     assert gateway("/function/web/").status == 200
     hub.start()
 

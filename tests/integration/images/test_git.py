@@ -18,13 +18,13 @@ from pathlib import Path
 
 import pytest
 
-from funker.announcements import shown_by
 from funker.images.errors import SourceError
-from funker.images.git import NoSuchRef, open_source
-from funker.images.git_cache import KEEP_S, RepositoryCache
-from funker.images.git_command import FetchError, Unreachable
-from funker.images.source import Source
-from funker.images.source_address import AddressError
+from funker.images.source.address import AddressError
+from funker.images.source.git import NoSuchRef, open_source
+from funker.images.source.git_cache import KEEP_S, RepositoryCache
+from funker.images.source.git_command import FetchError, Unreachable
+from funker.images.source.reader import Source
+from funker.progress_log import shown_by
 from tests.command_line import FUNKER
 
 HANDLER = "def handle(x, y):\n    return x + y\n"
@@ -329,8 +329,8 @@ def test_two_commands_at_once_fetch_once(repository):
     address = repository.address
     program = (
         "import sys\n"
-        "from funker.images.git import open_source\n"
-        "from funker.announcements import shown_by\n"
+        "from funker.images.source.git import open_source\n"
+        "from funker.progress_log import shown_by\n"
         "tell = lambda line: print(line, flush=True)\n"
         "with shown_by(tell):\n"
         "    print(open_source(sys.argv[1]).name)\n"

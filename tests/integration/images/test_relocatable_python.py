@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from funker.images import relocatable_python
+from funker.images.dockerfiles import relocatable_python
 from tests.integration.conftest import free_port
 
 
@@ -26,7 +26,7 @@ def test_the_directory_needs_no_other_program_or_library(python: list[str]) -> N
     code = """
 import funker_runtime, http.client, json, sys, zmq
 from funker_runtime import front, replica_settings
-from funker_runtime.handlers import http_server_handler
+from funker_runtime.handlers.web import server_handler
 with open("/proc/self/maps") as maps:
     mapped = {line.split()[5] for line in maps if "r-xp" in line and "/" in line}
 print(json.dumps([*mapped, *sys.path]))

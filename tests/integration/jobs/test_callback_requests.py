@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from funker.jobs import callback_requests
-from funker.jobs.callback_urls import AllowedHosts
-from funker.rpc.errors import FunctionError, Unauthorized
-from funker.rpc.messages import Call
+from funker.jobs.queue import callback_sender
+from funker.jobs.queue.callback_allowlist import AllowedHosts
+from funker.protocol.errors import FunctionError, Unauthorized
+from funker.protocol.messages import Call
 
 
 def a_call(url: str, caller: str = "shop", body: bytes = b"3") -> Call:
@@ -53,7 +53,7 @@ async def server(
 
 async def test_the_request_contains_the_function_s_answer() -> None:
     async with server(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 204 OK\r\n\r\n") as (port, heads):
-        await callback_requests.CallbackSender(AllowedHosts())(
+        await callback_sender.CallbackSender(AllowedHosts())(
             a_call(f"http://127.0.0.1:{port}/a?b=c#d")
         )
     lines = heads[0].decode().lower().splitlines()
@@ -76,25 +76,22 @@ async def test_the_request_contains_the_function_s_answer() -> None:
 async def test_a_hostile_server_only_causes_an_error(
     monkeypatch: pytest.MonkeyPatch, answer: bytes, goes_on: bool, says: str
 ) -> None:
-    monkeypatch.setattr(callback_requests, "ANSWER_S", 0.3 if "within" in says else 20.0)
+    monkeypatch.setattr(callback_sender, "ANSWER_S", 0.3 if "within" in says else 20.0)
     async with server(answer, goes_on=goes_on) as (port, heads):
         with pytest.raises(FunctionError, match=says):
-            await callback_requests.CallbackSender(AllowedHosts())(
-                a_call(f"http://127.0.0.1:{port}")
-            )
+            await callback_sender.CallbackSender(AllowedHosts())(a_call(f"http://127.0.0.1:{port}"))
         assert len(heads) == 1
 
 
 async def test_a_slow_host_delays_only_its_own_requests(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(callback_requests, "SLOT_WAIT_S", 0.1)
-    callbacks = callback_requests.CallbackSender(AllowedHosts())
+    monkeypatch.setattr(callback_sender, "SLOT_WAIT_S", 0.1)
+    callbacks = callback_sender.CallbackSender(AllowedHosts())
     async with server(b"") as (slow, heads), server(b"HTTP/1.1 200 OK\r\n\r\n") as (fast, _):
         url = f"http://127.0.0.1:{slow}"
         waiting = [
-            asyncio.create_task(callbacks(a_call(url)))
-            for _ in range(callback_requests.MAX_PER_HOST)
+            asyncio.create_task(callbacks(a_call(url))) for _ in range(callback_sender.MAX_PER_HOST)
         ]
-        while len(heads) < callback_requests.MAX_PER_HOST:
+        while len(heads) < callback_sender.MAX_PER_HOST:
             await asyncio.sleep(0)
         with pytest.raises(FunctionError, match="are already waiting for an answer"):
             await callbacks(a_call(url))
@@ -107,7 +104,7 @@ async def test_a_slow_host_delays_only_its_own_requests(monkeypatch: pytest.Monk
 async def test_a_host_name_is_checked_by_its_address() -> None:
     async with server(b"") as (port, heads):
         with pytest.raises(Unauthorized, match="takes a token"):
-            await callback_requests.CallbackSender(AllowedHosts())(
+            await callback_sender.CallbackSender(AllowedHosts())(
                 a_call(f"http://localhost:{port}", caller="")
             )
         assert heads == []
@@ -123,20 +120,20 @@ async def test_certificates_are_verified(tmp_path: Path, monkeypatch: pytest.Mon
     tls.load_cert_chain(files[1], files[0])
     async with server(b"HTTP/1.1 200 OK\r\n\r\n", tls=tls) as (port, heads):
         with pytest.raises(FunctionError, match="certificate verify failed"):
-            await callback_requests.CallbackSender(AllowedHosts())(
+            await callback_sender.CallbackSender(AllowedHosts())(
                 a_call(f"https://localhost:{port}")
             )
         assert heads == []
         monkeypatch.setenv("SSL_CERT_FILE", str(files[1]))
-        await callback_requests.CallbackSender(AllowedHosts())(a_call(f"https://localhost:{port}"))
+        await callback_sender.CallbackSender(AllowedHosts())(a_call(f"https://localhost:{port}"))
 
 
 @pytest.mark.parametrize("first", ["refuses", "is silent", "is forbidden"])
 async def test_the_next_address_of_a_host_is_tried(
     monkeypatch: pytest.MonkeyPatch, first: str
 ) -> None:
-    monkeypatch.setattr(callback_requests, "CONNECT_S", 0.2, raising=False)
-    monkeypatch.setattr(callback_requests, "ANSWER_S", 5.0)
+    monkeypatch.setattr(callback_sender, "CONNECT_S", 0.2, raising=False)
+    monkeypatch.setattr(callback_sender, "ANSWER_S", 5.0)
     async with server(b"HTTP/1.1 200 OK\r\n\r\n") as (port, heads):
         found = [
             (socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port))
@@ -150,5 +147,5 @@ async def test_the_next_address_of_a_host_is_tried(
             if first == "is silent":  # with a full backlog, the kernel ignores new connections
                 filler.connect(("127.0.0.2", port))
             hosts = AllowedHosts.read("127.0.0.1" if first == "is forbidden" else "")
-            await callback_requests.CallbackSender(hosts)(a_call(f"http://shop.test:{port}"))
+            await callback_sender.CallbackSender(hosts)(a_call(f"http://shop.test:{port}"))
         assert len(heads) == 1

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from funker.jobs.call_history_store import CallHistoryStore, HeardRouter
-from funker.jobs.store import Store
-from funker.keys import create_key
-from funker.rpc.status import CallRecord
+from funker.deploy.keys import create_key
+from funker.jobs.history.records import CallHistoryStore, HeardRouter
+from funker.jobs.queue.store import Store
+from funker.protocol.status import CallRecord
 from tests.integration.local.conftest import Machine, kill
 from tests.waiting import until
 

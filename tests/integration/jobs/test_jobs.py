@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 import funker
-from funker.jobs.store import NewJob, Store
-from funker.rpc.errors import CallError
+from funker.jobs.queue.store import NewJob, Store
+from funker.protocol.errors import CallError
 from funker.spec import CallPolicy
 from tests.integration.local.conftest import PATIENCE, Machine, kill
 from tests.waiting import until

@@ -13,9 +13,9 @@ import pytest
 
 import funker
 from funker.backends.local.backend import Local
-from funker.backends.local.controller_process import controller_processes
+from funker.backends.local.control_plane.controller_process import controller_processes
 from funker.backends.local.state import StateDirectory
-from funker.jobs.store import LEASE_S, Store
+from funker.jobs.queue.store import LEASE_S, Store
 from tests.integration.jobs.test_jobs import kill_jobs, place, runs
 from tests.integration.local.conftest import PATIENCE, Machine, kill
 from tests.postgres import Postgres

@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 import funker
-from funker.backends.local.controller_process import controller_processes
-from funker.jobs.store import NewJob, Store
-from funker.rpc.jobs import ask_jobs
+from funker.backends.local.control_plane.controller_process import controller_processes
+from funker.client.jobs import ask_jobs
+from funker.jobs.queue.store import NewJob, Store
 from tests.integration.jobs.test_jobs import PATIENCE, kill_jobs, place, runs
 from tests.integration.local.conftest import Machine
 from tests.waiting import until

@@ -23,9 +23,9 @@ from funker.backends.local import agent_api
 from funker.backends.local.backend import Local
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
-from funker.images.source import read_source
-from funker.rpc.call_encoding import decode_value, encode_value, invoke
-from funker.rpc.errors import CallError
+from funker.client.call_encoding import decode_value, encode_value, invoke
+from funker.images.source.reader import read_source
+from funker.protocol.errors import CallError
 from funker.spec import FunctionSpec
 from tests.command_line import FUNKER, Finished, Funker
 from tests.processes import processes_with

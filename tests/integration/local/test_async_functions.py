@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from funker.keys import create_key
+from funker.deploy.keys import create_key
 from tests.integration.local.conftest import PATIENCE, Machine, MachineOfItsOwn
 from tests.ports import free_port
 from tests.waiting import until

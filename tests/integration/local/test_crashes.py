@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
+from funker.client.call_encoding import encode_value, invoke
+from funker.protocol.call_ledger import HOLD_S
+from funker.protocol.errors import ReplicaLost, RouterUnavailable
 from funker.router.core.recovery import KEPT_S
-from funker.rpc.call_encoding import encode_value, invoke
-from funker.rpc.call_ledger import HOLD_S
-from funker.rpc.errors import ReplicaLost, RouterUnavailable
 from tests.integration.local.conftest import PATIENCE
 from tests.waiting import until
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from funker.rpc.errors import FunctionNotFound, Unauthorized
+from funker.protocol.errors import FunctionNotFound, Unauthorized
 from tests.integration.local.conftest import Machine
 from tests.waiting import until
 

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import DeployFailed, ImageMissing, NoController, Unsupported
-from funker.function_settings import field_of
-from funker.rpc.errors import FunctionCrashed, FunctionError, FunctionNotFound, InitFailed
+from funker.protocol.errors import FunctionCrashed, FunctionError, FunctionNotFound, InitFailed
 from funker.spec import FunctionSpec
+from funker.spec.settings_table import field_of
 from tests.command_line import Finished
 from tests.waiting import until
 
@@ -127,11 +127,11 @@ def test_a_function_sees_no_library_of_the_command_line(up: Any) -> None:
         import importlib.util
 
         def handle():
-            names = ("docker", "pydantic", "pip", "pytest", "funker.cli", "zmq", "funker.rpc")
+            names = ("docker", "pydantic", "pip", "pytest", "funker.cli", "zmq", "funker.client")
             return [name for name in names if importlib.util.find_spec(name)]
         """
     )
-    assert up.call() == ["zmq", "funker.rpc"]
+    assert up.call() == ["zmq", "funker.client"]
 
 
 def test_functions_call_each_other(up: Any) -> None:

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from funker.announcements import shown_by
 from funker.backends.errors import DeployFailed
 from funker.backends.local.backend import Local
-from funker.images.source import read_source
-from funker.rpc.errors import FunctionError
+from funker.images.source.reader import read_source
+from funker.progress_log import shown_by
+from funker.protocol.errors import FunctionError
 from tests.waiting import until
 
 BUNDLED = Path(sys.executable).with_name("node")  # scripts/test installs Node.js

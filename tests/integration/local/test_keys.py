@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import MissingResource, NameTaken
-from funker.keys import create_key, remove_key, rotate_key
-from funker.rpc.errors import CallError
-from funker.rpc.key_files import read
+from funker.deploy.keys import create_key, remove_key, rotate_key
+from funker.protocol.errors import CallError
+from funker.protocol.key_files import read
 from tests.waiting import until
 
 ADD = "def handle(x, y): return x + y"

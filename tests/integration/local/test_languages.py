@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from funker.backends.local.backend import Local
-from funker.rpc.call_encoding import invoke
-from funker.rpc.errors import FunctionCrashed, FunctionError, FunctionTimeout
+from funker.client.call_encoding import invoke
+from funker.protocol.errors import FunctionCrashed, FunctionError, FunctionTimeout
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.ports import free_port
 from tests.waiting import until

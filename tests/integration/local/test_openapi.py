@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from funker.keys import create_key
+from funker.deploy.keys import create_key
 from tests.integration.local.conftest import Machine
 from tests.ports import free_port
 

@@ -14,9 +14,9 @@ from urllib.parse import quote
 
 import pytest
 
-from funker.keys import create_key, remove_key
-from funker.rpc.errors import CallError
-from funker.rpc.messages import MAX_BODY
+from funker.deploy.keys import create_key, remove_key
+from funker.protocol.errors import CallError
+from funker.protocol.messages import MAX_BODY
 from funker.spec import SpecError
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.ports import free_port

@@ -20,10 +20,10 @@ from typing import Any
 import pytest
 
 from funker.backends.local.backend import Local
-from funker.backends.local.dependencies import RequirementsFailed, ToolMissing
-from funker.backends.local.python_environment import tool
-from funker.images.language_versions import UV
-from funker.images.source import read_source
+from funker.backends.local.builder.dependencies import RequirementsFailed, ToolMissing
+from funker.backends.local.builder.python_environment import tool
+from funker.images.languages.language_versions import UV
+from funker.images.source.reader import read_source
 
 #: Functions with lock files from the real tools. The manifests alone would allow newer versions.
 PACKAGES = Path(__file__).parent / "packages"

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from funker.backends.local.dependencies import RequirementsFailed
-from funker.rpc.errors import FunctionError
+from funker.backends.local.builder.dependencies import RequirementsFailed
+from funker.protocol.errors import FunctionError
 from tests.waiting import until
 
 HANDLER = """

@@ -15,7 +15,7 @@ import pytest
 from funker.backends.errors import BackendError
 from funker.backends.local import running
 from funker.backends.local.state import StateDirectory, StateUnusable
-from funker.rpc.key_files import _local_file
+from funker.protocol.key_files import _local_file
 from tests.waiting import result_of, until
 
 ADD = "def handle(x, y): return x + y"

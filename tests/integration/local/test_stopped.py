@@ -10,9 +10,9 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from funker.jobs.runner import MAX_BYTES
-from funker.rpc.call_encoding import answer
-from funker.rpc.jobs import question
+from funker.client.call_encoding import answer
+from funker.client.jobs import question
+from funker.jobs.queue.runner import MAX_BYTES
 from funker.spec import Triggers
 from tests.integration.jobs.test_store_faults import full_disk
 from tests.integration.local.conftest import Machine, MachineOfItsOwn, kill

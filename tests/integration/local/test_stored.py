@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import BackendError
-from funker.backends.local import snapshot
+from funker.backends.local.builder import snapshot
 from funker.backends.local.state import NotUnderstood
 from tests.waiting import until
 

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from funker.keys import create_key
-from funker.rpc.call_encoding import decode_value, encode_value, invoke
-from funker.rpc.status import RouterStatus
+from funker.client.call_encoding import decode_value, encode_value, invoke
+from funker.deploy.keys import create_key
+from funker.protocol.status import RouterStatus
 from funker.spec import Triggers
 from tests.integration.local.conftest import Machine
 from tests.ports import free_port

@@ -10,7 +10,7 @@ import urllib.request
 import pytest
 
 from funker.backends.errors import ControllerFailed
-from funker.keys import create_key, remove_key
+from funker.deploy.keys import create_key, remove_key
 from tests.integration.local.conftest import PATIENCE, Machine, kill
 from tests.ports import free_port
 from tests.waiting import until

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from funker.rpc.errors import FunctionError
+from funker.protocol.errors import FunctionError
 from tests.integration.local.conftest import Machine
 from tests.ports import free_port
 from tests.waiting import until

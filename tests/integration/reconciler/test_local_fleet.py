@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from funker.backends.local.fleet import LocalFleet, notify_agent
-from funker.keys import create_key, remove_key
-from funker.rpc.status import RouterStatus
+from funker.deploy.keys import create_key, remove_key
+from funker.protocol.status import RouterStatus
 from funker.spec import ScalePolicy
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.limits import NEVER_S

@@ -20,14 +20,14 @@ import zmq
 import zmq.asyncio
 
 from funker.backends.errors import BackendError, ControllerFailed, EngineUnavailable
+from funker.client.transport.event_loop import LoopTransport
+from funker.protocol.key_files import Keys, make_keys, parse, secure
+from funker.protocol.messages import Call, Ping, Query, decode, encode
 from funker.reconciler import loop
 from funker.reconciler.loop import Reconciler
 from funker.reconciler.router_link import Link
-from funker.rpc import process_log
-from funker.rpc.key_files import Keys, make_keys, parse, secure
-from funker.rpc.loop_transport import LoopTransport
-from funker.rpc.messages import Call, Ping, Query, decode, encode
 from funker.spec import ScalePolicy
+from funker.util import process_log
 from tests.deployed import deployed
 from tests.limits import NEVER_S
 from tests.ports import free_port

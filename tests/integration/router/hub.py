@@ -12,8 +12,8 @@ import time
 
 import zmq
 
-from funker.rpc.key_files import Keys, secure
-from funker.rpc.messages import (
+from funker.protocol.key_files import Keys, secure
+from funker.protocol.messages import (
     Accept,
     Call,
     Ping,

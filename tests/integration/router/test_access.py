@@ -10,9 +10,9 @@ import pytest
 import zmq
 
 import funker
-from funker.rpc.key_files import Keys
-from funker.rpc.key_permissions import Key
-from funker.rpc.messages import (
+from funker.protocol.key_files import Keys
+from funker.protocol.key_permissions import Key
+from funker.protocol.messages import (
     Accept,
     Ack,
     Call,
@@ -24,7 +24,7 @@ from funker.rpc.messages import (
     Ready,
     Result,
 )
-from funker.rpc.status import Fact, RouterStatus
+from funker.protocol.status import Fact, RouterStatus
 from tests.integration.router.hub import ROUNDING_S, key_file
 
 ID, OTHER_ID = "1d" * 16, "0d" * 16

@@ -19,9 +19,8 @@ import pytest
 import zmq
 
 import funker
-from funker.router.server import DEMAND_S
-from funker.rpc.key_files import Keys
-from funker.rpc.messages import (
+from funker.protocol.key_files import Keys
+from funker.protocol.messages import (
     MAX_HEADER,
     PROTOCOL,
     Accept,
@@ -37,6 +36,7 @@ from funker.rpc.messages import (
     Result,
     Snapshot,
 )
+from funker.router.server import DEMAND_S
 from tests.integration.conftest import answers_while
 from tests.integration.router.hub import PATIENCE, ROUNDING_S, WORK, Hub, key_file
 from tests.waiting import until
@@ -44,8 +44,8 @@ from tests.warm_python import Popen
 
 QUIET = "def handle(**kwargs): return kwargs"
 #: The limits after which the router gives up a silent peer, and a disconnected caller.
-LOST = "funker.router.core.liveness:LOST_S"
-RETURN = "funker.router.core.liveness:Peer.return_s"
+LOST = "funker.router.core.state.liveness:LOST_S"
+RETURN = "funker.router.core.state.liveness:Peer.return_s"
 
 
 @pytest.fixture
@@ -844,7 +844,7 @@ def test_a_client_process_sees_a_huge_header_at_once(hub):
 
 
 def test_open_calls_end_when_the_client_is_closed(hub, threads):
-    from funker.rpc import shared_transports
+    from funker.client.transport import pool as shared_transports
 
     calling = threads.submit(work(), n=1)
     hub.until("work", queued=1)

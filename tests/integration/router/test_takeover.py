@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 import zmq
 
-from funker.router.core.takeover_decision import SILENCE_S
+from funker.router.core.takeover import SILENCE_S
 from tests.integration.router.hub import key_file
 from tests.limits import NEVER_S
 from tests.ports import free_port
@@ -28,8 +28,9 @@ PATIENCE = 30.0
 #: come from the first address.)
 PROGRAM = """
 import functools, os
-from funker.router import server, standby
-from funker.router.core import takeover_decision
+from funker.router import server
+from funker.router.core import takeover
+from funker.router.failover import standby
 
 own, public, control = os.environ["OWN"], int(os.environ["PUBLIC"]), int(os.environ["CONTROL"])
 os.environ["FUNKER_LISTEN"] = f"tcp://{own}:{public}"
@@ -40,7 +41,7 @@ replies = standby.replies
 standby.replies = lambda *asked: (reply._replace(own=own) for reply in replies(*asked))
 standby.all_routers = lambda: ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
 if "SILENCE_S" in os.environ:
-    takeover_decision.SILENCE_S = takeover_decision.MUTE_S = float(os.environ["SILENCE_S"])
+    takeover.SILENCE_S = takeover.MUTE_S = float(os.environ["SILENCE_S"])
 server.main()
 """
 WAITS, SERVES = "this router waits", "serving"

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 import funker
-from funker.rpc.messages import BYTES, JSON, TEXT, Accept, Ack, Error, Result
+from funker.protocol.messages import BYTES, JSON, TEXT, Accept, Ack, Error, Result
 
 LIMIT = 16 * 1024 * 1024
 

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 import funker
-from funker.rpc.messages import Ack, Error, Result
+from funker.protocol.messages import Ack, Error, Result
 from tests.integration.runtime.test_javascript_handler import NODE
 
 HTTP = {

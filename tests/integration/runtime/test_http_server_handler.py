@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import funker
-from funker.rpc.messages import Pong
+from funker.protocol.messages import Pong
 from tests.integration.conftest import free_port
 from tests.integration.runtime.test_http import HTTP, outcome
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 import funker
-from funker.rpc.messages import Ack, Pong, Result
+from funker.protocol.messages import Ack, Pong, Result
 from tests.integration.conftest import _children
 from tests.processes import PATIENCE
 from tests.waiting import until

@@ -12,7 +12,7 @@ from textwrap import dedent
 import pytest
 
 import funker
-from funker.rpc.messages import Accept, Ack, Busy, Bye, Call, Error, Ping, Pong, Result
+from funker.protocol.messages import Accept, Ack, Busy, Bye, Call, Error, Ping, Pong, Result
 from tests.limits import without_limits
 
 PID = """

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import pytest
 
 import funker
-from funker.rpc.messages import Ack, Error, Result
+from funker.protocol.messages import Ack, Error, Result
 from tests.waiting import until
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 import funker
-from funker.rpc.messages import Accept, Cancel, Error, Result
+from funker.protocol.messages import Accept, Cancel, Error, Result
 from tests.integration.conftest import PATIENCE
 from tests.limits import NEVER_S, without_limits
 from tests.ports import free_port
@@ -63,7 +63,7 @@ def handle(do="count", **given):
         return subprocess.Popen(["sleep", "60"]).pid, os.getppid()
     if do == "trace":
         here.wait(20)
-        from funker.rpc.running_call import traceparent
+        from funker.client.call_context import traceparent
         return traceparent()
     if do == "exit":
         here.wait(20)
@@ -224,7 +224,7 @@ def test_a_crash_ends_exactly_the_calls_that_it_had(shared):
 #: After a timeout, the caller gets the error by these limits even if the handler hasn't stopped.
 DEATH = "funker_runtime.replica:DEATH_S"
 STOP = "funker_runtime.isolation.no_isolation:STOP_S"
-STUCK = "funker_runtime.isolation.process_replacement:STUCK_S"
+STUCK = "funker_runtime.isolation.recycling:STUCK_S"
 
 
 @pytest.mark.parametrize(("slots", "do"), [("1", "sleep"), ("1", "loop"), ("3", "loop")])

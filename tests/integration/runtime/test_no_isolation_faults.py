@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import funker
-from funker.rpc.messages import Busy, Call, Cancel, Error, Result
+from funker.protocol.messages import Busy, Call, Cancel, Error, Result
 
 
 def told(served, given=None, **options):

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 import funker
-from funker.rpc.messages import Accept, Ack, Error, Pong, Result
+from funker.protocol.messages import Accept, Ack, Error, Pong, Result
 
 
 def test_output_is_passed_on_while_the_call_runs(serve, peer, news):

@@ -12,7 +12,7 @@ import sys
 
 import pytest
 
-from funker.rpc.messages import Accept, Ack, Cancel, Error, Result
+from funker.protocol.messages import Accept, Ack, Cancel, Error, Result
 from tests.integration.conftest import PATIENCE
 from tests.limits import without_limits
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 import funker
-from funker.rpc.messages import Accept, Ack, Busy, Bye, Call, Error, Pong, Result
+from funker.protocol.messages import Accept, Ack, Busy, Bye, Call, Error, Pong, Result
 from tests.limits import without_limits
 from tests.processes import PATIENCE, keep_terminating
 from tests.waiting import until

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 import funker
-from funker.rpc.messages import Accept, Ack, Error, Result
+from funker.protocol.messages import Accept, Ack, Error, Result
 from tests.integration.conftest import NEWS
 
 RUN = [sys.executable, "-m", "funker_runtime"]

@@ -10,8 +10,8 @@ import time
 import pytest
 
 import funker
-from funker.rpc.defaults import FAILED_S
-from funker.rpc.messages import Bye
+from funker.protocol.defaults import FAILED_S
+from funker.protocol.messages import Bye
 from tests.limits import NEVER_S, without_limits
 from tests.waiting import result_of
 

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from funker.rpc.messages import Ack, Error, Result
+from funker.protocol.messages import Ack, Error, Result
 
 MIB = 1 << 20
 #: Loading takes much more CPU time than each call.

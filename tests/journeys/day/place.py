@@ -15,8 +15,8 @@ from pathlib import Path
 
 import docker
 
-from funker.backends.swarm.engine import connect
-from funker.rpc.errors import FunkerError
+from funker.backends.swarm.engine.client import connect
+from funker.protocol.errors import FunkerError
 from tests import engine_guard
 from tests.cluster import new_lab
 from tests.command_line import FUNKER, Funker

@@ -21,33 +21,34 @@ from ruamel.yaml import YAML
 from funker import packaged
 from funker.backends.base import Backend
 from funker.backends.errors import NoController
-from funker.backends.local import agent_api, control_plane
+from funker.backends.local import agent_api
 from funker.backends.local.backend import Local
-from funker.backends.local.caddy_process import CaddyProcess
-from funker.backends.local.controller_process import controller_processes
+from funker.backends.local.control_plane import lifecycle
+from funker.backends.local.control_plane.caddy_process import CaddyProcess
+from funker.backends.local.control_plane.controller_process import controller_processes
 from funker.backends.local.state import StateDirectory
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.control_plane import (
-    components,
+    builtin_registry,
     compose,
     jobs_node,
-    memory,
     node_hold,
-    own_registry,
     readiness,
     rolling_update,
+    saved_settings,
     stack,
 )
-from funker.backends.swarm.placement import Placement
-from funker.backends.swarm.service_reader import (
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.placement import Placement
+from funker.backends.swarm.services.service_reader import (
     constraints_of,
     container_of,
     replicas_wanted,
     variables_of,
 )
-from funker.cli import backend_choice, main
+from funker.cli import main, session
 from funker.images.runtime import program_version
-from tests.unit.swarm.test_secrets import Engine
+from tests.unit.backends.swarm.control_plane.test_secrets import Engine
 
 _yaml_load = YAML.load
 #: The environment of each process, and other details of its service, by name.
@@ -81,7 +82,7 @@ class Controller(ABC):
         errors = io.StringIO()
         with (
             mock.patch.dict(os.environ, self._environ | given, clear=True),
-            mock.patch.object(backend_choice, "open_backend", self._open_backend),
+            mock.patch.object(session, "open_backend", self._open_backend),
             mock.patch.object(YAML, "load", _load),
             contextlib.ExitStack() as patches,
             contextlib.redirect_stdout(io.StringIO()),
@@ -145,7 +146,7 @@ class SwarmController(Controller):
         yield stack, "_try_ports", _nothing
         yield stack, "_make", self._make
         yield stack, "_remove_caddy", _nothing
-        yield own_registry, "up", self._add_registry
+        yield builtin_registry, "up", self._add_registry
         yield jobs_node, "label_node", _nothing
         yield jobs_node, "problem", lambda _: None
         yield readiness, "wait", _nothing
@@ -168,14 +169,14 @@ class SwarmController(Controller):
         return []
 
     def _registry(self) -> list[dict[str, Any]]:
-        return [each for each in self.services if components.part(each) in own_registry.PARTS]
+        return [each for each in self.services if components.part(each) in builtin_registry.PARTS]
 
     def details(self) -> Details:
         found = {" network": self._subnet}
         for service in self.services:
             spec, container = service["Spec"], container_of(service)
             part = components.part(service)
-            if part in own_registry.PARTS:
+            if part in builtin_registry.PARTS:
                 found[f" {part}"] = container["Image"]
                 continue
             found |= {f"{part} {name}": value for name, value in variables_of(spec).items()}
@@ -188,14 +189,16 @@ class SwarmController(Controller):
         return found
 
     def stored(self) -> dict[str, Any]:
-        return dict(memory.recall(self.engine)["settings"])
+        return dict(saved_settings.recall(self.engine)["settings"])
 
     def open(self, stored: Mapping[str, Any]) -> None:
         content = json.dumps(stored).encode()
-        self.engine.create_config("funker-memory-0", content, {memory.LABEL: "1"})
+        self.engine.create_config("funker-memory-0", content, {saved_settings.LABEL: "1"})
 
     def down(self) -> None:
-        memory.keep(self.engine, {"settings": stack._remembered(self.engine, self.services)})
+        saved_settings.keep(
+            self.engine, {"settings": stack._remembered(self.engine, self.services)}
+        )
         self.services = self._registry()
 
 
@@ -212,10 +215,10 @@ class LocalController(Controller):
 
     def replaced(self) -> Iterator[tuple[object, str, object]]:
         yield agent_api, "ask", self._ask
-        yield control_plane, "_start", self._start
-        yield control_plane, "_end_agent", self._end
-        yield control_plane, "wait_for_router", _nothing
-        yield control_plane, "_wait_for_https", lambda _: 443
+        yield lifecycle, "_start", self._start
+        yield lifecycle, "_end_agent", self._end
+        yield lifecycle, "wait_for_router", _nothing
+        yield lifecycle, "_wait_for_https", lambda _: 443
 
     def _start(self, state: StateDirectory, environ: Mapping[str, str], _: object) -> None:
         environ = {**environ, "FUNKER_STATE_DIR": str(state.root)}

@@ -11,11 +11,11 @@ import pytest
 
 from funker.backends.errors import NameTaken
 from funker.backends.labelled_store import KeyStore, LabelledStore, StoreBackend, VersionStore
-from funker.backends.local.file_store import FileStore
 from funker.backends.local.state import StateDirectory
-from funker.rpc.key_permissions import Key
+from funker.backends.local.store import FileStore
+from funker.protocol.key_permissions import Key
 from funker.spec import FunctionSpec
-from funker.spec.version_history import KEPT, About, next_version
+from funker.spec.versions import KEPT, About, next_version
 from tests.unit.cli.fake_backend import MemoryStore
 
 

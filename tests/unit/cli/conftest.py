@@ -9,8 +9,7 @@ from typing import Any
 import pytest
 
 from funker.backends.base import LogLine
-from funker.cli import backend_choice as session
-from funker.cli import main
+from funker.cli import main, session
 from tests.unit.cli.fake_backend import FakeBackend, ScriptedController
 
 Typed = Callable[..., tuple[int, str, str]]

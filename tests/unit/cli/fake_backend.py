@@ -26,21 +26,21 @@ from funker.backends.base import (
 from funker.backends.deployment import Written, with_replicas
 from funker.backends.errors import BackendError, NoController, NoPolicy
 from funker.backends.labelled_store import Item, StoreBackend
-from funker.function_names import choose
-from funker.health.troubles import troubles
-from funker.jobs.function_states import States
-from funker.rpc.call_encoding import decode_value, encode_value, invoke
-from funker.rpc.key_permissions import JOBS, PAGE
-from funker.rpc.messages import PROTOCOL, Call, Error, Pong, Result
-from funker.rpc.status import RouterStatus
+from funker.client.call_encoding import decode_value, encode_value, invoke
+from funker.jobs.dashboard.overview import States
+from funker.names.lookup import choose
+from funker.protocol.key_permissions import JOBS, PAGE
+from funker.protocol.messages import PROTOCOL, Call, Error, Pong, Result
+from funker.protocol.status import RouterStatus
 from funker.spec import FunctionSpec
 from funker.spec.content import Kind
 from funker.spec.labels import write_policies
-from funker.spec.version_history import NOTHING_SAID, About, Version, unnumbered
+from funker.spec.versions import NOTHING_SAID, About, Version, unnumbered
+from funker.telemetry.function_conditions import troubles
 from funker.testing import Functions
 
 if TYPE_CHECKING:
-    from funker.images.source import Source
+    from funker.images.source.reader import Source
 
 #: Stands in for an image's ID.
 IMAGE = "sha256:" + "0" * 64

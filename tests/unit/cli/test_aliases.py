@@ -7,8 +7,8 @@ import json
 import pytest
 
 import funker
-from funker.cli.commands import job_steps, jobs
-from funker.rpc import jobs as jobs_client
+from funker.cli.commands.jobs import group, steps
+from funker.client import jobs as jobs_client
 from funker.testing import functions
 
 JOB = "a" * 32
@@ -23,9 +23,9 @@ def requests(monkeypatch):
         sent.append(json.loads(json.dumps(arguments[-1])))
         return {"id": JOB, "is_new": True, "kind": "wait", "job_state": "waiting"}
 
-    monkeypatch.setattr(jobs, "ask", ask)
-    monkeypatch.setattr(job_steps, "ask", ask)
-    monkeypatch.setattr(jobs, "_full_name", lambda _ctx, name, _router: name)
+    monkeypatch.setattr(group, "ask", ask)
+    monkeypatch.setattr(steps, "ask", ask)
+    monkeypatch.setattr(group, "_full_name", lambda _ctx, name, _router: name)
     monkeypatch.setattr(jobs_client, "ask_jobs", ask)
     return sent
 

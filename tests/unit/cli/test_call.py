@@ -9,7 +9,7 @@ import pytest
 
 from funker.backends.errors import EngineUnavailable
 from funker.cli.commands import call
-from funker.rpc import errors as rpc_errors
+from funker.protocol import errors as rpc_errors
 from tests.waiting import PATIENCE
 
 

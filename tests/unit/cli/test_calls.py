@@ -6,9 +6,9 @@ import json
 
 import pytest
 
-from funker.cli import recorded_calls
-from funker.rpc.errors import FunctionNotFound
-from funker.rpc.status import FunctionStatus, RouterStatus
+from funker.cli import call_history
+from funker.protocol.errors import FunctionNotFound
+from funker.protocol.status import FunctionStatus, RouterStatus
 from tests.unit.cli.fake_backend import OTHER, record
 
 
@@ -98,10 +98,10 @@ def test_calls_needs_a_controller_and_a_function_that_exists(typed, memory):
     ],
 )
 def test_a_router_tells_which_function_a_name_means(functions, name, full):
-    assert recorded_calls._full_name(RouterStatus.from_json({"functions": functions}), name) == full
+    assert call_history._full_name(RouterStatus.from_json({"functions": functions}), name) == full
 
 
 def test_a_name_that_a_router_doesn_t_know_gets_a_suggestion():
     with pytest.raises(FunctionNotFound) as caught:
-        recorded_calls._full_name(RouterStatus(functions={"add": FunctionStatus()}), "ad")
+        call_history._full_name(RouterStatus(functions={"add": FunctionStatus()}), "ad")
     assert caught.value.hint == "Did you mean add?"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.cli.commands import build
-from funker.deploy import prepared
+from funker.deploy.pipeline import prepared
 from funker.spec import FunctionConfig
 
 

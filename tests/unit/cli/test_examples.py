@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.cli import examples
-from funker.images.source import read_source
+from funker.images.source.reader import read_source
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,8 @@ import pytest
 from funker.backends.errors import DeployFailed, EngineUnavailable, UnknownContext
 from funker.cli import exit_codes
 from funker.cli.exit_codes import UsageError
-from funker.rpc import errors as rpc_errors
-from funker.spec.values import SpecError
+from funker.protocol import errors as rpc_errors
+from funker.spec.parse.values import SpecError
 
 
 @pytest.mark.parametrize(

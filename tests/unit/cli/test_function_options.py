@@ -10,8 +10,8 @@ import typer
 
 from funker.cli.function_options import FunctionOptions
 from funker.cli.main import parser
-from funker.function_settings import SETTINGS
 from funker.spec import FunctionConfig
+from funker.spec.settings_table import SETTINGS
 
 
 def options_of(command):

@@ -10,10 +10,10 @@ import pytest
 from funker.backends.errors import ControllerFailed
 from funker.cli import main
 from funker.cli.exit_codes import OK
-from funker.rpc.errors import RouterUnavailable
-from funker.rpc.http_tokens import http_token
-from funker.rpc.key_files import make_keys, parse
-from funker.rpc.key_permissions import Key
+from funker.protocol.errors import RouterUnavailable
+from funker.protocol.http_tokens import http_token
+from funker.protocol.key_files import make_keys, parse
+from funker.protocol.key_permissions import Key
 from tests.unit.cli.fake_backend import FakeBackend
 
 SHARED = make_keys(address="10.0.0.1:5571")[1]

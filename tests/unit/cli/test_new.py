@@ -9,7 +9,7 @@ import pytest
 from funker import packaged
 from funker.cli import examples
 from funker.cli.commands.new import Language
-from funker.images.source import read_source
+from funker.images.source.reader import read_source
 from funker.project.reader import of_directory
 
 

@@ -14,10 +14,10 @@ from ruamel.yaml import YAML
 
 from funker.backends.errors import DeployFailed
 from funker.cli.exit_codes import DIFFERS
-from funker.function_names import canary_of
+from funker.names.lookup import canary_of
 from funker.spec import FunctionSpec
 from funker.spec.canary import as_canary
-from funker.spec.own_names import PROJECT_LABEL
+from funker.spec.environments import PROJECT_LABEL
 from tests.unit.cli.fake_backend import IMAGE
 
 SHOP = """\

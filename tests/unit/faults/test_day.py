@@ -11,9 +11,9 @@ import urllib.error
 
 import pytest
 
-from funker.gateway.outcome_to_response import hint_for
-from funker.gateway.tool_calls import tool_result
-from funker.rpc.messages import Error
+from funker.gateway.response.from_outcome import hint_for
+from funker.mcp.tool_calls import tool_result
+from funker.protocol.messages import Error
 from tests.faults.ground import AGENT, GATEWAY, JOBS, ROUTER
 from tests.faults.ledger import Started
 from tests.journeys.day import report, symptoms, users

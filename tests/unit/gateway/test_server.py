@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from funker.gateway.server import _listener
-from funker.rpc.errors import FunkerError
+from funker.protocol.errors import FunkerError
 from tests.ports import free_port
 
 

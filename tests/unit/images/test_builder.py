@@ -20,25 +20,27 @@ from hypothesis import strategies as st
 import funker
 from funker.images.build_log import TAIL_LINES, BuildLog
 from funker.images.builder import BuildError, build, write_context
+from funker.images.files.selection import SourceFile, select_files
 from funker.images.runtime import runtime_files
-from funker.images.source_files import SourceFile, select_files
 
 WriteFunction = Callable[..., Path]
 
 # The shared layer
+
+SHARED = ("client/", "protocol/", "rpc/", "util/")
 
 
 def test_the_shared_layer_holds_only_what_a_replica_needs() -> None:
     files = runtime_files()
 
     assert "funker/__init__.py" in files
-    assert "funker/rpc/messages.py" in files
+    assert "funker/protocol/messages.py" in files
     assert "funker_runtime/__init__.py" in files
-    allowed = ("funker/__init__.py", "funker/rpc/", "funker_runtime/")
+    allowed = ("funker/__init__.py", *(f"funker/{name}" for name in SHARED), "funker_runtime/")
     assert [path for path in files if not path.startswith(allowed)] == []
 
 
-def test_a_change_to_the_command_line_rebuilds_nothing(
+def test_a_change_to_the_cli_or_the_controller_rebuilds_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def files() -> Mapping[str, bytes]:
@@ -51,12 +53,12 @@ def test_a_change_to_the_command_line_rebuilds_nothing(
     monkeypatch.setattr(funker, "__file__", str(package / "__init__.py"))
     for path in package.rglob("*.py"):
         inside = path.relative_to(package).as_posix()
-        if not inside.startswith("rpc/") and inside != "__init__.py":
+        if not inside.startswith(SHARED) and inside != "__init__.py":
             path.write_text("# another version\n")
 
     assert files() == before
 
-    (package / "rpc" / "messages.py").write_text("# another version\n")
+    (package / "protocol" / "messages.py").write_text("# another version\n")
     assert files() != before
     runtime_files.cache_clear()
 

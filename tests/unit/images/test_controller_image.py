@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker import packaged
-from funker.gateway.page_files import FILES
+from funker.gateway.api.dashboard_files import FILES
 from funker.images import controller_image
 
 BASE = {"base_id": "sha256:base", "platform": "linux/amd64"}
@@ -24,9 +24,9 @@ def test_the_context_holds_what_the_dockerfile_copies() -> None:
     for source in sources:
         assert any(path == source or path.startswith(source) for path in files), source
     assert "funker/router/server.py" in files
-    assert "runtime/python/funker_runtime/front.py" in files
-    page = {f"funker/page/{path.relative_to(FILES).as_posix()}" for path in FILES.rglob("*.*")}
-    assert page - files.keys() == {"funker/page/vendor/README.md"}
+    assert "runtime/python/funker_runtime/main_loop.py" in files
+    page = {f"funker/dashboard/{path.relative_to(FILES).as_posix()}" for path in FILES.rglob("*.*")}
+    assert page - files.keys() == {"funker/dashboard/vendor/README.md"}
 
 
 def test_the_same_context_gives_the_same_name() -> None:

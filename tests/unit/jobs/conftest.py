@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from funker.jobs.store import Store
+from funker.jobs.queue.store import Store
 
 
 @pytest.fixture(params=["sqlite", "postgresql"])

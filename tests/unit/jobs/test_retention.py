@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from funker.jobs import store as store_module
+from funker.jobs.queue import store as store_module
+from funker.jobs.queue.store import ROW_OVERHEAD, Ended, NewJob, State, Store
+from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.retention import Retention, sweep
-from funker.jobs.store import ROW_OVERHEAD, Ended, NewJob, State, Store
-from funker.jobs.store_thread import StoreThread
 
 NOW, DAY = 1_000_000_000.0, 86400.0
 

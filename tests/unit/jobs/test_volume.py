@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from funker.jobs import volume
-from funker.jobs.store import NewJob, Store
+from funker.jobs.queue.store import NewJob, Store
 
 
 def test_an_empty_volume_gets_a_store_only_on_request(

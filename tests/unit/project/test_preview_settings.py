@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from funker.project.deployed_environment import expired
-from funker.project.document import FileError
+from funker.deploy.deployed_environment import expired
 from funker.project.reader import read_project, whole_name
+from funker.project.yaml_document import FileError
 from funker.spec import check_name
-from funker.spec.own_names import OwnNames
+from funker.spec.environments import OwnNames
 from funker.spec.previews import end_of, slug
 
 SHOP = """\

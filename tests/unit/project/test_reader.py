@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from funker.project.document import MAX_VALUES, Document, FileError
 from funker.project.reader import Project, find, of_directory, read_project
+from funker.project.yaml_document import MAX_VALUES, Document, FileError
 from funker.spec import FunctionConfig
 
 SHOP = """\

@@ -9,7 +9,7 @@ import pytest
 from funker.backends.errors import BackendError
 from funker.reconciler import expiry
 from funker.spec import FunctionSpec
-from funker.spec.own_names import OwnNames
+from funker.spec.environments import OwnNames
 
 
 class BackendWithStuckFunctions:

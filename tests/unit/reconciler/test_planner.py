@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.backends.base import DeployedFunction
+from funker.protocol.key_permissions import Key
 from funker.reconciler.commands import Command, Revive, TellOperator
 from funker.reconciler.planner import PATIENCE, RETRY, RETRY_MAX, STEADY, Planner
-from funker.rpc.key_permissions import Key
 from funker.spec import CallPolicy, ScalePolicy, Triggers
 from tests.deployed import deployed
 

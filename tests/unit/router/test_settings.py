@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from funker.router.core.queue import Limits
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_files import make_keys
+from funker.router.core.state.queue import Limits
 from funker.router.settings import settings
-from funker.rpc.errors import FunkerError
-from funker.rpc.key_files import make_keys
 
 INSECURE = {"FUNKER_INSECURE": "1"}
 

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from funker.rpc.errors import ProtocolError
-from funker.rpc.messages import Call, decode, encode
+from funker.protocol.errors import ProtocolError
+from funker.protocol.messages import Call, decode, encode
 from funker.rpc.relay import MAX_FRAMES, Unpacker, pack
 
 MESSAGES = st.lists(st.lists(st.binary(max_size=300), max_size=MAX_FRAMES), max_size=5)

@@ -6,13 +6,11 @@ from typing import Any
 
 import pytest
 
-from funker.rpc.call_ledger import Identity
-from funker.rpc.defaults import LOAD_S
-from funker.rpc.messages import Accept, Ack, Busy, Bye, Call, Cancel, Error, Ping, Pong, Result
-from funker.rpc.router_presence import BYE_S, HOLD_S
-from funker_runtime.idle_peers import PROBE_S
-from funker_runtime.replica import FAILED_S, KILLED_S, STEADY_S, Replica, State
-from funker_runtime.replica_events import (
+from funker.protocol.call_ledger import Identity
+from funker.protocol.defaults import LOAD_S
+from funker.protocol.heartbeat import BYE_S, HOLD_S
+from funker.protocol.messages import Accept, Ack, Busy, Bye, Call, Cancel, Error, Ping, Pong, Result
+from funker_runtime.events import (
     Action,
     Answered,
     Died,
@@ -31,7 +29,9 @@ from funker_runtime.replica_events import (
     Terminate,
     Tick,
 )
-from funker_runtime.replica_settings import Settings
+from funker_runtime.idle_peers import PROBE_S
+from funker_runtime.replica import FAILED_S, KILLED_S, STEADY_S, Replica, State
+from funker_runtime.settings import Settings
 from funker_runtime.slot import BEAT_S, DEATH_S, GONE_S, RELEASE_S
 
 SESSION = "5e55" * 8

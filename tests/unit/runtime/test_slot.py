@@ -6,9 +6,11 @@ from typing import Any
 
 import pytest
 
-from funker.rpc.call_ledger import Identity
-from funker.rpc.defaults import MAX_STREAM_S
-from funker.rpc.messages import (
+from funker.protocol.call_ledger import Identity
+from funker.protocol.defaults import MAX_STREAM_S
+from funker.protocol.flow_control import WINDOW
+from funker.protocol.heartbeat import ACCEPT_S, BYE_S, HOLD_S
+from funker.protocol.messages import (
     Accept,
     Ack,
     Busy,
@@ -25,10 +27,7 @@ from funker.rpc.messages import (
     Ready,
     Result,
 )
-from funker.rpc.part_flow import WINDOW
-from funker.rpc.router_presence import ACCEPT_S, BYE_S, HOLD_S
-from funker_runtime.replica import MAX_HELD, REMEMBERED, ROUTER_S, Replica, State
-from funker_runtime.replica_events import (
+from funker_runtime.events import (
     ROUTER,
     Action,
     AdmitAnswer,
@@ -55,7 +54,8 @@ from funker_runtime.replica_events import (
     Terminate,
     Tick,
 )
-from funker_runtime.replica_settings import Settings
+from funker_runtime.replica import MAX_HELD, REMEMBERED, ROUTER_S, Replica, State
+from funker_runtime.settings import Settings
 from funker_runtime.slot import BEAT_S, DEATH_S, GONE_S, REFILL_S
 
 SESSION = "5e55" * 8

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from funker.rpc.errors import FunkerError
+from funker.protocol.errors import FunkerError
 from funker.spec import (
     Config,
     FunctionConfig,
@@ -27,8 +27,8 @@ from funker.spec import (
     parse_env_file,
     parse_size,
 )
-from funker.spec.replica_variables import differs_in_compose
-from funker.spec.values import MAX_WAIT_S
+from funker.spec.parse.values import MAX_WAIT_S
+from funker.spec.replica_env import differs_in_compose
 
 ID = "sha256:" + "a" * 64
 

@@ -13,14 +13,15 @@ import time
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from funker.announcements import announce
-from funker.backends.swarm.control_plane import components, node_hold, readiness
+from funker.backends.swarm.control_plane import node_hold, readiness
 from funker.backends.swarm.control_plane.update_progress import progress
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.service_reader import Service, replicas_wanted
-from funker.backends.swarm.service_spec import NANOSECONDS, same
-from funker.backends.swarm.services import Services
-from funker.backends.swarm.tasks import POLL, problem_of
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.service_reader import Service, replicas_wanted
+from funker.backends.swarm.services.service_spec import NANOSECONDS, same
+from funker.backends.swarm.services.tasks import POLL, problem_of
+from funker.progress_log import announce
 
 #: Seconds for each replica to be replaced and to pass its health check. Its node has the image.
 REPLICA_TIMEOUT_S = 90.0

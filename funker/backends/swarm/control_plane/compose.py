@@ -16,10 +16,10 @@ from typing import Any
 
 from ruamel.yaml import YAML
 
-from funker.backends.swarm.network import STACK_LABEL
-from funker.backends.swarm.service_spec import NANOSECONDS
+from funker.backends.swarm.services.network import STACK_LABEL
+from funker.backends.swarm.services.service_spec import NANOSECONDS
 from funker.spec import SpecError
-from funker.spec.values import parse_duration, parse_size
+from funker.spec.parse.values import parse_duration, parse_size
 
 #: Docker's label for the image's name in the stack file.
 IMAGE_LABEL = "com.docker.stack.image"

@@ -13,9 +13,9 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
-from funker.backends.swarm.control_plane.components import OWN_REGISTRY, part, published
 from funker.backends.swarm.control_plane.jobs_node import CONSTRAINT, in_database
-from funker.backends.swarm.service_reader import (
+from funker.backends.swarm.services.components import OWN_REGISTRY, part, published
+from funker.backends.swarm.services.service_reader import (
     Service,
     constraints_of,
     container_of,

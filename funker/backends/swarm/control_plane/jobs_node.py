@@ -21,13 +21,26 @@ from funker.backends.errors import (
     JobsOnSeveralNodes,
     NoNodeFits,
 )
-from funker.backends.swarm.control_plane import components, jobs_volumes, memory, node_hold
+from funker.backends.swarm.control_plane import jobs_volumes, node_hold, saved_settings
 from funker.backends.swarm.control_plane.jobs_volumes import JobsVolume
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.placement import REGISTRY_HINT, Node, able, hostname, is_down, node_state
-from funker.backends.swarm.service_reader import Service, constraints_of, unix_time, variables_of
-from funker.backends.swarm.services import Services
-from funker.backends.swarm.tasks import Task, problem_of, state_of
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.placement import (
+    REGISTRY_HINT,
+    Node,
+    able,
+    hostname,
+    is_down,
+    node_state,
+)
+from funker.backends.swarm.services.service_reader import (
+    Service,
+    constraints_of,
+    unix_time,
+    variables_of,
+)
+from funker.backends.swarm.services.tasks import Task, problem_of, state_of
 
 log = logging.getLogger(__name__)
 
@@ -184,7 +197,7 @@ def _facts(engine: Engine, specs: Mapping[str, Spec], nodes: Sequence[Node], her
     tasks = sorted(
         Services(engine).tasks(before) if before else [], key=lambda task: str(task["CreatedAt"])
     )
-    last = memory.recall(engine).get("jobs") or {}
+    last = saved_settings.recall(engine).get("jobs") or {}
     ran = [task["NodeID"] for task in tasks if state_of(task) in _HAS_RUN and task.get("NodeID")]
     home = str(last.get("node", ""))
     fitting = (
@@ -307,7 +320,7 @@ def _check(jobs: Spec, node: Node, here: str) -> None:
 
 def _remember(engine: Engine, node: Node) -> None:
     """Store the node, which may leave the swarm and lose its label."""
-    memory.keep(engine, {"jobs": {"node": node["ID"], "hostname": hostname(node)}})
+    saved_settings.keep(engine, {"jobs": {"node": node["ID"], "hostname": hostname(node)}})
 
 
 def _set_labels(engine: Engine, nodes: Sequence[Node], wanted: Sequence[Node]) -> None:

@@ -11,11 +11,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from funker.announcements import announce
 from funker.backends.errors import ControllerFailed
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.placement import Node, able, hostname
-from funker.backends.swarm.temporary_service import run_on_nodes
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.placement import Node, able, hostname
+from funker.backends.swarm.services.temporary_service import run_on_nodes
+from funker.progress_log import announce
 
 #: The temporary service that reads the volumes.
 NAME = "funker-jobs-volumes"

@@ -18,10 +18,10 @@ from typing import Any
 
 import docker.errors
 
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.placement import Node, able
-from funker.backends.swarm.service_reader import replicas_wanted
-from funker.backends.swarm.tasks import Task, state_of
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.placement import Node, able
+from funker.backends.swarm.services.service_reader import replicas_wanted
+from funker.backends.swarm.services.tasks import Task, state_of
 
 #: Components with an address that clients know, or with a volume on their node.
 PARTS = ("router", "gateway", "caddy", "registry")

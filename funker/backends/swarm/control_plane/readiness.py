@@ -7,22 +7,21 @@ import functools
 import time
 from collections.abc import Collection
 
-from funker.announcements import announce
 from funker.backends.errors import BackendError, ControllerFailed, DeployFailed, NoNodeFits
-from funker.backends.swarm import logs
-from funker.backends.swarm.control_plane import components
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.network import NETWORK
-from funker.backends.swarm.relay_process import open_controller
-from funker.backends.swarm.replica_start import wait_for_tasks
-from funker.backends.swarm.service_reader import Service, replicas_wanted, variables_of
-from funker.backends.swarm.services import Services
-from funker.backends.swarm.tasks import POLL, Task, TaskWatch, problem_of, state_of
-from funker.rpc.errors import FunkerError
-from funker.rpc.jobs import question
-from funker.rpc.key_files import ROUTER_PORT
-from funker.rpc.messages import Result
-from funker.rpc.status import RouterStatus
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.relay.process import open_controller
+from funker.backends.swarm.rollout.replica_readiness import wait_for_tasks
+from funker.backends.swarm.services import components, logs
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import NETWORK
+from funker.backends.swarm.services.service_reader import Service, replicas_wanted, variables_of
+from funker.backends.swarm.services.tasks import POLL, Task, TaskWatch, problem_of, state_of
+from funker.client.jobs import question
+from funker.progress_log import announce
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_files import ROUTER_PORT
+from funker.protocol.messages import Result
+from funker.protocol.status import RouterStatus
 
 #: Seconds for the router to answer, and for the reconciler to send it the functions.
 _PATIENCE = 60.0

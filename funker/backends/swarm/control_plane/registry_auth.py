@@ -19,8 +19,8 @@ import docker.errors
 
 from funker.backends.errors import BackendError
 from funker.backends.labelled_store import Item
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.swarm_store import SwarmStore
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.store import SwarmStore
 from funker.spec import SpecError
 
 #: On the secret: the hosts of its registries, separated by commas.

@@ -14,21 +14,22 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Self
 
-from funker.announcements import announce
 from funker.backends.errors import BackendError, ControllerFailed, NoNodeFits
 from funker.backends.swarm import image_pull_check
-from funker.backends.swarm.control_plane import component_update, components, jobs_node, node_hold
+from funker.backends.swarm.control_plane import component_update, jobs_node, node_hold
 from funker.backends.swarm.control_plane.service_writer import change_of, check_owners
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.network import STACK, STACK_LABEL
-from funker.backends.swarm.placement import able, hostname
-from funker.backends.swarm.service_reader import (
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import STACK, STACK_LABEL
+from funker.backends.swarm.services.placement import able, hostname
+from funker.backends.swarm.services.service_reader import (
     Service,
     constraints_of,
     container_of,
     replicas_wanted,
 )
-from funker.backends.swarm.services import Services
+from funker.progress_log import announce
 
 Spec = Mapping[str, Any]
 

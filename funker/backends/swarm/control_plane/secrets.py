@@ -12,19 +12,19 @@ import hashlib
 import time
 from collections.abc import Mapping
 
-from funker.announcements import announce
 from funker.backends.errors import MissingResource, NameTaken
 from funker.backends.labelled_store import Item, KeyStore
-from funker.backends.swarm import function_keys
-from funker.backends.swarm.control_plane import first_keys
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.function_keys import ROUTER_LABEL
-from funker.backends.swarm.service_reader import container_of
-from funker.backends.swarm.service_spec import CLIENT_SECRET
-from funker.backends.swarm.swarm_store import SwarmStore
-from funker.rpc.caddy_key import make_caddy_key
-from funker.rpc.key_files import make_client_key, make_keys, parse
-from funker.rpc.key_permissions import GATEWAY, gateway_key
+from funker.backends.swarm.control_plane import migrate_0_1
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services import function_keys
+from funker.backends.swarm.services.function_keys import ROUTER_LABEL
+from funker.backends.swarm.services.service_reader import container_of
+from funker.backends.swarm.services.service_spec import CLIENT_SECRET
+from funker.backends.swarm.services.store import SwarmStore
+from funker.progress_log import announce
+from funker.protocol.key_files import make_client_key, make_keys, parse
+from funker.protocol.key_permissions import GATEWAY, gateway_key
+from funker.service.caddy_secret import make_caddy_key
 from funker.spec import SpecError
 from funker.spec.labels import KEY_LABEL
 
@@ -52,10 +52,10 @@ def ensure(engine: Engine, *, image: str = "") -> list[str]:
     give_up = time.monotonic() + _PATIENCE
     while len(pair := _pair(engine)) < 2 and time.monotonic() < give_up:
         time.sleep(0.1)
-    if image and len(pair) == 2 and first_keys.are_first(pair.values()):
+    if image and len(pair) == 2 and migrate_0_1.are_first(pair.values()):
         announce("reading the keys that release 0.1.0 made")
         with engine.errors():
-            first_keys.label(engine, pair[CLIENT_SECRET], pair[ROUTER_SECRET], image)
+            migrate_0_1.label(engine, pair[CLIENT_SECRET], pair[ROUTER_SECRET], image)
         pair = _pair(engine)
     _check(pair)
     public = pair[ROUTER_SECRET].labels[ROUTER_LABEL]

@@ -5,16 +5,17 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
-from funker.announcements import announce
 from funker.backends.errors import ControllerFailed, NameTaken
-from funker.backends.swarm.control_plane import components, current_settings
-from funker.backends.swarm.engine import Engine
-from funker.backends.swarm.network import STACK
-from funker.backends.swarm.placement import hostname
-from funker.backends.swarm.service_reader import Service, stack_of
-from funker.backends.swarm.service_spec import same
-from funker.backends.swarm.tasks import OVER, Task, problem_of, state_of
-from funker.backends.swarm.temporary_service import once_per_node, running, tasks_when
+from funker.backends.swarm.control_plane import current_settings
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.network import STACK
+from funker.backends.swarm.services.placement import hostname
+from funker.backends.swarm.services.service_reader import Service, stack_of
+from funker.backends.swarm.services.service_spec import same
+from funker.backends.swarm.services.tasks import OVER, Task, problem_of, state_of
+from funker.backends.swarm.services.temporary_service import once_per_node, running, tasks_when
+from funker.progress_log import announce
 
 #: The temporary service that opens a port.
 _PORT_TRIAL = "funker-port"

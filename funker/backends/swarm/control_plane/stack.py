@@ -16,28 +16,28 @@ from typing import Any
 import docker.errors
 
 from funker import packaged
-from funker.announcements import announce
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, merged, without_defaults
 from funker.backends.errors import NetworkUnusable
-from funker.backends.swarm import placement, pruning_job
+from funker.backends.swarm import pruning_job
 from funker.backends.swarm.control_plane import (
-    components,
+    builtin_registry,
     compose,
     current_settings,
     jobs_node,
-    memory,
     node_hold,
-    own_registry,
     readiness,
     registry_auth,
     rolling_update,
+    saved_settings,
     secrets,
 )
 from funker.backends.swarm.control_plane.rolling_update import RollingUpdate
 from funker.backends.swarm.control_plane.service_writer import check_owners, check_port
-from funker.backends.swarm.engine import Engine
+from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.images import for_nodes
-from funker.backends.swarm.network import (
+from funker.backends.swarm.services import components, placement
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import (
     NETWORK,
     STACK,
     STACK_LABEL,
@@ -46,17 +46,17 @@ from funker.backends.swarm.network import (
     parse_subnet,
     without_gone,
 )
-from funker.backends.swarm.service_reader import (
+from funker.backends.swarm.services.service_reader import (
     Service,
     constraints_of,
     networks_of,
     replicas_wanted,
 )
-from funker.backends.swarm.services import Services
-from funker.backends.swarm.tasks import state_of
-from funker.rpc.key_files import CLIENT_FILE
+from funker.backends.swarm.services.tasks import state_of
+from funker.progress_log import announce
+from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, SpecError
-from funker.spec.values import parse_address
+from funker.spec.parse.values import parse_address
 
 #: The files that settings add to compose.yaml.
 _FILES = {
@@ -96,7 +96,7 @@ def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
         node_hold.release(engine)
     if "FUNKER_WITH_REGISTRY" in settings:
         with engine.errors():
-            lines = own_registry.up(engine, settings.get("FUNKER_BASE", ""), before)
+            lines = builtin_registry.up(engine, settings.get("FUNKER_BASE", ""), before)
         settings["FUNKER_REGISTRY"] = components.OWN_REGISTRY
     image = image or _image(engine, settings)
     with (
@@ -150,13 +150,13 @@ def down(engine: Engine) -> list[str]:
     engine.require_manager()
     services = Services(engine)
     with engine.errors():
-        has_images = own_registry.users(engine.api.services())
+        has_images = builtin_registry.users(engine.api.services())
     all_parts = components.services(engine)
-    registry = [each for each in all_parts if components.part(each) in own_registry.PARTS]
+    registry = [each for each in all_parts if components.part(each) in builtin_registry.PARTS]
     found = [each for each in all_parts if not (has_images and each in registry)]
     names = [service["Spec"]["Name"] for service in found]
     if names:
-        memory.keep(engine, {"settings": without_defaults(_remembered(engine, all_parts))})
+        saved_settings.keep(engine, {"settings": without_defaults(_remembered(engine, all_parts))})
         announce(f"removing the services {', '.join(names)}")
     # In parallel: the swarm takes a container out of DNS 2 s before the container stops.
     with ThreadPoolExecutor() as pool:
@@ -168,7 +168,7 @@ def down(engine: Engine) -> list[str]:
         lines += _remove_volumes(engine)
         if registry and has_images and found:
             lines.append(f"the registry stays: {_some(has_images)} may need its images")
-        for name in (NETWORK, *([] if has_images else [own_registry.NETWORK])):
+        for name in (NETWORK, *([] if has_images else [builtin_registry.NETWORK])):
             gone, stays = _remove_network(engine, name)
             lines += [*gone, *(stays if found else [])]
         if not secrets.identities(engine):
@@ -215,7 +215,7 @@ def _make(
 
 def _keep(engine: Engine, settings: Mapping[str, str]) -> None:
     now = current_settings.read_settings(components.services(engine))
-    memory.keep(engine, {"settings": without_defaults({**settings, **now})})
+    saved_settings.keep(engine, {"settings": without_defaults({**settings, **now})})
 
 
 @contextlib.contextmanager
@@ -258,7 +258,7 @@ def _stack(variables: Mapping[str, str], *, has_store: bool) -> dict[str, Any]:
 
 def _remembered(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
     """Return the settings of the services, and those of services that are gone."""
-    stored = memory.recall(engine).get("settings", {})
+    stored = saved_settings.recall(engine).get("settings", {})
     return {**stored, **current_settings.read_settings(services)}
 
 

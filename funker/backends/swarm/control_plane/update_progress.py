@@ -6,10 +6,17 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from funker.backends.swarm.placement import Node, able, node_state
-from funker.backends.swarm.service_reader import replicas_wanted
-from funker.backends.swarm.service_spec import same
-from funker.backends.swarm.tasks import OVER, Task, comparable, leaving_tasks, problem_of, state_of
+from funker.backends.swarm.services.placement import Node, able, node_state
+from funker.backends.swarm.services.service_reader import replicas_wanted
+from funker.backends.swarm.services.service_spec import same
+from funker.backends.swarm.services.tasks import (
+    OVER,
+    Task,
+    comparable,
+    leaving_tasks,
+    problem_of,
+    state_of,
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -15,10 +15,10 @@ import os
 from collections.abc import Mapping
 from typing import Any
 
-from funker.rpc import lean_json
-from funker_runtime.handlers.answer_encoding import Answer
+from funker.util import fast_json
+from funker_runtime.codec.results import Answer
 from funker_runtime.handlers.javascript_handler import JavaScript, answer_or_error
-from funker_runtime.isolation import output_by_call
+from funker_runtime.invocation import output_by_call
 
 #: Bytes of a message without the body. The limit is high: a longer header or stack ends all calls.
 _LINE = 1 << 30
@@ -67,7 +67,7 @@ class SharedJavaScript(JavaScript):
         message, answer = await self._next(number, replies)
         if "part" not in message:
             return answer_or_error(message, answer)
-        from funker_runtime.handlers.streamed_answer import Delivery
+        from funker_runtime.codec.result_stream import Delivery
 
         delivery = Delivery(call, message["part"])
         while "part" in message:
@@ -98,12 +98,12 @@ class SharedJavaScript(JavaScript):
                 message, _ = await replies.get()
 
     def _write(self, message: dict[str, Any], body: bytes = b"") -> None:
-        line = lean_json.dumps({**message, "size": len(body)})
+        line = fast_json.dumps({**message, "size": len(body)})
         self._writer.write(b"%s\n%s" % (line, body))
 
     async def _read(self, reader: asyncio.StreamReader) -> None:
         while line := await reader.readline():
-            message = lean_json.loads(line)
+            message = fast_json.loads(line)
             body = await reader.readexactly(message["size"])
             replies, context = self._waiting.get(message["id"], (None, None))
             if replies is None:

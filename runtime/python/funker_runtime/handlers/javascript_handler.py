@@ -27,16 +27,16 @@ import socket
 from collections.abc import Mapping
 from typing import Any
 
-from funker.rpc import lean_json
-from funker.rpc.messages import media_type
-from funker_runtime.handlers import forms
-from funker_runtime.handlers.answer_encoding import Answer
-from funker_runtime.handlers.body_to_arguments import FORM, MULTIPART, Parameters, argument, is_json
+from funker.protocol.messages import media_type
+from funker.util import fast_json
+from funker_runtime.codec import forms
+from funker_runtime.codec.arguments import FORM, MULTIPART, Parameters, argument, is_json
+from funker_runtime.codec.results import Answer
+from funker_runtime.handlers.child_process import CompanionProcess
 from funker_runtime.handlers.command import executable
-from funker_runtime.handlers.companion_process import CompanionProcess
-from funker_runtime.handlers.handler import ForeignError
-from funker_runtime.handlers.http import Headers, request_of
-from funker_runtime.replica_settings import time_limit_ms
+from funker_runtime.invocation.handler import ForeignError
+from funker_runtime.sdk.http import Headers, request_of
+from funker_runtime.settings import time_limit_ms
 
 SCRIPT = os.path.join(os.path.dirname(os.path.dirname(__file__)), "node", "worker.mjs")  # noqa: PTH118, PTH120
 
@@ -81,7 +81,7 @@ class JavaScript(CompanionProcess):
         message, answer = self._receive()
         if "part" not in message:
             return answer_or_error(message, answer)
-        from funker_runtime.handlers.streamed_answer import Delivery
+        from funker_runtime.codec.result_stream import Delivery
 
         delivery = Delivery(call, message["part"])
         while "part" in message:
@@ -103,7 +103,7 @@ class JavaScript(CompanionProcess):
                     value = forms.flags(body) or body
                     given["form"] = "flags"
                 if value is not body:
-                    given["json"] = lean_json.dumps(value).decode()
+                    given["json"] = fast_json.dumps(value).decode()
             except ValueError as error:
                 given = {"refused": str(error)}
         http = request_of(call)
@@ -123,7 +123,7 @@ class JavaScript(CompanionProcess):
     def _send(self, message: dict[str, Any], body: bytes = b"") -> None:
         # `_receive` notices the death of Node.js.
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-            self._link.sendall(lean_json.dumps({**message, "size": len(body)}) + b"\n")
+            self._link.sendall(fast_json.dumps({**message, "size": len(body)}) + b"\n")
             self._link.sendall(body)
 
     def _receive(self) -> tuple[dict[str, Any], bytes]:
@@ -134,7 +134,7 @@ class JavaScript(CompanionProcess):
         line = self._words.readline()
         if not line.endswith(b"\n"):
             self.mirror_end()
-        message = lean_json.loads(line)
+        message = fast_json.loads(line)
         return message, self._words.read(message["size"])
 
     def _end(self) -> None:
@@ -153,7 +153,7 @@ def answer_or_error(message: dict[str, Any], body: bytes) -> Answer:
 
 def _files(fields: dict[str, Any]) -> list[dict[str, Any]]:
     """Take the files out of a form's fields. Return their places in the fields and in the body."""
-    from funker_runtime.handlers.multipart import File
+    from funker_runtime.codec.multipart import File
 
     found = []
     for field, value in fields.items():

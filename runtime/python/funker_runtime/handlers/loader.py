@@ -7,8 +7,8 @@ import os
 import sys
 from typing import Any
 
-from funker_runtime.handlers.body_to_arguments import parameters_of, unwrapped
-from funker_runtime.handlers.handler import FileHandler, Handler
+from funker_runtime.codec.arguments import parameters_of, unwrapped
+from funker_runtime.invocation.handler import FileHandler, Handler
 
 #: The handler of an image without FUNKER_HANDLER.
 DEFAULT_HANDLER = "handler:handle"
@@ -41,7 +41,7 @@ def load(name: str) -> Handler:
             f"handler {name!r}: there is no module {error.name!r} in {cwd}"
         ) from None
     # Only modules with subscribers import this.
-    events = sys.modules.get("funker_runtime.handlers.subscribers")
+    events = sys.modules.get("funker_runtime.sdk.subscribers")
     has_subscribers = events is not None and bool(events.registered)
     for part in path.split("."):
         if not hasattr(found, part):
@@ -60,11 +60,11 @@ def prepared(handler: Any) -> Handler:
     function, is_bound = unwrapped(handler)
     code = getattr(function, "__code__", None)
     if code and code.co_flags & _GENERATORS:
-        from funker_runtime.handlers import streamed_answer  # noqa: F401 - before the call comes
+        from funker_runtime.codec import result_stream  # noqa: F401 - before the call comes
     if code and {"funker", "step"} <= {*code.co_names}:
-        from funker_runtime.handlers import durable_steps  # noqa: F401 - before the call comes
+        from funker_runtime.sdk import steps  # noqa: F401 - before the call comes
     if code and "request" in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]:
-        from funker_runtime.handlers.http import RequestHandler
+        from funker_runtime.sdk.http import RequestHandler
 
         return RequestHandler(handler, code, is_bound=is_bound)
     if parameters_of(handler).file:

@@ -43,23 +43,18 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
-from funker.rpc.messages import BYTES, JSON
+from funker.protocol.messages import BYTES, JSON
 from funker_runtime import linux
-from funker_runtime.handlers import cgi
-from funker_runtime.handlers.answer_encoding import (
-    Answer,
-    guess_type,
-    permanent,
-    type_of_beginning,
-)
+from funker_runtime.codec import cgi
+from funker_runtime.codec.results import Answer, guess_type, permanent, type_of_beginning
 from funker_runtime.handlers.command import executable, located
-from funker_runtime.handlers.handler import RawHandler
-from funker_runtime.handlers.http import as_text, request_of
 from funker_runtime.handlers.loader import HandlerError
+from funker_runtime.invocation.handler import RawHandler
+from funker_runtime.sdk.http import as_text, request_of
 
 if TYPE_CHECKING:
-    from funker_runtime.handlers.streamed_answer import Delivery
-    from funker_runtime.replica_settings import Settings
+    from funker_runtime.codec.result_stream import Delivery
+    from funker_runtime.settings import Settings
 
 #: Set to 1, this streams the program's output over HTTP, too.
 STREAM = "FUNKER_STREAM"
@@ -132,7 +127,7 @@ class Program(RawHandler):
                     head, part = found
                 if call.get("stream") and ("http" not in call or os.environ.get(STREAM) == "1"):
                     if delivery is None:
-                        from funker_runtime.handlers.streamed_answer import Delivery
+                        from funker_runtime.codec.result_stream import Delivery
 
                         kind = self._content_type or type_of_beginning(part)
                         delivery = Delivery(call, head or {"content_type": kind})
@@ -215,17 +210,17 @@ def _write_body(call: Mapping[str, Any], body: bytes, pipe: int, program: int) -
 
     `program` is a pidfd: by then another process may have the pid.
     """
-    from funker_runtime.handlers import streamed_body
+    from funker_runtime.codec import request_stream
 
     try:
-        with streamed_body.opened(call, body) as file:
+        with request_stream.opened(call, body) as file:
             while data := file.read1(CHUNK):  # type: ignore[attr-defined]
                 view = memoryview(data)
                 while view:
                     view = view[os.write(pipe, view) :]
     except BrokenPipeError:
         pass  # the program wants no more
-    except streamed_body.BrokenOff:  # kill the program before it sees the end of the pipe
+    except request_stream.BrokenOff:  # kill the program before it sees the end of the pipe
         with contextlib.suppress(ProcessLookupError):  # answered without reading the whole body
             signal.pidfd_send_signal(program, signal.SIGKILL)
             print("funker: the body broke off", file=sys.stderr)
@@ -282,7 +277,7 @@ def _as_json(call: Mapping[str, Any], body: bytes) -> tuple[Mapping[str, Any], b
 
     A file in a form becomes an object with `name`, `contentType` and `base64`.
     """
-    from funker_runtime.handlers.body_to_arguments import Parameters, argument
+    from funker_runtime.codec.arguments import Parameters, argument
 
     value = argument(call, body, Parameters(None))
     if isinstance(value, bytes | str):

@@ -26,15 +26,16 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from funker.rpc import running_call
-from funker.rpc.defaults import SHARED_SLOTS
-from funker_runtime.handlers import error_report, event_loop
-from funker_runtime.handlers.handler import Handler, RawHandler, invoke, is_async, respond
-from funker_runtime.isolation import worker, worker_link
-from funker_runtime.isolation.output_by_call import CallContext, Streams, current
+from funker.client import call_context
+from funker.protocol.defaults import SHARED_SLOTS
+from funker_runtime.codec import error_report
+from funker_runtime.invocation import event_loop, worker_link
+from funker_runtime.invocation.handler import Handler, RawHandler, invoke, is_async, respond
+from funker_runtime.invocation.output_by_call import CallContext, Streams, current
+from funker_runtime.isolation import worker
 
 if TYPE_CHECKING:
-    from funker_runtime.replica_settings import Settings
+    from funker_runtime.settings import Settings
 
 Outcome = tuple[dict[str, Any], bytes | None]
 
@@ -99,7 +100,7 @@ class _Calls:
         message["call"]["outlet"] = self._link, context.slot, self._max_body
         current.set(context)
         trace = message["call"].get("traceparent") or ""
-        running_call.of_context.set(running_call.RunningCall(context.id, trace))
+        call_context.of_context.set(call_context.RunningCall(context.id, trace))
         return context
 
     def _send_outcome(

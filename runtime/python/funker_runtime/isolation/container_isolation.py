@@ -12,7 +12,9 @@ from typing import TYPE_CHECKING, Any
 import zmq
 
 from funker_runtime import linux
-from funker_runtime.isolation import worker, worker_link
+from funker_runtime.events import Died, Event, Loaded
+from funker_runtime.invocation import worker_link
+from funker_runtime.isolation import worker
 from funker_runtime.isolation.worker_events import (
     OUTPUT_S,
     WARM_ROUNDS,
@@ -22,11 +24,10 @@ from funker_runtime.isolation.worker_events import (
     load_failure,
     was_killed,
 )
-from funker_runtime.replica_events import Died, Event, Loaded
 from funker_runtime.worker_output import Output
 
 if TYPE_CHECKING:
-    from funker.rpc.messages import Call
+    from funker.protocol.messages import Call
     from funker_runtime.log import Log
 
 

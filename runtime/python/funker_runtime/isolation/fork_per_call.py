@@ -34,14 +34,14 @@ import sys
 import time
 from typing import TYPE_CHECKING, NamedTuple, NoReturn
 
-from funker.rpc.messages import JSON
+from funker.protocol.messages import JSON
 from funker_runtime import linux
-from funker_runtime.handlers import handler
+from funker_runtime.invocation import handler
 from funker_runtime.isolation import worker
 from funker_runtime.sandbox import cleanup
 
 if TYPE_CHECKING:
-    from funker_runtime.handlers.handler import Handler
+    from funker_runtime.invocation.handler import Handler
     from funker_runtime.sandbox.call_setup import CallSetup
 
 #: Seconds for the cleanup: a disk may remove only a thousand files a second. Then the replica ends.

@@ -30,12 +30,21 @@ from typing import TYPE_CHECKING, Any
 
 import zmq
 
-from funker.rpc.messages import text_of_end
+from funker.protocol.messages import text_of_end
 from funker_runtime import linux
-from funker_runtime.isolation import worker_link
+from funker_runtime.events import (
+    AnswerBegun,
+    Answered,
+    Died,
+    Event,
+    Loaded,
+    PoolDied,
+    SharedProcessCrashed,
+)
+from funker_runtime.invocation import worker_link
 from funker_runtime.isolation.concurrent_calls import STOP_SIGNAL
 from funker_runtime.isolation.crash_attribution import CrashAttribution
-from funker_runtime.isolation.process_replacement import Replacement
+from funker_runtime.isolation.recycling import Replacement
 from funker_runtime.isolation.shared_process import NEVER, RunningCall, SharedProcess
 from funker_runtime.isolation.shared_process_starter import END_S
 from funker_runtime.isolation.worker_events import (
@@ -46,21 +55,12 @@ from funker_runtime.isolation.worker_events import (
     load_failure,
     was_killed,
 )
-from funker_runtime.replica_events import (
-    AnswerBegun,
-    Answered,
-    Died,
-    Event,
-    Loaded,
-    PoolDied,
-    SharedProcessCrashed,
-)
 from funker_runtime.worker_output import TAIL, CallOutput, Output
 
 if TYPE_CHECKING:
-    from funker.rpc.messages import Call
+    from funker.protocol.messages import Call
     from funker_runtime.log import Log, Source
-    from funker_runtime.replica_settings import Settings
+    from funker_runtime.settings import Settings
 
 #: Seconds for a call to stop.
 STOP_S = 0.1

@@ -22,7 +22,8 @@ from typing import TYPE_CHECKING, Any
 import zmq
 
 from funker_runtime import linux
-from funker_runtime.isolation import worker_link
+from funker_runtime.events import AnswerBegun, Died, Event, Loaded, PoolDied
+from funker_runtime.invocation import worker_link
 from funker_runtime.isolation.worker_events import (
     OUTPUT_S,
     WARM_ROUNDS,
@@ -32,12 +33,11 @@ from funker_runtime.isolation.worker_events import (
     load_failure,
     was_killed,
 )
-from funker_runtime.replica_events import AnswerBegun, Died, Event, Loaded, PoolDied
 from funker_runtime.sandbox import process_priorities
 from funker_runtime.worker_output import Output
 
 if TYPE_CHECKING:
-    from funker.rpc.messages import Call
+    from funker.protocol.messages import Call
     from funker_runtime.log import Log, Source
     from funker_runtime.sandbox.shared_memory import Beginnings
 

@@ -9,7 +9,7 @@ import socket
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
-from funker_runtime.isolation import worker_link
+from funker_runtime.invocation import worker_link
 from funker_runtime.worker_output import CallOutput, Output
 
 if TYPE_CHECKING:

@@ -27,15 +27,15 @@ from collections.abc import Callable
 from resource import RUSAGE_CHILDREN, RUSAGE_SELF, getrusage
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from funker.rpc.messages import JSON
+from funker.protocol.messages import JSON
 from funker_runtime import linux
-from funker_runtime.handlers import error_report
-from funker_runtime.handlers.answer_encoding import Answer, check
-from funker_runtime.handlers.handler import Handler, RawHandler, invoke
-from funker_runtime.isolation.worker_link import receive, require_body, send, send_outcome
+from funker_runtime.codec import error_report
+from funker_runtime.codec.results import Answer, check
+from funker_runtime.invocation.handler import Handler, RawHandler, invoke
+from funker_runtime.invocation.worker_link import receive, require_body, send, send_outcome
 
 if TYPE_CHECKING:
-    from funker_runtime.replica_settings import Settings
+    from funker_runtime.settings import Settings
 
 #: Loads the handler.
 Finder = Callable[["Settings"], Handler]
@@ -61,14 +61,14 @@ def load(link: socket.socket, find: Finder, settings: Settings) -> Handler:
     try:
         function = find(settings)
         if settings.ulimits:
-            from funker_runtime.sandbox import rlimits
+            from funker_runtime import rlimits
 
             rlimits.impose(settings.ulimits)
         if isinstance(function, RawHandler):
             function.start()
             function.load()
-        if settings.isolation == "none" and "funker_runtime.handlers.hooks" in sys.modules:
-            sys.modules["funker_runtime.handlers.hooks"].run()  # once for all calls
+        if settings.isolation == "none" and "funker_runtime.sdk.hooks" in sys.modules:
+            sys.modules["funker_runtime.sdk.hooks"].run()  # once for all calls
     except Exception as error:  # noqa: BLE001 - an import can raise anything
         send(link, {"failed": error_report.describe(error)})
         leave(1)
@@ -125,8 +125,8 @@ def run_call(
     if id := message["call"].get("id"):
         os.environ["FUNKER_CALL_ID"] = id
     try:
-        if not rehearsal and "funker_runtime.handlers.hooks" in sys.modules:
-            sys.modules["funker_runtime.handlers.hooks"].run()
+        if not rehearsal and "funker_runtime.sdk.hooks" in sys.modules:
+            sys.modules["funker_runtime.sdk.hooks"].run()
         outcome, answer = answer_message(
             invoke(function, message["call"], require_body(body)), max_body
         )

@@ -8,8 +8,8 @@ import stat
 from collections.abc import Callable
 from typing import Any
 
-from funker_runtime.handlers import answer_encoding
-from funker_runtime.replica_events import AnswerBegun, Answered, Event, LoadFailed, Raised
+from funker_runtime.codec import results
+from funker_runtime.events import AnswerBegun, Answered, Event, LoadFailed, Raised
 
 #: Seconds to wait for a dead worker's last output: the log may be blocked.
 OUTPUT_S = 0.2
@@ -36,14 +36,14 @@ def event_from(
     process = _figures(message.get("process"))
     if type(head := message.get("answer")) is dict:
         if type(content_type := head.get("content_type")) is str and len(content_type) < 1024:
-            answer_encoding.check(head)
+            results.check(head)
             if body is None:  # no descriptor was left to receive the body by
                 raise ValueError("a worker's answer was lost: this process has too many open files")
             items = head.get("items") is True
             return Answered(content_type, body, slot, 0, head.get("http"), items, process)
     elif type(head := message.get("begun")) is dict:
         if type(content_type := head.get("content_type")) is str and len(content_type) < 1024:
-            answer_encoding.check(head)
+            results.check(head)
             if (source := message["socket"]) is None:
                 raise ValueError("a worker streams its answer, but sent no socket")
             if not stat.S_ISSOCK(os.fstat(source).st_mode):

@@ -26,17 +26,18 @@ import time
 from typing import TYPE_CHECKING, NoReturn
 
 from funker_runtime import linux
-from funker_runtime.handlers import error_report
-from funker_runtime.handlers.handler import RawHandler
-from funker_runtime.isolation import worker, worker_link
+from funker_runtime.codec import error_report
+from funker_runtime.invocation import worker_link
+from funker_runtime.invocation.handler import RawHandler
+from funker_runtime.isolation import worker
 from funker_runtime.isolation.fork_per_call import CLEAN_S, RETRY_S, SlotSupervisor
 from funker_runtime.isolation.huge_pages import join_pages
 from funker_runtime.sandbox import cleanup, residue, shared_memory
 
 if TYPE_CHECKING:
-    from funker_runtime.handlers.handler import Handler
-    from funker_runtime.replica_settings import Settings
+    from funker_runtime.invocation.handler import Handler
     from funker_runtime.sandbox.call_setup import CallSetup
+    from funker_runtime.settings import Settings
 
 #: Dummy calls to run first: every worker inherits the warm code and memory.
 WARM_ROUNDS = 20

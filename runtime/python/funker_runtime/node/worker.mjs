@@ -31,7 +31,7 @@ function onMessage({load: name, shared, call, id, stop, more}, body) {
 
 async function prepare(name, shared) {
   try {
-    if (shared) share = (await import('./share.mjs')).share(channel)
+    if (shared) share = (await import('./call_context.mjs')).share(channel)
     handler = await load(name)
     channel.send({loaded: true})
   } catch (error) {

@@ -11,13 +11,8 @@ import sys
 import time
 from collections.abc import Mapping
 
-from funker_runtime.sandbox import (
-    call_directories,
-    landlock,
-    random_numbers,
-    rlimits,
-    shared_memory,
-)
+from funker_runtime import rlimits
+from funker_runtime.sandbox import call_directories, landlock, random_numbers, shared_memory
 
 #: Seconds to clean /dev/shm up after an earlier supervisor.
 _CLEAR_S = 5.0

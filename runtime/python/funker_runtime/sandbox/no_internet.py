@@ -7,14 +7,14 @@ import os
 import sys
 from typing import TYPE_CHECKING, Any
 
-from funker.rpc.key_files import find_client_file
-from funker_runtime.replica_settings import SettingError
+from funker.protocol.key_files import find_client_file
 from funker_runtime.sandbox import landlock, seccomp
+from funker_runtime.settings import SettingError
 
 if TYPE_CHECKING:
-    from funker_runtime.handlers.handler import Handler
+    from funker_runtime.invocation.handler import Handler
     from funker_runtime.isolation.worker import Finder
-    from funker_runtime.replica_settings import Settings
+    from funker_runtime.settings import Settings
 
 #: Landlock's rules without the key, for each call. Empty: there is no key, or no Landlock.
 _rules: list[int] = []

@@ -7,8 +7,8 @@ import re
 from collections.abc import Sequence
 
 from funker_runtime import linux
-from funker_runtime.replica_settings import SettingError
 from funker_runtime.sandbox import call_directories
+from funker_runtime.settings import SettingError
 
 #: Devices that keep no data.
 DEVICES = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom")

@@ -9,9 +9,9 @@ import signal
 
 import handler
 
-from funker.rpc.key_files import client_keys
-from funker.rpc.messages import Call
-from funker.rpc.platform_function import PlatformFunction
+from funker.protocol.key_files import client_keys
+from funker.protocol.messages import Call
+from funker.service.builtin_function import PlatformFunction
 
 
 async def answer(call: Call) -> object:

@@ -5,19 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from funker.router.core.handouts import NOT_HANDED_OUT, Handout
-from funker.router.core.queue import Limits
-from funker.router.core.router import Router
-from funker.router.core.router_events import (
-    Action,
-    Event,
-    LogCall,
-    LogOutput,
-    Send,
-    Tick,
-    read_event,
-)
-from funker.rpc.messages import (
+from funker.protocol.messages import (
     Accept,
     Ack,
     Bye,
@@ -32,7 +20,11 @@ from funker.rpc.messages import (
     decode,
     encode,
 )
-from funker.rpc.status import CallRecord, FunctionStatus
+from funker.protocol.status import CallRecord, FunctionStatus
+from funker.router.core.events import Action, Event, LogCall, LogOutput, Send, Tick, read_event
+from funker.router.core.router import Router
+from funker.router.core.state.dispatch_log import NOT_HANDED_OUT, Handout
+from funker.router.core.state.queue import Limits
 
 ID, OTHER_ID, THIRD_ID = "1d" * 16, "0d" * 16, "3d" * 16
 #: Callers, and replicas with their sessions.

@@ -7,16 +7,16 @@ from typing import Any
 
 import pytest
 
+from funker.protocol.messages import Accept, Ack, Busy, Call, Cancel, Error, Message, Result
+from funker.protocol.retry_policy import LOST_TRIES, CallPolicy, delay
 from funker.router.core import call_state
 from funker.router.core.call_state import KEPT_BODY, NEXT, enter
-from funker.router.core.catalogue import Catalogue
-from funker.router.core.handouts import NOT_HANDED_OUT, Handout
-from funker.router.core.liveness import LOST_S, SWEEP_S, Caller
-from funker.router.core.load_failures import FAILED_S
-from funker.router.core.open_calls import OpenCall, Phase
+from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.recovery import RECOVERY_S
-from funker.rpc.messages import Accept, Ack, Busy, Call, Cancel, Error, Message, Result
-from funker.rpc.retries import LOST_TRIES, CallPolicy, delay
+from funker.router.core.state.dispatch_log import NOT_HANDED_OUT, Handout
+from funker.router.core.state.liveness import LOST_S, SWEEP_S, Caller
+from funker.router.core.state.load_failures import FAILED_S
+from funker.router.core.state.open_calls import OpenCall, Phase
 from tests.unit.router.core.desk import (
     ANN,
     BEFORE,

@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from funker.protocol.errors import ProtocolError
+from funker.protocol.messages import Accept, Ack, Call, Cancel, Message, Result, decode, encode
+from funker.router.core.events import Passing, Received, read_event
 from funker.router.core.fast_codec import addressed, header, read_id
-from funker.router.core.router_events import Passing, Received, read_event
-from funker.rpc.errors import ProtocolError
-from funker.rpc.messages import Accept, Ack, Call, Cancel, Message, Result, decode, encode
 
 ID = "1d" * 16
 IDS = st.from_regex(r"[0-9a-f]{32}", fullmatch=True)

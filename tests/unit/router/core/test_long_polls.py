@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from funker.protocol.messages import Query
 from funker.router.core.long_polls import FORGET_S, PAUSE_S, QUESTIONS, WAIT_S, LongPolls
-from funker.rpc.messages import Query
 
 ANN, BOB = b"ann", b"bob"
 FIRST = 1000

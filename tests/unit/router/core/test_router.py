@@ -7,37 +7,9 @@ from typing import Any
 
 import pytest
 
-from funker.function_names import Environment
-from funker.router.core.access import UNDECIDED, Access, fingerprint
-from funker.router.core.call_state import KEPT_BODY
-from funker.router.core.catalogue import NEXT_S, Catalogue
-from funker.router.core.fast_codec import json_text, pong
-from funker.router.core.function_lookup import ROUTED_S
-from funker.router.core.handouts import GIVEN_UP, NOT_HANDED_OUT, Handout
-from funker.router.core.liveness import (
-    DISPATCH_S,
-    LOST_S,
-    PROBE_S,
-    REJOIN_S,
-    RETURN_S,
-    SUSPECT_S,
-    SWEEP_S,
-)
-from funker.router.core.load_failures import FAILED_MAX_S, FAILED_S, FAILURE_S, KILLED, KILLED_S
-from funker.router.core.open_calls import GRACE_S, REMEMBER_S
-from funker.router.core.queue import Limits
-from funker.router.core.recovery import ANSWERED_S, KEPT_S, LEAST_S, LOOK_S, RECOVERY_S, REPLACED_S
-from funker.router.core.router import Router
-from funker.router.core.router_events import (
-    LogOutput,
-    NoteHandout,
-    Send,
-    Tick,
-    Unreachable,
-    read_event,
-)
-from funker.rpc.key_permissions import ALL, function_key, gateway_key
-from funker.rpc.messages import (
+from funker.names.lookup import Environment
+from funker.protocol.key_permissions import ALL, function_key, gateway_key
+from funker.protocol.messages import (
     PROTOCOL,
     Accept,
     Ack,
@@ -54,8 +26,35 @@ from funker.rpc.messages import (
     Result,
     encode,
 )
-from funker.rpc.retries import CallPolicy
-from funker.rpc.status import CallRecord, ReplicaStatus
+from funker.protocol.retry_policy import CallPolicy
+from funker.protocol.status import CallRecord, ReplicaStatus
+from funker.router.core.call_state import KEPT_BODY
+from funker.router.core.events import LogOutput, NoteHandout, Send, Tick, Unreachable, read_event
+from funker.router.core.fast_codec import json_text, pong
+from funker.router.core.functions.access import UNDECIDED, Access, fingerprint
+from funker.router.core.functions.catalogue import NEXT_S, Catalogue
+from funker.router.core.functions.function_lookup import ROUTED_S
+from funker.router.core.recovery import ANSWERED_S, KEPT_S, LEAST_S, LOOK_S, RECOVERY_S, REPLACED_S
+from funker.router.core.router import Router
+from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT, Handout
+from funker.router.core.state.liveness import (
+    DISPATCH_S,
+    LOST_S,
+    PROBE_S,
+    REJOIN_S,
+    RETURN_S,
+    SUSPECT_S,
+    SWEEP_S,
+)
+from funker.router.core.state.load_failures import (
+    FAILED_MAX_S,
+    FAILED_S,
+    FAILURE_S,
+    KILLED,
+    KILLED_S,
+)
+from funker.router.core.state.open_calls import GRACE_S, REMEMBER_S
+from funker.router.core.state.queue import Limits
 from tests.unit.router.core.desk import (
     ANN,
     BEFORE,

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from funker_runtime.handlers.program_handler import NotStarted, Program
-from funker_runtime.replica_settings import Settings
+from funker_runtime.settings import Settings
 from tests.waiting import PATIENCE
 
 

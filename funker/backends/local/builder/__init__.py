@@ -1,0 +1,1 @@
+"""Builds snapshots, which the local backend runs in place of images."""

@@ -1,0 +1,173 @@
+"""Runs build tools and package managers for functions, and caches their results.
+
+The cache is $XDG_CACHE_HOME/funker/envs. People may delete it: `restore` installs it again. Tools
+write absolute paths, so each directory is built in place, under a lock, and marked when complete.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import json
+import os
+import shutil
+import subprocess
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from funker.backends.errors import BackendError
+from funker.backends.local.paths import xdg_home
+from funker.progress_log import announce
+
+if TYPE_CHECKING:
+    from funker.images.files.selection import SourceFile
+    from funker.images.languages.build_step import Step
+    from funker.images.source.reader import Source
+
+#: Lines of a tool's output in an error: so many from the start, and as many from the end.
+_TAIL = 10
+_COMPLETE = ".complete"
+#: Bytes.
+_PIECE = 1024 * 1024
+
+
+class RequirementsFailed(BackendError):
+    """A function can't be built, or its requirements can't be installed.
+
+    `output` is the tool's.
+    """
+
+    exit_code = 1
+
+    def __init__(self, message: str, *, hint: str = "", output: str = "") -> None:
+        super().__init__(message, hint=hint)
+        self.output = output
+
+
+class ToolMissing(BackendError):
+    """A build tool or package manager isn't on PATH."""
+
+
+class SourceChanged(BackendError):
+    """A file has changed since the source was read."""
+
+
+def cached(
+    contents: str, make: Callable[[Path], None], environ: Mapping[str, str], *, has: str
+) -> Path:
+    """Return the cache's directory for `contents`, and call `make` unless it is complete.
+
+    A complete directory contains the path `has`. Raises `RequirementsFailed`, or as `make`.
+    """
+    key = hashlib.sha256(contents.encode()).hexdigest()[:20]
+    home = os.path.abspath(xdg_home(environ, "XDG_CACHE_HOME", ".cache"))  # noqa: PTH100
+    place = Path(home, "funker", "envs", key)
+    try:
+        place.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        with place.with_suffix(".lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if not ((place / _COMPLETE).exists() and (place / has).exists()):
+                if place.exists():  # incomplete
+                    shutil.rmtree(place)
+                make(place)
+                (place / _COMPLETE).touch()
+    except OSError as error:
+        raise RequirementsFailed(
+            f"the cache of environments can't be used: {error}",
+            hint="Make it writable, free space, or choose another with XDG_CACHE_HOME.",
+        ) from error
+    return place
+
+
+def build_apart(source: Source, step: Step, environ: Mapping[str, str]) -> dict[str, Path]:
+    """Run a build step that reads only some files. Return directories by their paths in the source.
+
+    Raises `ToolMissing` or `RequirementsFailed`.
+    """
+
+    def make(place: Path) -> None:
+        announce("installing its packages")
+        place.mkdir()
+        copy(place, step.files(source.files))
+        run_step(step, place, environ)
+
+    # Some packages contain code for the interpreter that comes first on PATH.
+    contents = f"{content_of(source, step)}\0{environ.get('PATH', '').partition(os.pathsep)[0]}"
+    place = cached(contents, make, environ, has=f"./{step.directory}/{step.makes}")
+    return {str(found.relative_to(place)): found for found in _named(step.makes, place)}
+
+
+def _named(name: str, place: Path) -> Iterator[Path]:
+    """Yield the directories of this name, but none inside another."""
+    for directory, names, _ in os.walk(place):
+        for each in [*names]:
+            if f"/{Path(directory, each).relative_to(place)}".endswith(f"/{name}"):
+                names.remove(each)
+                yield Path(directory, each)
+
+
+def run_step(step: Step, tree: Path, environ: Mapping[str, str]) -> None:
+    """Run a build step in a directory with the step's files.
+
+    Raises `ToolMissing` or `RequirementsFailed`.
+    """
+    for program, packages in step.programs.items():
+        if packages and shutil.which(program, path=environ.get("PATH")) is None:
+            raise ToolMissing(
+                f"there is no `{program}` on PATH: {step.failure}",
+                hint=f"Install it (Debian: apt install {packages}); or deploy to a swarm, where "
+                "the image has it.",
+            )
+    command = ["/bin/sh", "-c", step.command]
+    run(command, tree / step.directory, environ, step.failure, f"Try it: {step.by_hand}")
+
+
+def run(
+    command: list[str], directory: Path, environ: Mapping[str, str], failure: str, hint: str
+) -> None:
+    """Run a command. Raises `RequirementsFailed` with the output."""
+    done = subprocess.run(
+        command,
+        cwd=directory,
+        env=environ,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        errors="replace",
+        check=False,
+    )
+    if done.returncode:
+        lines = done.stdout.splitlines()
+        if len(lines) > 2 * _TAIL:  # some begin with the cause, others end with it
+            lines = [*lines[:_TAIL], "...", *lines[-_TAIL:]]
+        output = "\n".join(lines)
+        raise RequirementsFailed(f"{failure}:\n{output}", hint=hint, output=output)
+
+
+def content_of(source: Source, step: Step) -> str:
+    """Return a text that changes with the step's command or files."""
+    files = [(file.path, file.digest) for file in step.files(source.files)]
+    return json.dumps([step.command, step.directory, files])
+
+
+def copy(directory: Path, files: Iterable[SourceFile]) -> None:
+    """Copy a source's files into a directory. Raises `SourceChanged`."""
+    for file in files:
+        target = directory / file.path
+        target.parent.mkdir(parents=True, exist_ok=True)
+        match file.kind:
+            case "directory":
+                target.mkdir(exist_ok=True)
+            case "link":
+                target.symlink_to(file.digest)
+            case _:
+                digest = hashlib.sha256()
+                with file.open() as content, target.open("wb") as copied:
+                    while piece := content.read(_PIECE):
+                        digest.update(piece)
+                        copied.write(piece)
+                if digest.hexdigest() != file.digest:
+                    raise SourceChanged(f"{file.location} has just changed", hint="Deploy again.")
+                target.chmod(0o755 if file.executable else 0o644)

@@ -1,0 +1,139 @@
+"""Creates virtual environments with the requirements of functions.
+
+Functions without requirements share an empty environment. So no function depends on a package that
+happens to be installed beside the command line or in the system.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import sys
+import tempfile
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from funker.backends.local.builder.dependencies import cached, content_of, copy, run, run_step
+from funker.backends.local.builder.runtime_files import interpreter
+from funker.progress_log import announce
+from funker.spec.parse.text_files import TextError, read_text
+
+if TYPE_CHECKING:
+    from funker.images.languages.build_step import Step
+    from funker.images.source.reader import Source
+
+_PYTHON = "bin/python3"
+_EDITABLE = re.compile(r"(?m)^\s*(?:-e|--editable)(?:\s+|=)")
+#: Included files of requirements.
+_INCLUDED = re.compile(r"""(?m)^\s*(?:-r|--requirement(?=[\s=]))[ \t]*=?[ \t]*["']?([^\s"']+)""")
+#: Lets a function's own Python programs import `funker`, whose directory depends on the release.
+_FIND_RUNTIME = """\
+import os, sys; where = os.environ.get("FUNKER_RUNTIME"); where and sys.path.append(where)
+"""
+#: Variables that would add other packages to the environment, or install elsewhere.
+_FOREIGN = ("PYTHONPATH", "PYTHONHOME", "VIRTUAL_ENV", "PIP_TARGET", "PIP_PREFIX", "PIP_USER")
+#: Settings of pip and uv.
+_INSTALLING = {
+    "PIP_DISABLE_PIP_VERSION_CHECK": "1",
+    "PIP_NO_INPUT": "1",
+    "PIP_QUIET": "1",
+    "UV_COMPILE_BYTECODE": "1",
+    "UV_NO_EDITABLE": "1",  # the source is in a temporary directory
+    "UV_PYTHON_DOWNLOADS": "never",
+}
+
+
+def python_with(source: Source, *, environ: Mapping[str, str]) -> str:
+    """Return a Python interpreter with the source's requirements. Raises `RequirementsFailed`."""
+    content = content_of(source, source.python) if source.python else ""
+    place = cached(_for_this_python(content), partial(_make, source, environ), environ, has=_PYTHON)
+    return str(place / _PYTHON)
+
+
+def tool(package: str, environ: Mapping[str, str], *, has: str) -> Path:
+    """Install a package from the Python index for its program, and return its directory.
+
+    Raises `RequirementsFailed`.
+    """
+
+    def make(place: Path) -> None:
+        python = str(_pip(environ) / _PYTHON)
+        run(
+            [python, "-m", "pip", "install", "--target", str(place), package],
+            place.parent,
+            {**_own(environ), **_INSTALLING},
+            f"{package} can't be installed",
+            f"Try it: pip download {package}",
+        )
+
+    return cached(f"tool\0{package}", make, environ, has=has)
+
+
+def _for_this_python(content: str) -> str:
+    return "\0".join([content, sys.version, interpreter(), _FIND_RUNTIME])
+
+
+def _own(environ: Mapping[str, str]) -> dict[str, str]:
+    return {name: value for name, value in environ.items() if name not in _FOREIGN}
+
+
+def _make(source: Source, environ: Mapping[str, str], place: Path) -> None:
+    _make_environment(place, ["--without-pip"], environ)
+    if source.python is not None:
+        _install(place, source, source.python, environ)
+
+
+def _install(place: Path, source: Source, step: Step, environ: Mapping[str, str]) -> None:
+    tools = [_pip(environ)]
+    if "uv" in step.programs:
+        from funker.images.languages.language_versions import UV
+
+        tools.append(tool(UV, environ, has="bin/uv"))
+    announce("installing the requirements")
+    its = str(place / _PYTHON)
+    path = os.pathsep.join([*(str(each / "bin") for each in tools), environ.get("PATH", "")])
+    variables = {"PATH": path, "PIP_PYTHON": its, "UV_PYTHON": its, **_INSTALLING}
+    with tempfile.TemporaryDirectory(prefix=".source-", dir=place.parent) as directory:
+        copy(Path(directory), step.files(source.files))
+        _install_for_good(Path(directory), step.directory)
+        run_step(step, Path(directory), {**_own(environ), **variables})
+
+
+def _pip(environ: Mapping[str, str]) -> Path:
+    """Return a shared environment with pip, because installing pip takes long."""
+
+    def make(place: Path) -> None:
+        _make_environment(place, [], environ)
+
+    return cached(_for_this_python("pip"), make, environ, has=_PYTHON)
+
+
+def _make_environment(place: Path, options: list[str], environ: Mapping[str, str]) -> None:
+    run(
+        [interpreter(), "-m", "venv", *options, str(place)],
+        place.parent,
+        _own(environ),
+        "a virtual environment can't be made",
+        "The Python that runs this needs its module venv (on Debian: python3-venv).",
+    )
+    (packages,) = place.glob("lib/python*/site-packages")
+    (packages / "funker.pth").write_text(_FIND_RUNTIME)
+
+
+def _install_for_good(tree: Path, directory: str) -> None:
+    """Make editable packages normal ones, because the source is in a temporary directory."""
+    tree = tree.resolve()
+    lists, done = [tree / directory / "requirements.txt"], set[Path]()
+    while lists:
+        file = lists.pop().resolve()
+        if file in done or not file.is_relative_to(tree):
+            continue
+        done.add(file)
+        with contextlib.suppress(TextError, OSError):  # pip says what is wrong with it
+            text = read_text(file)
+            lists += [file.parent / name for name in _INCLUDED.findall(text)]
+            if (changed := _EDITABLE.sub("", text)) != text:
+                file.write_text(changed, "utf-8")

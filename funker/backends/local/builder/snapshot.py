@@ -1,0 +1,279 @@
+"""Snapshots: read-only copies of functions' files, in place of a swarm's images.
+
+A hash of the files and of the tools around them names a snapshot, so the same source has the same
+snapshot. The manifest beside the files names the interpreter and linked directories. Both may
+disappear, with a cache or a Python; `restore` then installs them again from the snapshot's files.
+"""
+
+from __future__ import annotations
+
+import compileall
+import hashlib
+import json
+import os
+import py_compile
+import re
+import shutil
+import sys
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from funker import __version__
+from funker.backends.errors import ImageMissing
+from funker.backends.local.builder import dockerfile_reader
+from funker.backends.local.builder.dependencies import build_apart, copy, run, run_step
+from funker.backends.local.builder.python_environment import python_with
+from funker.backends.local.builder.runtime_files import new_directory
+from funker.backends.local.process import remove_tree
+from funker.backends.local.state import NotUnderstood, StateDirectory
+from funker.progress_log import announce
+
+if TYPE_CHECKING:
+    from funker.images.source.reader import Source
+
+#: Seconds for which `prune` keeps an unused snapshot: a deploy may be about to use it.
+KEEP_S = 3600.0
+
+#: Arguments with which a Python interpreter runs a replica. A command may follow.
+_SERVE = ("-m", "funker_runtime")
+#: The version of manifests. Manifests without a version are of the first; `restore` completes them.
+#: The third added `inside`, the function's directory among the files.
+FORMAT = 3
+#: Environments work with one version of Python only, because they contain compiled code.
+_PYTHON = sys.implementation.cache_tag
+#: References to snapshots in functions' files.
+_USED = re.compile(rb"sha256:([0-9a-f]{64})")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Snapshot:
+    directory: Path
+    handler: str
+    #: A Python with the function's requirements.
+    interpreter: str
+    command: list[str]
+    #: The Node.js of a handler in JavaScript.
+    node: str = ""
+    #: Debian packages from `packages.txt`. The local backend doesn't install them.
+    packages: tuple[str, ...] = ()
+    #: Whether interpreter and linked directories exist; otherwise `restore` installs them.
+    is_complete: bool = True
+    #: These paths, which lead into the cache.
+    dependencies: tuple[Path, ...] = ()
+
+
+def take(state: StateDirectory, source: Source, *, environ: Mapping[str, str]) -> str:
+    """Create the source's snapshot unless it exists, and return the hash.
+
+    Raises a `BackendError` such as `RequirementsFailed`.
+    """
+    installed = _install(source, environ)
+    files = [[file.path, file.kind, file.executable, file.digest] for file in source.files]
+    text = json.dumps({"files": files, **installed.manifest}, sort_keys=True)
+    name = hashlib.sha256(text.encode()).hexdigest()
+    with state.errors():
+        if not (state.code / name).exists():
+            announce(f"copying {source.name}")
+            with new_directory(state.code, name) as directory:
+                copy(directory, source.files)
+                _build(directory, source, installed.environ)
+                _check(directory / source.inside, source, installed.environ)
+                _link(directory, installed.directories)
+                _seal(directory)
+        _write(state, name, installed.manifest)
+    return name
+
+
+def restore(state: StateDirectory, name: str, *, environ: Mapping[str, str]) -> None:
+    """Install the interpreter and packages of a snapshot again. Raises as `take`."""
+    from funker.images.source.reader import read_source
+
+    directory, manifest = state.code / name, _manifest(state, name)
+    serves, command = manifest["arguments"][: len(_SERVE)], manifest["arguments"][len(_SERVE) :]
+    # The oldest release ran JavaScript without Python.
+    is_node = manifest.get("node") or Path(manifest["interpreter"]).name == "node"
+    source = read_source(
+        directory / manifest.get("inside", ""),
+        name="function",  # any valid name
+        within=directory,
+        handler=manifest["handler"],
+        runtime="node" if is_node else None,
+        command=json.dumps(command) if command and serves == [*_SERVE] else None,
+    )
+    installed = _install(source, environ)
+    with state.errors(), state.changing():
+        _link(directory, installed.directories)
+        _write(state, name, installed.manifest)
+
+
+class _Installed(NamedTuple):
+    manifest: dict[str, Any]
+    #: The environment for the source's own build tools.
+    environ: Mapping[str, str]
+    #: Directories like `node_modules`, by the path at which the snapshot links to them.
+    directories: Mapping[str, Path]
+
+
+def _install(source: Source, environ: Mapping[str, str]) -> _Installed:
+    node, directories = "", dict[str, Path]()
+    if source.runtime == "node":
+        if source.own_dockerfile:
+            raise dockerfile_reader.DockerfileTooMuch(
+                f"{source.location / 'Dockerfile'}: no engine is here to build it",
+                hint="Deploy it to a swarm; or take the Dockerfile away: a handler needs none.",
+            )
+        from funker.backends.local.builder import node_environment  # most functions need none
+
+        is_typescript = str(source.handler_file).endswith("ts")
+        node = node_environment.find_node(environ, is_typescript=is_typescript)
+        environ = node_environment.with_npm(environ, node)
+    if source.build is not None and source.build.reads is not None:
+        directories = build_apart(source, source.build, environ)
+    manifest = {
+        "handler": source.handler,
+        "inside": source.inside,
+        "linked": sorted(directories),
+        "interpreter": python_with(source, environ=environ),
+        "arguments": _arguments(source),
+        "node": node,
+        "packages": list(source.packages),
+    }
+    return _Installed(manifest, environ, directories)
+
+
+def _build(directory: Path, source: Source, environ: Mapping[str, str]) -> None:
+    """Run a build step that reads the whole source, such as a compiler."""
+    step = source.build
+    if step is None or step.reads is not None:
+        return
+    announce(f"building {source.name}")
+    originals = [file for file in source.files if file.path in {one.path for one in step.instead}]
+    copy(directory, step.instead)
+    run_step(step, directory, environ)
+    copy(directory, originals)
+
+
+def _check(directory: Path, source: Source, environ: Mapping[str, str]) -> None:
+    """Raise `RequirementsFailed` for a script with a syntax error."""
+    # A missing interpreter is the replica's to report.
+    if source.check and shutil.which(source.check.partition(" ")[0], path=environ.get("PATH")):
+        command = ["/bin/sh", "-c", source.check]
+        run(command, directory, environ, "the program can't be read", f"Try it: {source.check}")
+
+
+def _link(directory: Path, made: Mapping[str, Path]) -> None:
+    for path, target in made.items():
+        link = directory / path
+        link.parent.mkdir(parents=True, exist_ok=True)
+        mode = link.parent.stat().st_mode
+        link.parent.chmod(0o755)
+        link.unlink(missing_ok=True)
+        link.symlink_to(target)
+        link.parent.chmod(mode)
+
+
+def _write(state: StateDirectory, name: str, manifest: Mapping[str, Any]) -> None:
+    said = {"format": FORMAT, "funker": __version__, "python": _PYTHON, **manifest}
+    state.write(state.code / f"{name}.json", json.dumps(said), mode=0o400)
+
+
+def _manifest(state: StateDirectory, name: str) -> dict[str, Any]:
+    """Raises `ImageMissing`, or `NotUnderstood` for a later release's manifest."""
+    try:
+        manifest: dict[str, Any] = json.loads((state.code / f"{name}.json").read_text("utf-8"))
+        if (form := manifest.get("format", 1)) not in range(1, FORMAT + 1):
+            raise NotUnderstood("its code", str(manifest.get("funker", "")), f"format {form}")
+        if not {"handler", "interpreter", "arguments", "packages"} <= manifest.keys():
+            raise ValueError
+    except (OSError, ValueError, AttributeError):  # edited by hand
+        raise _missing(state.code / name) from None
+    return manifest
+
+
+def find(state: StateDirectory, reference: str) -> str | None:
+    """Return the hash of the snapshot `NAME:HASH` or `sha256:HASH`, or None.
+
+    A hash may be shortened as in `funker ls`.
+    """
+    digits = reference.rpartition(":")[2]
+    if not re.fullmatch(r"[0-9a-f]{12,64}", digits):
+        return None
+    for manifest in state.code.glob(f"{digits}*.json"):
+        manifest.touch()  # keeps `prune` from removing the snapshot before its use
+        return manifest.stem
+    return None
+
+
+def load(state: StateDirectory, name: str) -> Snapshot:
+    """Raises `ImageMissing` or `NotUnderstood`."""
+    directory, manifest = state.code / name, _manifest(state, name)
+    if not directory.exists():
+        raise _missing(directory)
+    interpreter, node = str(manifest["interpreter"]), str(manifest.get("node", ""))
+    linked = manifest.get("linked", ["node_modules"])  # as in earlier releases
+    links = [link for path in linked if (link := directory / path).is_symlink()]
+    needed = [Path(interpreter), Path(node), *links]
+    # -P: the replica must not import a function's `json.py`.
+    isolated = ["-P"] if [*manifest["arguments"][: len(_SERVE)]] == [*_SERVE] else []
+    return Snapshot(
+        directory=directory / str(manifest.get("inside", "")),
+        handler=str(manifest["handler"]),
+        interpreter=interpreter,
+        command=[interpreter, *isolated, *manifest["arguments"]],
+        node=node,
+        packages=tuple(manifest["packages"]),
+        is_complete=manifest.get("python") == _PYTHON and all(path.exists() for path in needed),
+        dependencies=tuple(needed),
+    )
+
+
+def _missing(path: Path) -> ImageMissing:
+    return ImageMissing(f"a part of the function is gone: {path}", hint="Deploy it again.")
+
+
+def prune(state: StateDirectory, used: set[str]) -> None:
+    """Remove old snapshots, except those in use and those in functions' files.
+
+    The search for names includes files that only a later release understands.
+    """
+    old = [
+        manifest
+        for manifest in state.code.glob("*.json")
+        if manifest.stem not in used and time.time() - manifest.stat().st_mtime > KEEP_S
+    ]
+    if not old:
+        return
+    named = {
+        found.decode()
+        for file in state.functions.iterdir()
+        if file.is_file()
+        for found in _USED.findall(file.read_bytes())
+    }
+    for manifest in old:
+        if manifest.stem not in named:
+            manifest.unlink(missing_ok=True)
+            remove_tree(state.code / manifest.stem)
+
+
+def _arguments(source: Source) -> list[str]:
+    if source.command or not source.own_dockerfile:
+        return [*_SERVE, *source.command]
+    file = next(file for file in source.files if file.path == "Dockerfile")
+    text = file.read().decode(errors="replace")
+    entrypoint, command = dockerfile_reader.command(text, where=str(file.location))
+    return entrypoint or [*_SERVE, *command]
+
+
+def _seal(directory: Path) -> None:
+    # Replicas can't write here, so each would compile all its modules again.
+    compileall.compile_dir(
+        directory, quiet=2, invalidation_mode=py_compile.PycInvalidationMode.UNCHECKED_HASH
+    )
+    for place, _, files in os.walk(directory, topdown=False):
+        for path in (Path(place, name) for name in files):
+            if not path.is_symlink():
+                path.chmod(path.stat().st_mode & 0o555)
+        Path(place).chmod(0o555)

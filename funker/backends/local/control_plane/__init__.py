@@ -1,0 +1,1 @@
+"""`funker up` and `funker down` on the local backend."""

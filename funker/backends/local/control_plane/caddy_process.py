@@ -1,0 +1,84 @@
+"""Keeps Caddy running in front of the gateway."""
+
+from __future__ import annotations
+
+import logging
+import os
+import socket
+import time
+from collections.abc import Mapping
+from typing import Any
+
+from funker.backends.local.control_plane.controller_process import ServingProcess
+from funker.backends.local.paths import CADDY
+from funker.backends.local.process import kill_group
+from funker.backends.local.state import StateDirectory
+
+log = logging.getLogger(__name__)
+
+#: Seconds until another look at a port that isn't free.
+RETRY_S = 1.0
+#: The variables with Caddy's ports, and their defaults.
+PORTS = {"FUNKER_HTTPS_PORT": "443", "FUNKER_REDIRECT_PORT": "80"}
+
+
+class CaddyProcess(ServingProcess):
+    """Caddy, which runs only while the gateway has an address."""
+
+    def __init__(
+        self, state: StateDirectory, environment: Mapping[str, str], questions: str
+    ) -> None:
+        """`questions` is the address at which the gateway answers Caddy."""
+        data = str(state.root / "caddy")
+        own = {
+            "FUNKER_CADDY_KEY_FILE": str(state.caddy_key),
+            "FUNKER_CADDY_QUESTIONS": questions,
+            "XDG_CONFIG_HOME": data,
+            "XDG_DATA_HOME": data,
+        }
+        super().__init__(
+            state, CADDY, ["funker.backends.local.caddy"], {**PORTS, **environment, **own}
+        )
+        #: Why Caddy can't listen. Empty: no problem is known.
+        self.refused = ""
+
+    @property
+    def port(self) -> int:
+        return int(self._environment["FUNKER_HTTPS_PORT"])
+
+    def serve(self, gateway: str) -> None:
+        """Start Caddy in front of the gateway's address HOST:PORT, or without one, stop Caddy."""
+        if gateway == self._environment.get("FUNKER_GATEWAY", ""):
+            return
+        self.retire()
+        self._environment = {**self._environment, "FUNKER_GATEWAY": gateway}
+        self.due = 0.0 if gateway else float("inf")
+
+    def start(self) -> None:
+        """Start Caddy, or try again later if a port isn't free."""
+        if problem := self._taken_port():
+            if problem != self.refused:
+                log.error("caddy: %s", problem)
+            self.refused, self.due = problem, time.monotonic() + RETRY_S
+            return
+        self.refused = ""
+        super().start()
+
+    def _taken_port(self) -> str:
+        for name in PORTS:
+            port = int(self._environment[name])
+            try:
+                socket.create_server(("", port)).close()
+            except OSError as error:
+                return f"the port {port}: {os.strerror(error.errno or 0)}"
+        return ""
+
+    def ended(self) -> str:
+        pid = self.pid
+        how = super().ended()
+        if how and pid:
+            kill_group(pid)  # Caddy, if only the process that runs Caddy was killed
+        return how
+
+    def status(self) -> dict[str, Any]:
+        return {"port": self.port, "refused": self.refused, "running": self.pid is not None}

@@ -1,0 +1,246 @@
+"""Keeps the controller's processes running: the services in compose.yaml, as in a swarm."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import socket
+import time
+from collections.abc import Mapping
+from multiprocessing.context import ForkProcess
+from typing import Any
+
+from ruamel.yaml import YAML
+
+from funker import packaged
+from funker.backends.controller_settings import CONTROLLER_SETTINGS
+from funker.backends.local.forked_module import GRACE_S, start
+from funker.backends.local.paths import GATEWAY
+from funker.backends.local.process import ProcessFiles
+from funker.backends.local.restart_policy import BACKOFF_MAX_S, BACKOFF_S
+from funker.backends.local.state import StateDirectory
+from funker.spec.parse.values import parse_address
+
+#: Seconds after which a process that ends is restarted at once. Callers wait 3 s for a router.
+STEADY_S = 1.0
+
+
+def controller_processes(
+    state: StateDirectory, environ: Mapping[str, str]
+) -> list[ControllerProcess]:
+    """Return the processes in the order of compose.yaml, without starting them.
+
+    Services on each node (`mode: global`) are only for swarms.
+    """
+    rows = [row for row in CONTROLLER_SETTINGS.values() if row.only != "swarm"]
+    for_all = {row.variable for row in rows if row.process is None}
+    for_jobs = {row.variable for row in rows if row.process == "jobs"}
+    # Variables for the user's own calls, such as FUNKER_ROUTER, must not reach these processes.
+    kept = {k: v for k, v in environ.items() if not k.startswith("FUNKER_") or k in for_all}
+    environment = {
+        **kept,
+        "FUNKER_BACKEND": "local",
+        "FUNKER_STATE_DIR": str(state.root),
+        "FUNKER_CONTROL": state.control_endpoint,
+        "FUNKER_ROUTER": state.router_endpoint,
+        "FUNKER_ROUTER_KEY_FILE": str(state.router_key),
+        "FUNKER_KEY_FILE": str(state.client_key),
+        "FUNKER_HANDOUTS": str(state.handouts),
+        "FUNKER_REMOTE_DEPLOY": environ.get("FUNKER_REMOTE_DEPLOY", ""),
+    }
+    own = {
+        "router": {"FUNKER_LISTEN": state.router_endpoint},
+        GATEWAY: {"FUNKER_KEY_FILE": str(state.gateway_key)},
+        "jobs": {"FUNKER_STORE": str(state.jobs)}
+        | {name: environ[name] for name in for_jobs if environ.get(name)},
+    }
+    kinds = {GATEWAY: GatewayProcess}
+    services = YAML(typ="safe").load(packaged.text("compose.yaml"))["services"]
+    return [
+        kinds.get(name, ControllerProcess)(
+            state, name, service["entrypoint"], environment | own.get(name, {})
+        )
+        for name, service in services.items()
+        if service["deploy"].get("mode") != "global"
+    ]
+
+
+class ControllerProcess:
+    """One process of the controller. `command` is python3, -m, MODULE."""
+
+    #: Seconds from SIGTERM to SIGKILL.
+    grace = GRACE_S
+
+    def __init__(
+        self, state: StateDirectory, name: str, command: list[str], environment: Mapping[str, str]
+    ) -> None:
+        self.name = name
+        self.starts = 0
+        #: Time of the next start on the monotonic clock, or infinity.
+        self.due = 0.0
+        self._module = command[-1]
+        self._environment = environment
+        #: Descriptors that the process inherits.
+        self._given: tuple[int, ...] = ()
+        self._state = state
+        self._files = ProcessFiles(state, name)
+        self._process: ForkProcess | None = None
+        self._started_at = 0.0
+        self._wait = 0.0
+
+    @property
+    def pid(self) -> int | None:
+        return self._process.pid if self._process else None
+
+    def start(self) -> None:
+        lock = os.open(self._files.lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            self._process = start(
+                self._module, environment=self._environment, descriptors=(lock, *self._given)
+            )
+        finally:
+            os.close(lock)
+        self._files.store_pids(self._process.pid or 0, 0, self.grace)
+        self._started_at = time.monotonic()
+        self.starts += 1
+        self.due = float("inf")
+
+    def ended(self) -> str:
+        """Return how the process has ended and schedule a restart, or return an empty string."""
+        if self._process is None or (status := self._process.exitcode) is None:
+            return ""
+        lived = time.monotonic() - self._started_at
+        self._wait = (
+            0.0 if lived >= STEADY_S else min(max(self._wait * 2, BACKOFF_S), BACKOFF_MAX_S)
+        )
+        # The first restart is immediate.
+        self.due = time.monotonic() + (self._wait if self.starts > 1 else 0.0)
+        self._forget()
+        return f"{self.name} ended with status {status}"
+
+    def stop(self) -> None:
+        self.due = float("inf")
+        if self._process is None:
+            return
+        self._process.terminate()
+        self._process.join(self.grace)
+        if self._process.exitcode is None:
+            self._process.kill()
+            self._process.join()
+        self._forget()
+
+    def _forget(self) -> None:
+        assert self._process is not None
+        self._process.close()
+        self._process = None
+        self._files.clear()
+
+
+class ServingProcess(ControllerProcess):
+    """A process that finishes its requests beside its successor.
+
+    So each process has its own lock file.
+    """
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.due = float("inf")
+        # Replaced processes that still have requests.
+        self._former: list[tuple[ForkProcess, ProcessFiles]] = []
+
+    def start(self) -> None:
+        self._files = ProcessFiles(self._state, f"{self.name}-{os.getpid()}-{self.starts}")
+        super().start()
+
+    def ended(self) -> str:
+        for process, place in list(self._former):
+            if process.exitcode is not None:
+                self._former.remove((process, place))
+                process.close()
+                place.clear()
+        return super().ended()
+
+    def stop(self) -> None:
+        super().stop()
+        for process, _ in self._former:
+            process.join(self.grace)
+        self.ended()
+
+    def retire(self) -> None:
+        """Have the process end after its last request.
+
+        Doesn't wait, because the requests may need replicas that this agent has to start.
+        """
+        if self._process is not None:
+            self._process.terminate()
+            self._former.append((self._process, self._files))
+            self._process = None
+        self.due = float("inf")
+
+
+class GatewayProcess(ServingProcess):
+    """The gateway, which runs only with an address.
+
+    The agent opens the gateway's socket, so a taken port is an immediate error, and requests wait
+    while the process restarts.
+    """
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        #: HOST:PORT, or empty without an address.
+        self.address = ""
+        #: Why the last `listen` failed.
+        self.refused = ""
+        self._socket: socket.socket | None = None
+        self._questions: socket.socket | None = None
+
+    def answer_caddy(self) -> str:
+        """Have the gateway answer Caddy's questions, and return the address for them."""
+        made = self._questions = socket.create_server(("127.0.0.1", 0))
+        own = {
+            "FUNKER_CADDY_KEY_FILE": str(self._state.caddy_key),
+            "FUNKER_CADDY_QUESTIONS": f"fd:{made.fileno()}",
+        }
+        self._environment = {**self._environment, **own}
+        return f"127.0.0.1:{made.getsockname()[1]}"
+
+    def listen(self, address: str) -> None:
+        """Move the gateway to another address; without an address, stop the gateway.
+
+        If the new address is taken, `refused` says so, and the gateway keeps the old one.
+        """
+        self.refused = ""
+        if address == self.address:
+            return
+        before = self.address
+        if address.rpartition(":")[2] == before.rpartition(":")[2]:
+            # 0.0.0.0 and 127.0.0.1 conflict on the same port.
+            self.stop()
+            self._close()
+        try:
+            made = _open(address) if address else None
+        except OSError as error:
+            self.refused = os.strerror(error.errno) if error.errno else str(error)
+            if self.address == before:
+                return
+            address, made = before, _open(before)
+        self.retire()
+        self._close()
+        if made is not None:
+            self.address, self._socket = address, made
+            sockets = filter(None, (made, self._questions))
+            self._given = tuple(each.fileno() for each in sockets)
+            self._environment = {**self._environment, "FUNKER_HTTP": f"fd:{made.fileno()}"}
+            self.due = 0.0
+
+    def _close(self) -> None:
+        if self._socket is not None:
+            self._socket.close()
+        self.address, self._socket = "", None
+
+
+def _open(address: str) -> socket.socket:
+    host, port = parse_address(address, field="http")
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    return socket.create_server((host, port), family=family)

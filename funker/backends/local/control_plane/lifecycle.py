@@ -1,0 +1,375 @@
+"""Starts and stops the local controller, and connects to the router.
+
+The agent, a process in the background, runs the controller's other processes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Mapping, Set
+from dataclasses import replace
+
+from funker.backends.errors import BackendError, ControllerFailed, NoController
+from funker.backends.local import agent_api, orphans
+from funker.backends.local.control_plane import saved_settings
+from funker.backends.local.control_plane.saved_settings import OFF, UpOptions
+from funker.backends.local.paths import GATEWAY
+from funker.backends.local.state import AgentRunning, StateDirectory
+from funker.client.caller_settings import max_body
+from funker.client.transport.threaded import Routed
+from funker.images.runtime import current_version, program_version
+from funker.progress_log import announce
+from funker.protocol.errors import RouterUnavailable
+from funker.protocol.key_files import Keys, router_keys
+from funker.protocol.messages import Pong
+from funker.protocol.status import FunctionStatus, RouterStatus
+
+#: Lines of the controller's log in an error.
+_TAIL = 10
+#: Seconds from the start of the router to the first answer.
+_ROUTER_S = 20.0
+#: Seconds for the gateway of an earlier agent to free the port.
+_PORT_S = 5.0
+#: Seconds for Caddy to listen. An earlier Caddy may still occupy the ports.
+_CADDY_S = 5.0
+#: Seconds between polls.
+_POLL_S = 0.02
+#: Seconds for gateways to return the slots of a leaving replica that no request needs.
+_RETURN_S = 0.25
+#: States of replicas that can take calls, now or after their present ones.
+_SERVING = ("free", "busy")
+
+
+def up(
+    state: StateDirectory,
+    *,
+    environ: Mapping[str, str],
+    options: UpOptions | None = None,
+    parent: int | None = None,
+) -> list[str]:
+    """Start the agent unless it runs, and return when the router answers.
+
+    Replaces an agent of another release or with other options; calls continue with the new one.
+    Without `options`, functions have no URLs, and the next `up` finds no options. The agent exits
+    when the other end of the pipe `parent` closes.
+
+    Raises `StateUnusable`, or `ControllerFailed` with the agent's output.
+    """
+    state.create()
+    wanted = options or UpOptions().updated({"FUNKER_HTTP": OFF}, environ)
+    status = running(state)
+    before = saved_settings.read(state, status) if options else wanted
+    changes = []
+    if status is not None:
+        if status["leaving"]:
+            raise ControllerFailed(
+                "the local controller is on its way down",
+                hint="Try again when `funker down` is done.",
+            )
+        # The oldest releases report no version.
+        if status.get("program") != program_version() or wanted.settings != before.settings:
+            announce("the local controller has another version or setting: starting it again")
+            # The agent's children notice and exit. Replicas and the gateway first finish their
+            # calls through the next router. An orderly exit could deadlock: the agent would wait
+            # for replicas that call functions without replicas.
+            changes.append(_end_agent(state, status["pid"], signal.SIGKILL))
+            status = None
+    patience = 0.0
+    if status is None:
+        announce("starting the local controller")
+        if any(state.run.glob(f"{GATEWAY}*")):
+            patience = _PORT_S
+        _start(state, wanted.environment(environ), parent)
+        status = agent_api.ask(state, "status")
+        changes.append(f"started the local controller (process {status['pid']}) for {state.root}")
+    wait_for_router(state, patience=_ROUTER_S)
+    if options is None:
+        return changes
+    changes += _listen(state, options, before, patience=patience)
+    if options.https:
+        port = _wait_for_https(state)
+        if changes:
+            place = "localhost" if port == 443 else f"localhost:{port}"
+            changes.append(f"functions have HTTPS: https://{place}/function/NAME")
+    return changes
+
+
+def running(state: StateDirectory) -> agent_api.Status | None:
+    """Return the agent's status, or None if no agent runs."""
+    try:
+        return agent_api.ask(state, "status")
+    except NoController:
+        return None
+
+
+def _end_agent(state: StateDirectory, pid: int, number: signal.Signals) -> str:
+    """Send the agent a signal, and return when the next agent may start."""
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(pid, number)
+    with state.errors(), state.lock.open("r") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)  # until the agent has ended
+    with contextlib.suppress(ChildProcessError):  # only a child needs this
+        os.waitpid(pid, 0)
+    return f"stopped the local controller (process {pid})"
+
+
+def require_current(function: str, environ: Mapping[str, str]) -> None:
+    """Raise `ControllerFailed` if the controller's runtime is from another release."""
+    with contextlib.suppress(NoController):  # the next controller has the current runtime
+        status = agent_api.ask(StateDirectory.of(environ), "status")
+        if status["version"] != current_version():
+            raise ControllerFailed(
+                f"{function} has the runtime of the local controller, which is another release's",
+                hint="`funker up` puts this one in its place.",
+            )
+
+
+def _listen(
+    state: StateDirectory, options: UpOptions, before: UpOptions, *, patience: float
+) -> list[str]:
+    """Have the gateway listen at the address in `options`, and store them. Return the changes.
+
+    Raises `ControllerFailed` if the address was given explicitly and is taken. Functions then keep
+    their URLs.
+    """
+    was = agent_api.ask(state, "status")["http"]["address"]
+    address = options.address
+    problem = _ask_to_listen(state, address, patience=patience)
+    if not problem:
+        saved_settings.write(state, replace(options, http=address or OFF))
+        if address == was:
+            return []
+        if not address:
+            return ["functions have no URLs any more"]
+        return [f"functions have URLs: http://{address}/function/NAME"]
+    saved_settings.write(state, replace(options, http=before.http))
+    if not was and before.http and before.address != address:
+        _ask_to_listen(state, before.address, patience=patience)
+    kept = agent_api.ask(state, "status")["http"]["address"]
+    stay = f"functions stay at http://{kept}" if kept else "functions have no URLs"
+    other = f"Another port: `funker up --http {int(address.rpartition(':')[2]) + 1}`"
+    if not options.http:  # the default address: not an error
+        return [f"{stay}: {address}: {problem}. {other}"]
+    raise ControllerFailed(f"{stay}: {address}: {problem}", hint=f"{other}.")
+
+
+def _ask_to_listen(state: StateDirectory, address: str, *, patience: float) -> str:
+    """Return why the gateway can't listen there, or an empty string if it does.
+
+    For `patience` seconds the previous controller's gateway may still occupy the port.
+    """
+    give_up = time.monotonic() + patience
+    while problem := agent_api.ask(state, "http", address=address)["http"]["refused"]:
+        if time.monotonic() > give_up:
+            return str(problem)
+        time.sleep(_POLL_S)
+    return ""
+
+
+def _wait_for_https(state: StateDirectory) -> int:
+    """Return Caddy's port when Caddy accepts connections. Raises `ControllerFailed`."""
+    give_up = time.monotonic() + _CADDY_S
+    while True:
+        status = agent_api.ask(state, "status")
+        port = status["https"]["port"]
+        if not status["http"]["address"]:
+            raise ControllerFailed(
+                "HTTPS needs the gateway, which has no address",
+                hint="`funker up --http 8081` gives the gateway another port.",
+            )
+        if status["https"]["running"]:
+            with contextlib.suppress(OSError):
+                socket.create_connection(("127.0.0.1", port), 1.0).close()
+                return int(port)
+        if time.monotonic() > give_up:
+            break
+        time.sleep(_POLL_S)
+    if problem := status["https"]["refused"]:
+        raise ControllerFailed(
+            f"functions have no HTTPS: {problem}",
+            hint="Ports below 1024 may need root. Choose others: `FUNKER_HTTPS_PORT=8443 "
+            "FUNKER_REDIRECT_PORT=8000 funker up`, or turn HTTPS off: `funker up --no-https`.",
+        )
+    raise ControllerFailed(f"Caddy doesn't start:\n{_log_tail(state)}")
+
+
+def down(state: StateDirectory) -> list[str]:
+    """Stop the agent and all other processes, and return when they have ended."""
+    if not state.lock.exists():
+        return []
+    changes = []
+    try:
+        lock = state.hold()
+    except AgentRunning:
+        pid = _holder(state)
+        announce("waiting for replicas to finish")
+        changes.append(_end_agent(state, pid, signal.SIGTERM))
+        lock = state.hold()
+    with lock, state.errors():
+        left = orphans.LeftoverProcesses(state)
+        if left:
+            announce("waiting for what a controller that was killed has left")
+            changes.append(f"cleared up after a controller that was killed ({len(left)} processes)")
+            left.terminate()
+            left.wait()
+        elif not changes and state.controller.exists():
+            changes.append("cleared up after a controller that was killed")
+        orphans.clear(state)
+        lock.truncate(0)
+    return changes
+
+
+def hurry(state: StateDirectory) -> None:
+    """Ask the agent to stop, and return when it has begun. A following `down` kills replicas."""
+    with contextlib.suppress(NoController, ProcessLookupError):
+        status = agent_api.ask(state, "status")
+        os.kill(status["pid"], signal.SIGTERM)
+        while not agent_api.ask(state, "status")["leaving"]:
+            time.sleep(_POLL_S)
+
+
+def _start(state: StateDirectory, environ: Mapping[str, str], parent: int | None) -> None:
+    reader, writer = os.pipe()
+    descriptors = {"FUNKER_READY": writer}
+    if parent is not None:
+        descriptors["FUNKER_PARENT"] = parent
+    try:
+        with state.errors():
+            log = state.agent_log.open("wb")
+        with log:
+            agent = subprocess.Popen(
+                # -P: never import a funker.py or zmq.py from the current directory.
+                [sys.executable, "-P", "-m", "funker.backends.local.agent"],
+                cwd=state.root,
+                env={
+                    **environ,
+                    "FUNKER_STATE_DIR": str(state.root),
+                    **{name: str(descriptor) for name, descriptor in descriptors.items()},
+                },
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                pass_fds=tuple(descriptors.values()),
+                start_new_session=True,
+            )
+        os.close(writer)
+        writer = -1
+        with os.fdopen(reader, closefd=False) as file:
+            ready = file.readline()
+    finally:
+        os.close(reader)
+        if writer >= 0:
+            os.close(writer)
+    if ready:
+        agent.returncode = 0  # silences the warning about a child that still runs
+        return
+    agent.wait()
+    if _other_is_up(state):
+        return
+    raise ControllerFailed(f"the local controller doesn't come up:\n{_log_tail(state)}")
+
+
+def _log_tail(state: StateDirectory) -> str:
+    return "\n".join(state.agent_log.read_text(errors="replace").splitlines()[-_TAIL:])
+
+
+def _other_is_up(state: StateDirectory) -> bool:
+    """Whether another `up` has started an agent. Waits for the agent's first answer."""
+    while True:
+        with contextlib.suppress(NoController):
+            agent_api.ask(state, "status")
+            return True
+        try:
+            state.hold().close()
+        except AgentRunning:
+            time.sleep(_POLL_S)  # no event reports the new socket
+        else:
+            return False
+
+
+def _holder(state: StateDirectory) -> int:
+    """Return the process ID in the lock file. Raises `BackendError` if there is none."""
+    match = re.fullmatch(r"process (\d+)\s*", state.lock.read_text())
+    if match is None:
+        raise BackendError(f"an unknown process holds {state.lock}", hint="Try again.")
+    return int(match[1])
+
+
+class LocalRouter(Routed):
+    """A connection to the router of one state directory. Local replicas take no direct calls.
+
+    Without `keys` the connection has the router's own key, which may call `funker.*` too. Raises
+    `FunkerError` for an invalid key file.
+    """
+
+    def __init__(self, state: StateDirectory, keys: Keys | None = None) -> None:
+        keys = keys or router_keys(str(state.router_key)).as_client
+        super().__init__(state.router_endpoint, keys=keys, max_body=max_body())
+
+    def ping(self, function: str) -> Pong:
+        known = self.functions().get(function)
+        if known is None:
+            return Pong(number=0, function=function, state="absent")
+        if known.failing:
+            return Pong(number=0, function=function, state="failed", message=known.failing)
+        return Pong(number=0, function=function, state="idle" if known.free else "busy")
+
+    def functions(self) -> dict[str, FunctionStatus]:
+        return RouterStatus.from_json(self.query("status")).functions
+
+
+@contextlib.contextmanager
+def connected(state: StateDirectory, keys: Keys | None = None) -> Iterator[LocalRouter]:
+    router = LocalRouter(state, keys)
+    try:
+        yield router
+    finally:
+        router.close()
+
+
+def wait_for_router(state: StateDirectory, *, patience: float) -> None:
+    """Return when the router answers. Raises `RouterUnavailable` after `patience` seconds."""
+    give_up = time.monotonic() + patience
+    with connected(state) as router:
+        while True:
+            try:
+                router.query("status")
+                return
+            except RouterUnavailable:
+                if time.monotonic() > give_up:
+                    raise
+
+
+def wait_for_replica(
+    state: StateDirectory, function: str, *, instead_of: Set[str], patience: float
+) -> None:
+    """Return when the router knows a new replica of the function, and neither the router nor a
+    gateway sends anything more to the replicas `instead_of`, or after `patience` seconds.
+
+    A replica registers again with a restarted router. Old replicas may still finish calls.
+    """
+    give_up = time.monotonic() + patience
+    returned_at = float("inf")
+    with connected(state) as router:
+        while time.monotonic() < give_up:
+            try:
+                known = router.functions().get(function)
+            except RouterUnavailable:
+                continue
+            # Without triggers, which the reconciler sends, the function would miss events.
+            if known and known.triggers is not None:
+                old = [each for each in known.replicas if each.replica in instead_of]
+                serving = {each.replica for each in known.replicas if each.state in _SERVING}
+                if serving - instead_of and all(replica.leaving for replica in old):
+                    returned_at = min(returned_at, time.monotonic() + _RETURN_S)
+                    if not old or time.monotonic() >= returned_at:
+                        return
+            time.sleep(_POLL_S)

@@ -1,0 +1,126 @@
+"""Stores the options of `funker up` for the next `up`, in `options.json` of the state directory.
+
+Options are flags, and variables for the controller's processes. An `up` keeps options that it isn't
+given; an empty variable restores the default.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from funker import __version__
+from funker.backends.controller_settings import CONTROLLER_SETTINGS, merged
+from funker.backends.local.state import NotUnderstood, StateDirectory
+from funker.spec.parse.values import parse_address
+
+#: The version of the file. A new version is for changes that older releases would misread.
+FORMAT = 1
+#: The gateway's default address, the same as of OpenFaaS.
+DEFAULT_HTTP = "127.0.0.1:8080"
+OFF = "off"
+
+#: Settings with a field of their own in the file.
+_FIELDS = {"https": "FUNKER_HTTPS", "remote_deploy": "FUNKER_REMOTE_DEPLOY"}
+
+#: A log line with the gateway's address. Needed until 0.3, because 0.1.0 has no `options.json`.
+_SERVING = re.compile(r'serving http://([^\s"]+)')
+
+
+@dataclass(frozen=True, kw_only=True)
+class UpOptions:
+    #: The gateway's address HOST:PORT, `off`, or empty for the default.
+    http: str = ""
+    #: The other settings by variable, without empty ones.
+    settings: Mapping[str, str] = field(default_factory=dict)
+    #: Fields that only other releases know.
+    unknown: Mapping[str, Any] = field(default_factory=dict)
+
+    @property
+    def address(self) -> str:
+        """The gateway's address HOST:PORT, or empty without a gateway."""
+        return "" if self.http == OFF else self.http or DEFAULT_HTTP
+
+    @property
+    def https(self) -> bool:
+        """Whether Caddy runs in front of the gateway."""
+        return "FUNKER_HTTPS" in self.settings
+
+    def environment(self, environ: Mapping[str, str]) -> dict[str, str]:
+        """Return the agent's environment. `environ` is the command's."""
+        ours = {name for name, row in CONTROLLER_SETTINGS.items() if row.only != "swarm"}
+        others = {k: v for k, v in environ.items() if k not in ours}
+        # For functions that start before the gateway does.
+        return {**others, **self.settings, "FUNKER_HTTP_ADDRESS": self.address}
+
+    def updated(
+        self, given: Mapping[str, str], environ: Mapping[str, str], *, reset: bool = False
+    ) -> UpOptions:
+        """Return the options after another `up`. Raises `SpecError` for an invalid address."""
+        remembered = {} if reset else {**self.settings, "FUNKER_HTTP": self.http}
+        settings = merged("local", remembered=remembered, environ=environ, given=given)
+        http = _normal(settings.pop("FUNKER_HTTP", ""))
+        return UpOptions(http=http, settings=settings, unknown=self.unknown)
+
+
+def _normal(http: str) -> str:
+    if http in ("", OFF):
+        return http
+    host, port = parse_address(http, field="http")
+    return f"[{host}]:{port}" if ":" in host else f"{host or '127.0.0.1'}:{port}"
+
+
+def read(state: StateDirectory, running: Mapping[str, Any] | None) -> UpOptions:
+    """Return the stored options. `running` is the agent's status, or None.
+
+    Raises `NotUnderstood` for options of a later release, or `StateUnusable`.
+    """
+    try:
+        with state.errors():
+            fields = json.loads(state.options.read_bytes()) if state.options.exists() else None
+    except ValueError:
+        fields = None  # edited by hand
+    if not isinstance(fields, dict):
+        return _of_earlier_release(state, running)
+    if fields.get("format") != FORMAT:
+        why = f"their file has the format {fields.get('format')}"
+        release = str(fields.get("funker", ""))
+        raise NotUnderstood(f"what `funker up` was told ({state.options})", release, why)
+    variables = fields.get("variables")
+    settings = dict(variables) if isinstance(variables, dict) else {}
+    settings |= {name: "1" for key, name in _FIELDS.items() if fields.get(key) is True}
+    known = ("format", "funker", "http", "variables", *_FIELDS)
+    return UpOptions(
+        http=str(fields.get("http") or ""),
+        settings=settings,
+        unknown={key: value for key, value in fields.items() if key not in known},
+    )
+
+
+def write(state: StateDirectory, options: UpOptions) -> None:
+    fields = {
+        **options.unknown,
+        "format": FORMAT,
+        "funker": __version__,
+        "http": options.http,
+        **{key: name in options.settings for key, name in _FIELDS.items()},
+        "variables": {k: v for k, v in options.settings.items() if k not in _FIELDS.values()},
+    }
+    state.write(state.options, json.dumps(fields, indent=2) + "\n")
+
+
+def _of_earlier_release(state: StateDirectory, running: Mapping[str, Any] | None) -> UpOptions:
+    """Find the options of a release without `options.json`, in its status or its log."""
+    if running is not None:
+        http = running.get("http") or {"address": "", "problem": "that release has no gateway"}
+        address = "" if http["problem"] else http["address"] or OFF
+        settings = {"FUNKER_REMOTE_DEPLOY": "1"} if running.get("remote_deploy") else {}
+        return UpOptions(http=address, settings=settings)
+    try:
+        served = _SERVING.findall(state.agent_log.read_text(errors="replace"))
+    except OSError:
+        served = []
+    return UpOptions(http=served[-1] if served else "")

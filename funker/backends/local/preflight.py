@@ -1,0 +1,69 @@
+"""Tries a change of a local function in a replica that gets no calls.
+
+The agent runs the replica, so that it has the same environment as the function's other replicas.
+It stops the replica when `try_out` returns, or when the calling process has ended.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import secrets
+import time
+from collections.abc import Mapping
+from typing import Any
+
+from funker.backends.errors import DeployFailed, NoController, Unverified
+from funker.backends.local import agent_api, logs
+from funker.backends.local.state import StateDirectory
+from funker.progress_log import announce
+from funker.spec import FunctionSpec
+
+
+def try_out(
+    state: StateDirectory,
+    spec: FunctionSpec,
+    *,
+    variables: Mapping[str, str] | None = None,
+    stable_s: float = 0.0,
+) -> None:
+    """Return when a replica has loaded its handler, and has stayed up for `stable_s` seconds.
+
+    `variables` override the replica's own. Raises `DeployFailed` or `Unverified`.
+    """
+    id, started = secrets.token_hex(6), time.time()
+    trial = {"id": id, "pid": os.getpid(), "variables": dict(variables or {})}
+    announce(f"{spec.name}: trying the change in a replica that gets no calls")
+    try:
+        status = agent_api.ask(state, "try", spec=spec.model_dump(mode="json"), **trial)
+        _watch(state, spec.name, id, status, stable_s)
+    except NoController as error:
+        raise Unverified(spec.name, error.message, hint=error.hint) from error
+    except DeployFailed as error:
+        error.output_tail = logs.tail(state.logs, spec.name, logs.ERROR_LINES, since=started)
+        raise
+    finally:
+        with contextlib.suppress(NoController):
+            agent_api.ask(state, "end_trial", id=id)
+
+
+def _watch(
+    state: StateDirectory, name: str, id: str, status: agent_api.Status, stable_s: float
+) -> None:
+    stable_at = math.inf
+    while True:
+        trial: dict[str, Any] | None = status.get("trials", {}).get(id)
+        if trial is None:
+            problem = "the controller has restarted, or is from an earlier release"
+            raise Unverified(name, problem, hint="Run `funker up`, and try again.")
+        if failure := trial["failure"]:
+            raise DeployFailed(f"{name}: {failure['message']}", traceback=failure["traceback"])
+        if trial["crash"]:
+            raise DeployFailed(f"{name} crashes after it is ready: its process {trial['crash']}")
+        now = time.monotonic()
+        if trial["settled"]:
+            stable_at = min(stable_at, now + stable_s)
+        if now >= stable_at:
+            return
+        status = agent_api.next_status(state, status["generation"], timeout_s=stable_at - now)

@@ -1,0 +1,95 @@
+"""Decides which function has an address, if several functions want it. Pure.
+
+A deploy can't take the address of another function. Two functions can still want the same address,
+because stack files are never refused, and because two deploys can happen at the same moment. Then
+the function that was created first keeps the address.
+
+The copies of a function in a project's environments may want the same address. Production's has it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from funker.backends.base import DeployedFunction
+from funker.backends.errors import AddressTaken
+from funker.spec.environments import PROJECT_LABEL, read
+from funker.spec.function import FunctionSettings
+from funker.spec.labels import read_http
+from funker.spec.route import Address
+
+
+def require_free(
+    spec: FunctionSettings, functions: Iterable[DeployedFunction], *, leaving: Collection[str] = ()
+) -> None:
+    """Raise `AddressTaken` if the spec's address belongs to another function.
+
+    The functions in `leaving` are about to give up their addresses.
+    """
+    if (address := spec.address) is None:
+        return
+    original = _original(spec.name, spec.labels)
+    rivals = [
+        each
+        for each in functions
+        if _wanted(each.labels) == address
+        and each.name not in leaving
+        and (each.name == spec.name or _original(each.name, each.labels) != original)
+    ]
+    if rivals and (owner := _owner(rivals)).name != spec.name:
+        raise AddressTaken(str(address), owner.name, wanted_by=spec.name)
+
+
+def owner_of_host(host: str, functions: Iterable[DeployedFunction]) -> str:
+    """Return the name of a function that is served at this host name. Empty: there is none."""
+    hosts = ((each.name, _wanted(each.labels)) for each in functions)
+    return next((name for name, address in hosts if address and address.host == host), "")
+
+
+def with_owners(functions: Sequence[DeployedFunction]) -> list[DeployedFunction]:
+    """Set `address_owner` of the functions whose address belongs to another function."""
+    rivals: defaultdict[Address, list[DeployedFunction]] = defaultdict(list)
+    for function in functions:
+        if address := _wanted(function.labels):
+            rivals[address].append(function)
+    taken: dict[str, tuple[Address, DeployedFunction]] = {}
+    for address, wanting in rivals.items():
+        owner = _owner(wanting)
+        taken |= {each.name: (address, owner) for each in wanting if each is not owner}
+    return [
+        _without_address(function, *taken[function.name]) if function.name in taken else function
+        for function in functions
+    ]
+
+
+def _wanted(labels: Mapping[str, str]) -> Address | None:
+    return Address.read(read_http(labels))
+
+
+def _owner(rivals: Sequence[DeployedFunction]) -> DeployedFunction:
+    originals = {each.name: _original(each.name, each.labels) for each in rivals}
+    first = min(rivals, key=lambda each: (each.created, each.name))
+    copies = [each for each in rivals if originals[each.name] == originals[first.name]]
+    return min(
+        copies, key=lambda each: (each.name != originals[each.name][1], each.created, each.name)
+    )
+
+
+def _original(name: str, labels: Mapping[str, str]) -> tuple[str, str]:
+    """Return the project and the production's name of a function in any environment."""
+    if content := read(labels):
+        return content.project, name.removesuffix(content.suffix)
+    return labels.get(PROJECT_LABEL, "").partition("/")[0], name
+
+
+def _without_address(
+    function: DeployedFunction, address: Address, owner: DeployedFunction
+) -> DeployedFunction:
+    function = replace(function, address_owner=owner.name)
+    if _original(function.name, function.labels) == _original(owner.name, owner.labels):
+        return function  # as its project's file says
+    warnings = (*function.warnings, f"{address} belongs to {owner.name}, which is older")
+    problem = "; ".join(warnings) if function.has_only_warnings else function.problem
+    return replace(function, warnings=warnings, problem=problem)

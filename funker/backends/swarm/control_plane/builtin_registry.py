@@ -1,0 +1,106 @@
+"""A registry for swarms that have none: compose.registry.yaml.
+
+All nodes reach the registry at the same local address, which Docker trusts without a certificate.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Collection, Sequence
+
+import docker.errors
+
+from funker import packaged
+from funker.backends.errors import ControllerFailed
+from funker.backends.swarm.control_plane import compose, readiness, rolling_update
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.images import for_nodes
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.network import STACK, ensure_network, without_gone
+from funker.backends.swarm.services.service_reader import Service, constraints_of, container_of
+from funker.backends.swarm.services.tasks import POLL
+from funker.images.languages.language_versions import DEFAULT_BASE
+from funker.progress_log import announce
+
+NETWORK = "funker-registry"
+#: The registry, and a forwarder to the registry on each node.
+PARTS = ("registry", "registry-door")
+
+_IMAGE = "registry:3"
+#: Seconds for a running registry to listen.
+_PATIENCE = 30.0
+
+
+def up(engine: Engine, base: str, before: Sequence[Service]) -> list[str]:
+    """Return when this node's engine can push images.
+
+    `base` is the base of images, `before` the controller's services. Returns a line for each
+    change.
+    """
+    runs = next((each for each in before if components.part(each) == "registry"), None)
+    images = {
+        "FUNKER_REGISTRY_IMAGE": os.environ.get("FUNKER_REGISTRY_IMAGE") or _image(runs),
+        "FUNKER_BASE": base or DEFAULT_BASE,
+    }
+    variables = {name: for_nodes(engine, it, before) for name, it in images.items()}
+    variables["FUNKER_REGISTRY_PLACEMENT"] = _placement(engine, runs)
+    variables["FUNKER_REGISTRY_SUBNET"] = os.environ.get("FUNKER_REGISTRY_SUBNET", "")
+    stack = compose.load([packaged.text("compose.registry.yaml")], variables)
+    rolling_update.prepare(engine, compose.specs_by_part(stack, STACK), before)
+
+    def attempt(gone: Collection[str]) -> list[str]:
+        network = ensure_network(engine, subnet=compose.subnet(stack), without=gone, name=NETWORK)
+        identities = compose.Identities(networks={"registry": network}, secrets={})
+        return update.apply(compose.service_specs(stack, STACK, identities), {})
+
+    with rolling_update.RollingUpdate(engine) as update, engine.errors():
+        lines = without_gone(attempt)
+        parts = components.parts(engine)
+        for part in PARTS:
+            readiness.started(engine, parts[part])
+        _wait_until_it_answers(engine)
+    return lines
+
+
+def users(services: Sequence[Service]) -> list[str]:
+    """Return the names of services with images from the registry, without the controller's."""
+    return [
+        service["Spec"]["Name"]
+        for service in services
+        if str(container_of(service)["Image"]).startswith(f"{components.OWN_REGISTRY}/")
+        and not components.part(service)
+    ]
+
+
+def _image(runs: Service | None) -> str:
+    """Keep the present image, unless it is local."""
+    image = str(container_of(runs)["Image"]) if runs else ""
+    return image if "@" in image else _IMAGE
+
+
+def _placement(engine: Engine, runs: Service | None) -> str:
+    """Stay on the node whose disk has the images."""
+    if chosen := os.environ.get("FUNKER_REGISTRY_PLACEMENT"):
+        return chosen
+    if runs is not None:
+        return constraints_of(runs["Spec"])[0]
+    return f"node.id=={engine.api.info()['Swarm']['NodeID']}"
+
+
+def _wait_until_it_answers(engine: Engine) -> None:
+    announce("waiting for the registry's answer")
+    give_up = time.monotonic() + _PATIENCE
+    while True:
+        try:
+            engine.api.inspect_distribution(f"{components.OWN_REGISTRY}/none:none")
+        except docker.errors.APIError as error:
+            problem = str(error.explanation)
+        if "unknown" in problem:  # the registry answers that it has no such image
+            return
+        if time.monotonic() > give_up:
+            raise ControllerFailed(
+                f"the registry doesn't answer at {components.OWN_REGISTRY}: {problem}",
+                hint="See `docker service logs funker_registry` and `… funker_registry-door`.",
+            )
+        time.sleep(POLL)

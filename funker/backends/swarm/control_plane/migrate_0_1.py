@@ -1,0 +1,67 @@
+"""Adds the labels of this release to the controller's secrets from release 0.1.0.
+
+Both secrets need the router's public key as a label; release 0.1.0 wrote a digest instead. Since
+the API never shows a secret, a container with the secret prints the key. All of this is needed
+until 0.3.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import docker.types
+
+from funker.backends.errors import MissingResource
+from funker.backends.labelled_store import Item
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.function_keys import ROUTER_LABEL
+from funker.backends.swarm.services.network import STACK, STACK_LABEL
+from funker.backends.swarm.services.temporary_service import run_on_nodes
+from funker.protocol.key_files import CLIENT_FILE
+
+#: The label of release 0.1.0: the same digest on both secrets.
+_PAIR_LABEL = "funker.keys"
+_FIELD = "ROUTER_PUBLIC"
+
+
+def are_first(pair: Iterable[Item]) -> bool:
+    """Whether release 0.1.0 created both secrets, and created them together."""
+    labels = [secret.labels for secret in pair]
+    digests = {each.get(_PAIR_LABEL) for each in labels}
+    return len(digests) == 1 and None not in digests and not any(ROUTER_LABEL in e for e in labels)
+
+
+def label(engine: Engine, client: Item, router: Item, image: str) -> None:
+    """Add the label of this release to both secrets.
+
+    This engine's node must have `image` or be able to pull it. Raises `MissingResource` if the
+    container can't read the key.
+    """
+    public = _router_key(engine, client, image)
+    for item in (client, router):
+        api = engine.api
+        secret = api.inspect_secret(item.id)
+        spec = secret["Spec"] | {"Labels": {**item.labels, ROUTER_LABEL: public}}
+        url = api._url("/secrets/{0}/update", item.id)  # docker-py can't update a secret
+        version = {"version": secret["Version"]["Index"]}
+        api._raise_for_status(api._post_json(url, data=spec, params=version))
+
+
+def _router_key(engine: Engine, client: Item, image: str) -> str:
+    container = docker.types.ContainerSpec(
+        image,
+        command=["grep", f"^{_FIELD}=", CLIENT_FILE],
+        secrets=[docker.types.SecretReference(client.id, client.name, CLIENT_FILE)],
+    )
+    here = str(engine.api.info()["Swarm"]["NodeID"])
+    nodes, labels = [{"ID": here}], {STACK_LABEL: STACK}
+    printed = run_on_nodes(engine, "funker-first-keys", container, nodes, labels=labels).get(
+        here, ""
+    )
+    field, _, public = printed.strip().partition("=")
+    if field != _FIELD:
+        raise MissingResource(
+            f"the secret {client.name} of release 0.1.0 couldn't be read: {printed or 'no answer'}",
+            hint="Run `funker up` again.",
+        )
+    return public

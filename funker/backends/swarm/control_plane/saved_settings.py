@@ -1,0 +1,47 @@
+"""Settings of the controller that outlive its services, as JSON in a config of the swarm.
+
+Configs never change, so each change creates a new config, and the newest counts. Fields from later
+releases are kept.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from funker.backends.errors import BackendError
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.store import SwarmStore
+
+#: The configs' label with the version of the format.
+LABEL = "funker.memory"
+_VERSION = 1
+
+
+def recall(engine: Engine) -> dict[str, Any]:
+    """Raises `BackendError` if a later release has stored the settings."""
+    configs = SwarmStore(engine).items("config", LABEL)
+    if not configs:
+        return {}
+    newest = configs[0]
+    if int(newest.labels[LABEL]) > _VERSION:
+        raise BackendError(
+            f"the config {newest.name} was written by a later release of Funker",
+            hint="Use that release, or a later one.",
+        )
+    settings: dict[str, Any] = json.loads(newest.content)
+    return settings
+
+
+def keep(engine: Engine, changes: Mapping[str, Any]) -> None:
+    before = recall(engine)
+    if (settings := {**before, **changes}) == before:
+        return
+    store = SwarmStore(engine)
+    old = store.items("config", LABEL)
+    # Two changes at the same time get the same name, so that only the first is stored.
+    name = f"funker-memory-{old[0].id if old else 0}"
+    if store.put("config", name, json.dumps(settings).encode(), {LABEL: str(_VERSION)}):
+        for config in old:
+            store.remove(config)

@@ -1,0 +1,169 @@
+"""The connection to a Docker engine. `Engine.errors` translates Docker's errors into
+`BackendError`."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import docker
+import docker.errors
+
+from funker.backends.errors import BackendError, EngineUnavailable, NotAManager, NotASwarm
+from funker.backends.swarm.engine.docker_context import Endpoint, endpoint
+from funker.backends.swarm.engine.ssh import Tunnel
+from funker.backends.swarm.engine.tls import EngineTLS
+
+#: Seconds for an answer. Pulls and builds stream progress and never take as long to answer.
+TIMEOUT = 60
+
+
+def connect(context: str | None = None) -> Engine:
+    """Open the engine that the user has chosen. Sends nothing yet."""
+    return Engine(endpoint(context))
+
+
+class Engine:
+    """A Docker engine. Each thread gets a client of its own."""
+
+    def __init__(self, where: Endpoint) -> None:
+        #: The engine's name for people.
+        self.host = where.host or "the local Docker engine"
+        self._where = where
+        self._tunnel: Tunnel | None = None
+        self._version: str | None = None
+        self._own = threading.local()
+        self._lock = threading.Lock()
+        self._clients: list[docker.DockerClient] = []
+        if where.host and where.host.startswith("ssh://"):
+            self._tunnel = Tunnel(where.host)
+
+    @property
+    def client(self) -> docker.DockerClient:
+        client: docker.DockerClient | None = getattr(self._own, "client", None)
+        if client is None:
+            with self.errors():
+                client = self._make()
+            with self._lock:
+                self._clients.append(client)
+            self._own.client = client
+        return client
+
+    @property
+    def api(self) -> Any:
+        """Untyped, because Docker's type stubs are incomplete."""
+        return self.client.api
+
+    def require_manager(self) -> dict[str, Any]:
+        """Return the engine's `info`. Raises `NotASwarm` or `NotAManager`."""
+        with self.errors():
+            info: dict[str, Any] = self.api.info()
+        swarm = info.get("Swarm") or {}
+        match swarm.get("LocalNodeState"):
+            case "active" if swarm.get("ControlAvailable"):
+                return info
+            case "active":
+                managers = [peer.get("Addr", "") for peer in swarm.get("RemoteManagers") or []]
+                raise _not_a_manager(self.host, managers)
+            case "locked":
+                raise NotAManager(f"the swarm of {self.host} is locked", hint=_UNLOCK)
+            case "pending" | "error" as state:
+                raise NotAManager(
+                    f"{self.host} hasn't joined its swarm ({state}): {swarm.get('Error') or ''}",
+                    hint="See `docker info`; `docker swarm leave` and join again.",
+                )
+            case _:
+                raise _not_a_swarm(self.host)
+
+    @contextmanager
+    def errors(self) -> Iterator[None]:
+        """Translate docker-py's errors in the block into `BackendError`."""
+        try:
+            yield
+        except docker.errors.APIError as exc:
+            raise self._refused(exc) from exc
+        except (docker.errors.DockerException, OSError) as exc:  # also all errors of `requests`
+            raise self._unreachable(exc) from exc
+
+    def close(self) -> None:
+        """Close the clients of all threads. May be called again."""
+        with self._lock:
+            for client in self._clients:
+                client.close()
+            self._clients.clear()
+        self._own = threading.local()
+        if self._tunnel is not None:
+            self._tunnel.close()
+
+    def _make(self) -> docker.DockerClient:
+        base_url = self._tunnel.address if self._tunnel else self._where.host
+        client = docker.DockerClient(
+            base_url=base_url,
+            version=self._version or "auto",
+            timeout=TIMEOUT,
+            tls=EngineTLS(self._where.tls) if self._where.tls else False,
+        )
+        self._version = client.api.api_version
+        if client.api.base_url.startswith("http+docker:"):  # a local socket needs no proxy
+            client.api.trust_env = False  # looking for proxies costs 1 ms for each request
+        return client
+
+    def _refused(self, exc: docker.errors.APIError) -> BackendError:
+        message = str(exc.explanation or exc).strip()
+        if "not a swarm manager" in message:
+            return _not_a_manager(self.host, []) if "Worker" in message else _not_a_swarm(self.host)
+        if "needs to be unlocked" in message:
+            return NotAManager(f"the swarm of {self.host} is locked", hint=_UNLOCK)
+        if "does not have a leader" in message or "no leader" in message:
+            return NotAManager(
+                "the swarm has no leader: too few of its managers are up",
+                hint="Bring managers back (`docker node ls` on one), or see Docker's guide on "
+                "losing the quorum.",
+            )
+        return BackendError(f"{self.host}: {message}")
+
+    def _unreachable(self, exc: Exception) -> EngineUnavailable:
+        message = _first_cause(exc)
+        hint = _NO_ENGINE
+        if self._tunnel is not None:
+            message = self._tunnel.complaint() or message
+            hint = f"Try `docker -H {self.host} info`; {_SSH_NEEDS}"
+        elif "Permission denied" in message:
+            hint = "Join the group `docker` (then log in again), or use sudo."
+        elif "certificate" in message.lower():
+            hint = "Check the certificates in DOCKER_CERT_PATH, or those of the docker context."
+        elif "timed out" in message.lower():
+            hint = "The engine is there but doesn't answer; see its log."
+        return EngineUnavailable(f"can't reach {self.host}: {message}", hint=hint)
+
+
+_NO_ENGINE = (
+    "Start Docker, or say which engine with --context or DOCKER_HOST; without one: "
+    "`funker up --backend local`."
+)
+_SSH_NEEDS = "the host needs the docker command, and ssh must log in without a password."
+_UNLOCK = "Run `docker swarm unlock` on that node."
+
+
+def _not_a_swarm(host: str) -> NotASwarm:
+    return NotASwarm(
+        f"{host} isn't part of a swarm", hint="Run `docker swarm init`, once, on that node."
+    )
+
+
+def _not_a_manager(host: str, managers: list[str]) -> NotAManager:
+    where = f" (the managers are {', '.join(managers)})" if managers else ""
+    return NotAManager(
+        f"{host} is a worker of its swarm, not a manager",
+        hint=f"Use --context or DOCKER_HOST with a manager{where}.",
+    )
+
+
+def _first_cause(exc: BaseException) -> str:
+    """Return the first cause's message, which each later error repeats and lengthens."""
+    innermost = exc
+    while (cause := innermost.__cause__ or innermost.__context__) is not None:
+        innermost = cause
+    return str(innermost) or type(innermost).__name__

@@ -1,0 +1,1 @@
+"""Carries calls from the CLI into the swarm, through the Docker API."""

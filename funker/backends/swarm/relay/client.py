@@ -1,0 +1,192 @@
+"""Calls into the overlay network from outside, over the stdin and stdout of a relay process.
+
+The relay (`funker.rpc.relay`) runs in the control plane's anchor, or else in a container of its own
+on the functions' network. The Docker API carries the wire protocol to the relay as a stream, so no
+port is published, and calls work wherever the Docker API does. The relay ends with the stream.
+
+When the stream ends, every open call ends with a typed error. A call that was written to the stream
+may have run, so its error never says that calling again is safe.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from typing import Protocol
+
+from funker.backends.errors import NoController
+from funker.client.transport.base import BlockingTransport
+from funker.client.transport.direct_call import patience
+from funker.client.transport.router_session import (
+    AnswerRead,
+    Asked,
+    BodyRead,
+    CancelAsked,
+    Event,
+    Submitted,
+)
+from funker.protocol.errors import ProtocolError, RouterUnavailable
+from funker.protocol.messages import (
+    Call,
+    Cancel,
+    Error,
+    Message,
+    More,
+    Part,
+    Ping,
+    Pong,
+    Query,
+    Reply,
+    Result,
+    decode,
+    encode,
+)
+from funker.rpc.relay import Unpacker, pack
+
+#: Seconds past a call's deadline in which the relay must have sent the outcome.
+_PATIENCE = 5.0
+#: Seconds for the answer to a PING or QUERY. A busy engine may need many to start the relay.
+_ANSWER_PATIENCE = 30.0
+#: Seconds for the relay to end its calls and exit, once its stdin is closed.
+_LEAVE = 3.0
+#: Bytes of the relay's stderr that an error shows.
+_STDERR_TAIL = 8 * 1024
+
+_STDOUT = 1
+
+
+class RelayStream(Protocol):
+    """The stdin, stdout and stderr of a relay."""
+
+    def write(self, data: bytes) -> None: ...
+    def blocks(self) -> Iterator[tuple[int, bytes]]: ...
+    def end_input(self) -> None: ...
+    def close(self) -> None: ...
+    def remove(self) -> None: ...
+
+
+class RelayClient(BlockingTransport):
+    """A `Transport` and `Controller` through a relay. Thread-safe."""
+
+    def __init__(self, stream: RelayStream) -> None:
+        super().__init__()
+        self._stream = stream
+        self._writing = threading.Lock()
+        # Calls that were written to the stream and have no outcome: ids and functions.
+        self._sent: dict[str | int, str] = {}
+        self._stderr = b""
+        self._reader = threading.Thread(target=self._read, name="funker-relay", daemon=True)
+        self._reader.start()
+
+    def ping(self, function: str) -> Pong:
+        """Return the state of the function's replicas: idle, busy, boot, failed or absent."""
+        number = next(self._numbers)
+        outcome = self._outcome(number, Ping(number=number, function=function))
+        if isinstance(outcome, Error):
+            raise outcome.exception()
+        assert isinstance(outcome, Pong)
+        return outcome
+
+    def ask(self, query: Query) -> Reply:
+        """Return the router's answer.
+
+        Raises `NoController` if the relay reaches no router, `RouterUnavailable` if the relay
+        itself is lost.
+        """
+        reply = super().ask(query)
+        if reply.error:
+            hint = "`funker up` starts the controller."
+            raise NoController(f"no router answers: {reply.error}", hint=hint)
+        return reply
+
+    def close(self) -> None:
+        """Cancel open calls and end the relay. May be called again."""
+        if self._room.closed is None:
+            self._room.closed = _gone("it was closed")
+        self._stream.end_input()
+        self._reader.join(_LEAVE)
+        if self._reader.is_alive():
+            self._stream.remove()
+        self._stream.close()
+        self._reader.join(_LEAVE)
+
+    def _patience_s(self, event: Event | Ping) -> float:
+        match event:
+            case Submitted(call) if not call.upload or call.firm:
+                return patience(call) + _PATIENCE
+            case Asked(query):
+                return _ANSWER_PATIENCE + query.wait_ms / 1000
+            case Ping():
+                return _ANSWER_PATIENCE
+        return super()._patience_s(event)
+
+    def _tell(self, event: Event | Ping) -> None:
+        match event:
+            case Submitted(call):
+                self._send(call.id, call)
+            case CancelAsked(id):
+                self._send(id, Cancel(id=id))
+            case BodyRead(id, data, last):
+                self._send(id, Part(id=id, last=last, body=data))
+            case AnswerRead(id, room):
+                self._send(id, More(id=id, room=room))
+            case Asked(query):
+                self._send(query.number, query)
+            case Ping(number=number):
+                self._send(number, event)
+
+    def _send(self, key: str | int, message: Message) -> None:
+        data = pack(encode(message))
+        with self._writing:
+            if isinstance(message, Call):
+                self._sent[message.id] = message.function  # the call may run from the first byte on
+            try:
+                self._stream.write(data)
+            except OSError as error:
+                self._room.finish(key, self._lost(key, str(error)))
+
+    def _read(self) -> None:
+        unpacker = Unpacker()
+        reason = "it has ended"
+        try:
+            for stream, data in self._stream.blocks():
+                if stream == _STDOUT:
+                    for frames in unpacker.feed(data):
+                        self._received(decode(frames))
+                else:
+                    self._stderr = (self._stderr + data)[-_STDERR_TAIL:]
+        except ProtocolError as error:
+            reason = error.message
+        except OSError as error:
+            reason = f"its stream broke: {error}"
+        if self._room.closed is None:
+            self._room.closed = _gone(self._explained(reason))
+        for id in list(self._sent):
+            self._room.finish(id, self._lost(id, reason))
+        self._room.close(self._room.closed)
+
+    def _received(self, message: Message) -> None:
+        match message:
+            case More(id=id, room=room):
+                self._room.admit(id, room)
+            case Part():
+                self._room.deliver(message)
+            case Result(id=id) | Error(id=str(id)):
+                self._sent.pop(id, None)
+                self._room.finish(id, message)
+            case Pong(number=number) | Reply(number=number):
+                self._room.finish(number, message)
+
+    def _lost(self, key: str | int, reason: str) -> Error:
+        if key not in self._sent:
+            return _gone(self._explained(reason))
+        message = f"the relay was lost with the call ({self._explained(reason)}): it may have run"
+        return Error(id=str(key), code="replica_lost", message=message, function=self._sent[key])
+
+    def _explained(self, reason: str) -> str:
+        words = self._stderr.decode(errors="replace").strip()
+        return f"{reason}: {words}" if words else reason
+
+
+def _gone(reason: str) -> Error:
+    return Error(**RouterUnavailable(f"the relay is gone ({reason})", retry_safe=True).fields())

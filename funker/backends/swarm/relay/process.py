@@ -1,0 +1,236 @@
+"""Starts relays: processes on the functions' network that carry calls from other machines.
+
+The process runs `funker.rpc.relay`, and `RelayClient` talks to its stdin and stdout. If the
+controller is up, the relay runs in the anchor, a container on every node. The anchor has the
+router's client key, so its relay reaches the router and starts in 0.1 s. Otherwise the relay gets a
+container of its own and reaches only replicas.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import secrets
+import socket
+import struct
+import time
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
+
+import docker.errors
+from docker.types import LogConfig
+
+from funker.backends.errors import BackendError
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.relay.client import RelayClient, RelayStream
+from funker.backends.swarm.services.components import anchor_starts, anchors, no_anchor
+from funker.backends.swarm.services.network import (
+    NETWORK,
+    Network,
+    attachable_of,
+    is_ours,
+    our_network,
+)
+from funker.backends.swarm.services.references import relay_image
+from funker.backends.swarm.services.service_reader import Service, networks_of, variables_of
+
+#: Marks the containers of relays.
+RELAY_LABEL = "funker.relay"
+
+#: Seconds in which a refused start is repeated. If a node's only replica ends, the engine takes the
+#: overlay network down until the next replica starts, and refuses other containers. This happens
+#: after most calls through a relay.
+_PATIENCE = 15.0
+#: Seconds between two attempts. The next replica brings the network back within 0.5 s.
+_PAUSE = 0.2
+
+_COMMAND = ["python3", "-m", "funker.rpc.relay"]
+#: The engine's status codes for a container that was removed or has stopped.
+_GONE = (404, 409)
+
+
+def open_relay(engine: Engine, service: Service | None) -> RelayClient:
+    """Open a relay to one function, or to all functions on the network `funker`.
+
+    Raises `NetworkUnusable` if no relay can reach the function, or `ImageMissing` if no image can
+    run a relay.
+    """
+    variables = _variables(service)
+    with engine.errors():
+        networks: list[Network] = engine.api.networks()
+        # Raises for functions that no relay can reach, with or without an anchor.
+        network = _network(service, networks)
+        ours = {each["Id"] for each in networks if is_ours(each)} & {network}
+        stream: RelayStream | None = _open_anchored(engine, networks=ours, env=variables)
+        if stream is None and ours:
+            # Functions with a key accept calls from the router alone, and only the anchor has the
+            # router's client key. So wait for an anchor that is starting.
+            give_up = time.monotonic() + _PATIENCE
+            while anchor_starts(engine) and time.monotonic() < give_up:
+                time.sleep(_PAUSE)
+            stream = _open_anchored(engine, networks=ours, env=variables)
+        if stream is None:
+            image = relay_image(engine, service)
+            stream = RelayContainer(engine, image=image, network=network, env=variables)
+    return RelayClient(stream)
+
+
+def open_controller(engine: Engine) -> RelayClient:
+    """Open a relay to the router. Raises `NoController` if this node has no anchor."""
+    engine.require_manager()
+    with engine.errors():
+        networks = [each["Id"] for each in engine.api.networks() if is_ours(each)]
+    stream = _open_anchored(engine, networks=networks, env={})
+    if stream is None:
+        raise no_anchor(engine)
+    return RelayClient(stream)
+
+
+def _variables(service: Service | None) -> dict[str, str]:
+    """FUNKER_MAX_BODY is the larger of the function's and this machine's limit."""
+    function_limit = variables_of(service["Spec"]).get("FUNKER_MAX_BODY") if service else None
+    limits = [
+        int(t) for t in (function_limit, os.environ.get("FUNKER_MAX_BODY")) if t and t.isdigit()
+    ]
+    variables = {"FUNKER_MAX_BODY": str(max(limits))} if limits else {}
+    if os.environ.get("FUNKER_ROUTER") == "direct":
+        variables["FUNKER_ROUTER"] = "direct"
+    return variables
+
+
+def _network(service: Service | None, networks: list[Network]) -> str:
+    if service is None:
+        return our_network(networks)
+    return attachable_of(networks, networks_of(service["Spec"]), function=service["Spec"]["Name"])
+
+
+def _open_anchored(
+    engine: Engine, *, networks: Collection[str], env: Mapping[str, str]
+) -> AnchoredRelay | None:
+    """Open a relay in the anchor of this engine's node, if there is one.
+
+    `networks` are IDs, because an anchor may still be on a removed network of the same name.
+    """
+    with engine.errors():
+        for container in anchors(engine):
+            ours = (container["NetworkSettings"]["Networks"] or {}).get(NETWORK) or {}
+            if ours.get("NetworkID") not in networks:
+                continue
+            try:
+                return AnchoredRelay(engine, container["Id"], env)
+            except docker.errors.APIError as exc:
+                if exc.status_code not in _GONE:
+                    raise
+    return None
+
+
+class AttachedStream:
+    """A process's stdin, stdout and stderr over a connection of Docker's API."""
+
+    def __init__(self, attached: Any) -> None:
+        """`attached` is docker-py's result for `attach` or `exec`, whose type varies."""
+        self._attached = attached
+        self._socket: Any = getattr(attached, "_sock", attached)
+        self._socket.settimeout(None)
+
+    def write(self, data: bytes) -> None:
+        self._socket.sendall(data)
+
+    def blocks(self) -> Iterator[tuple[int, bytes]]:
+        while header := self._exactly(8):
+            stream, size = struct.unpack(">BxxxL", header)
+            if (data := self._exactly(size)) is None:
+                return
+            yield stream, data
+
+    def end_input(self) -> None:
+        # TLS can't close one direction alone. There `close` ends the process.
+        with contextlib.suppress(OSError, AttributeError):
+            self._socket.shutdown(socket.SHUT_WR)
+
+    def close(self) -> None:
+        """Also ends a blocked `blocks`."""
+        with contextlib.suppress(OSError, AttributeError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+        self._attached.close()
+        self._socket.close()
+
+    def _exactly(self, size: int) -> bytes | None:
+        parts = []
+        while size:
+            data = self._socket.recv(min(size, 1 << 20))
+            if not data:
+                return None
+            parts.append(data)
+            size -= len(data)
+        return b"".join(parts)
+
+
+class RelayContainer(AttachedStream):
+    def __init__(self, engine: Engine, *, image: str, network: str, env: Mapping[str, str]) -> None:
+        self._engine = engine
+        with engine.errors():
+            give_up = time.monotonic() + _PATIENCE
+            while True:
+                try:
+                    return self._start(image, network, env)
+                except docker.errors.APIError as exc:
+                    if not _is_network_away(exc) or time.monotonic() > give_up:
+                        raise
+                time.sleep(_PAUSE)
+
+    def _start(self, image: str, network: str, env: Mapping[str, str]) -> None:
+        api = self._engine.api
+        self.id = _create(self._engine, image, network, env)
+        with contextlib.ExitStack() as undo:
+            undo.callback(self.remove)
+            # Attach before the start, to get all output.
+            streams = {"stdin": 1, "stdout": 1, "stderr": 1, "stream": 1}
+            super().__init__(api.attach_socket(self.id, params=streams))
+            undo.callback(self.close)
+            api.start(self.id)
+            undo.pop_all()
+
+    def remove(self) -> None:
+        with contextlib.suppress(docker.errors.APIError, BackendError):
+            self._engine.api.remove_container(self.id, force=True)
+
+
+def _is_network_away(exc: docker.errors.APIError) -> bool:
+    message = str(exc.explanation)
+    return "network" in message and "not found" in message
+
+
+def _create(engine: Engine, image: str, network: str, env: Mapping[str, str]) -> str:
+    api = engine.api
+    made = api.create_container(
+        image,
+        entrypoint=["/usr/bin/tini", "--", *_COMMAND],
+        command=[],
+        name=f"funker-relay-{secrets.token_hex(6)}",
+        environment=dict(env),
+        labels={RELAY_LABEL: "true"},
+        stdin_open=True,  # docker-py also sets StdinOnce, so stdin closes with the stream
+        host_config=api.create_host_config(
+            auto_remove=True,
+            network_mode=network,
+            dns_opt=["ndots:1"],
+            # Bodies go over stdout, and must not be written to the engine's log.
+            log_config=LogConfig(type=LogConfig.types.NONE),
+            read_only=True,
+            tmpfs={"/tmp": "size=16m"},  # noqa: S108 - in the container
+            cap_drop=["ALL"],
+            security_opt=["no-new-privileges"],
+            pids_limit=1024,
+        ),
+    )
+    return str(made["Id"])
+
+
+class AnchoredRelay(AttachedStream):
+    def __init__(self, engine: Engine, container: str, env: Mapping[str, str]) -> None:
+        made = engine.api.exec_create(container, _COMMAND, stdin=True, environment=dict(env))
+        super().__init__(engine.api.exec_start(made["Id"], socket=True))
+
+    def remove(self) -> None:
+        """Do nothing: the process ends with its input."""

@@ -1,0 +1,1 @@
+"""Replaces a function's version, and verifies the new one."""

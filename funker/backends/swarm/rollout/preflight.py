@@ -1,0 +1,128 @@
+"""Tries a new version of a function before the version replaces the old one.
+
+An update replaces replicas one by one, and each call uses up a replica. So a broken version would
+soon leave no working replica. A trial is a separate service with one replica of the new version,
+which has to load its handler. The trial isn't a function: it joins no router, has no alias and gets
+no calls.
+
+`try_out` always removes its trial. After a killed deploy, the next deploy or removal of the
+function removes the trial, or else the reconciler.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import secrets
+import time
+from collections.abc import Callable
+from typing import Any
+
+from funker.backends.errors import BackendError, DeployFailed, Overtaken, Unverified
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.rollout.replica_readiness import OUTPUT_TAIL, wait_for_trial
+from funker.backends.swarm.services import logs
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import ensure_network
+from funker.backends.swarm.services.service_reader import (
+    Service,
+    networks_of,
+    unix_time,
+    variables_of,
+)
+from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
+from funker.backends.swarm.services.tasks import PATIENCE, Task, TaskWatch
+from funker.backends.swarm.services.temporary_service import running
+from funker.progress_log import announce
+from funker.protocol.messages import Pong
+from funker.spec.parse.values import MAX_NAME
+
+#: On a trial's service: the name of the function.
+TRIAL_LABEL = "funker.trial"
+#: Age in seconds from which a trial belongs to no running deploy.
+_ABANDONED_S = 2 * PATIENCE
+
+
+def try_out(
+    engine: Engine, wanted: dict[str, Any], *, stable_s: float = 0.0, is_of_stack: bool = False
+) -> Pong:
+    """Start one replica of the new service spec, and return its pong once the handler is loaded.
+
+    The replica then has to stay up for `stable_s` seconds. Raises `DeployFailed`, `NoNodeFits`,
+    `ImageMissing` or `Unverified`.
+    """
+    name = str(wanted["Name"])
+    clear_trials(engine, name)
+    announce(f"{name}: trying the new version beside the old one")
+    spec = trial_spec(wanted, secrets.token_hex(2))
+    if is_of_stack:  # no relay may be able to join the stack's own networks
+        _attach(spec, ensure_network(engine, subnet=None))
+    with running(engine, spec) as service:
+        watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=1)
+
+        def fetch() -> list[Task]:
+            with contextlib.suppress(Overtaken):
+                tasks = Services(engine).tasks(service)
+                if tasks or not watch.tasks:
+                    return tasks
+            raise Overtaken(f"another deploy of {name} has started")
+
+        try:
+            return wait_for_trial(engine, service, watch, fetch, stable_s=stable_s)
+        except (Overtaken, Unverified):
+            raise
+        except DeployFailed as error:
+            error.hint = ""  # the hint names the trial's logs, which are about to go
+            with contextlib.suppress(BackendError):  # another deploy has removed the trial
+                error.output_tail = logs.tail(engine, service, OUTPUT_TAIL)
+            raise
+
+
+def _attach(spec: dict[str, Any], network: str) -> None:
+    if network not in networks_of(spec):
+        attached = spec["TaskTemplate"].get("Networks") or []
+        spec["TaskTemplate"]["Networks"] = [*attached, {"Target": network}]
+
+
+def trial_spec(wanted: dict[str, Any], nonce: str) -> dict[str, Any]:
+    function = str(wanted["Name"])
+    name = f"{function[: MAX_NAME - len('-trial-') - len(nonce)].rstrip('-_')}-trial-{nonce}"
+    template = copy.deepcopy(wanted["TaskTemplate"])
+    container = template["ContainerSpec"]
+    variables = {
+        **variables_of(wanted),
+        "FUNKER_FUNCTION": function,  # the handler may read its name
+        "FUNKER_ALIASES": name,  # pings use the service's name
+        "FUNKER_ROUTER": "direct",
+    }
+    container["Env"] = [f"{key}={value}" for key, value in sorted(variables.items())]
+    # Docker's DNS resolves only healthy containers, and pings start earlier.
+    container["Healthcheck"] = NO_HEALTH_CHECK
+    for attachment in template.get("Networks") or []:
+        attachment.pop("Aliases", None)
+    return {
+        "Name": name,
+        "Labels": {TRIAL_LABEL: function},
+        "TaskTemplate": template,
+        "Mode": {"Replicated": {"Replicas": 1}},
+        "EndpointSpec": {"Mode": "dnsrr"},
+    }
+
+
+def clear_trials(engine: Engine, function: str) -> None:
+    """Remove trials that killed deploys of the function have left."""
+    _clear(engine, f"{TRIAL_LABEL}={function}", lambda _: True)
+
+
+def clear_old_trials(engine: Engine) -> None:
+    """Remove the trials that belong to no running deploy."""
+    now = time.time()
+    _clear(engine, TRIAL_LABEL, lambda each: now - unix_time(each["CreatedAt"]) > _ABANDONED_S)
+
+
+def _clear(engine: Engine, label: str, is_abandoned: Callable[[Service], bool]) -> None:
+    with engine.errors():
+        trials: list[Service] = engine.api.services(filters={"label": label})
+        for service in trials:
+            if is_abandoned(service):
+                Services(engine).remove(service, wait=False)

@@ -1,0 +1,296 @@
+"""Waits until a service's new replicas are up and have loaded their handler.
+
+Nothing here passes a version without evidence: a pong of a loaded replica, or a call that a
+one-shot replica has served.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+from funker.backends.errors import (
+    BackendError,
+    DeployFailed,
+    NetworkUnusable,
+    NoNodeFits,
+    Overtaken,
+    Unverified,
+)
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.relay.process import open_relay
+from funker.backends.swarm.services import logs
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.service_reader import (
+    Service,
+    container_of,
+    isolation_of,
+    policies_of,
+    replicas_wanted,
+)
+from funker.backends.swarm.services.tasks import ALIVE, PATIENCE, POLL, Task, TaskWatch, state_of
+from funker.progress_log import announce
+from funker.protocol.errors import CallError
+from funker.protocol.messages import Pong
+
+#: Lines of the replicas' output in the error of a failed deploy.
+OUTPUT_TAIL = 20
+#: Seconds after which loading counts as slow. The progress then shows the replica's last output.
+_SLOW_S = 10.0
+#: Seconds for a running replica to answer its first ping.
+_FIRST_PONG_S = 15.0
+#: Seconds for which failing relays are replaced, and the pause between two relays. A relay ends
+#: with its node's anchor, may be silent for 30 s on a busy node, and can't start while the managers
+#: elect a leader.
+RELAY_RETRY_S, _RELAY_PAUSE_S = 45.0, 1.0
+#: Seconds for idle replicas to stop.
+_IDLE_STOP_S = 5.0
+#: The states of a replica that has loaded its handler.
+_LOADED = ("idle", "busy")
+
+T = TypeVar("T")
+#: Returns the most telling pong of the service's replicas.
+Ping = Callable[[], Pong]
+
+
+def wait_for_update(engine: Engine, service: Service) -> None:
+    """Wait until a new replica has loaded its handler, and the old replicas take no more calls.
+
+    Raises `DeployFailed`, `NoNodeFits`, `ImageMissing` or `Unverified`.
+    """
+    services, name = Services(engine), service["Spec"]["Name"]
+    number = replicas_wanted(service["Spec"]) or 1
+    watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=number)
+    autoscaled = policies_of(service).followed is not None
+
+    def fetch() -> list[Task]:
+        newest = services.existing(name)
+        if not watch.up and container_of(newest) != container_of(service):
+            raise Overtaken(
+                f"{name} was changed or rolled back before its new replicas were up",
+                hint=f"`funker versions {name}` shows what runs now.",
+            )
+        if autoscaled:  # the autoscaler may remove some of the new replicas
+            watch.wanted = min(watch.wanted, replicas_wanted(newest["Spec"]) or 0)
+        return services.tasks(service)
+
+    def wait(ping: Ping) -> None:
+        _wait_for_handler(
+            watch,
+            ping,
+            fetch,
+            last_output=lambda: logs.tail(engine, service, 1),
+            is_new=lambda pong: not pong.replica or _task_of(pong) in watch.tasks,
+            takes_one_call=isolation_of(service["Spec"]) == "container",
+        )
+
+    try:
+        wait_for_tasks(watch, fetch)
+        _with_relay(engine, service, watch, fetch, wait)
+    except Overtaken:
+        raise
+    except DeployFailed as error:
+        error.output_tail = error.output_tail or logs.tail(engine, service, OUTPUT_TAIL)
+        raise
+    _wait_for_old_versions(watch, fetch)
+
+
+def wait_for_trial(
+    engine: Engine,
+    service: Service,
+    watch: TaskWatch,
+    fetch: Callable[[], list[Task]],
+    *,
+    stable_s: float,
+) -> Pong:
+    """Return the pong of a trial's replica that has loaded its handler, and then stayed up.
+
+    Raises as `wait_for_update`.
+    """
+
+    def wait(ping: Ping) -> Pong:
+        pong = _wait_for_handler(
+            watch, ping, fetch, last_output=lambda: logs.tail(engine, service, 1)
+        )
+        assert pong is not None
+        _require_stable(watch, ping, fetch, pong, stable_s)
+        return pong
+
+    wait_for_tasks(watch, fetch)
+    return _with_relay(engine, service, watch, fetch, wait)
+
+
+def has_loaded(engine: Engine, service: Service) -> bool:
+    """Whether a replica of the service's present spec is known to have loaded its handler.
+
+    Waits for a replica that is loading: with `isolation: container`, each call starts another.
+    """
+    name = str(service["Spec"]["Name"])
+    watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=0)
+    give_up = time.monotonic() + _SLOW_S
+    with (
+        contextlib.suppress(BackendError, CallError),
+        contextlib.closing(open_relay(engine, service)) as relay,
+    ):
+        while time.monotonic() < give_up:
+            pong = relay.ping(name)
+            watch.look(Services(engine).tasks(service), time.monotonic())
+            if pong.state == "failed":
+                return False
+            if pong.state in _LOADED and (not pong.replica or _task_of(pong) in watch.tasks):
+                return True
+            time.sleep(POLL)
+    return False
+
+
+def wait_for_tasks(watch: TaskWatch, fetch: Callable[[], list[Task]]) -> None:
+    """Poll until every slot has been up."""
+    shown = ""
+    while True:
+        tasks = fetch()
+        done = watch.look(tasks, time.monotonic())
+        if (line := watch.summary(tasks)) != shown:
+            announce(shown := line)
+        if done:
+            return
+        time.sleep(POLL)  # the swarm sends no events about tasks
+
+
+def _with_relay(
+    engine: Engine,
+    service: Service,
+    watch: TaskWatch,
+    fetch: Callable[[], list[Task]],
+    wait: Callable[[Ping], T],
+) -> T:
+    """Return the result of `wait`, which starts over if its relay fails. Raises `Unverified`."""
+    name, give_up = str(service["Spec"]["Name"]), math.inf
+    while True:
+        try:
+            with engine.errors():
+                if give_up < math.inf:  # a crash decides even without a relay
+                    watch.look(fetch(), time.monotonic())
+                    _require_no_end(watch, "before it is ready", only_crashes=True)
+                with contextlib.closing(open_relay(engine, service)) as relay:
+                    return wait(lambda: relay.ping(name))
+        except (DeployFailed, NoNodeFits):
+            raise
+        except NetworkUnusable as error:  # no other relay would do better
+            raise Unverified(watch.name, error.message, hint=error.hint) from error
+        except (BackendError, CallError) as error:  # the relay has failed, not the function
+            now = time.monotonic()
+            give_up = min(give_up, now + RELAY_RETRY_S)
+            if now >= give_up:
+                hint = "See `docker node ls` and `funker nodes`, and try again."
+                raise Unverified(watch.name, error.message, hint=hint) from error
+            announce(f"{watch.name}: can't reach the new replica yet: {error.message}")
+        time.sleep(_RELAY_PAUSE_S)
+
+
+def _wait_for_handler(
+    watch: TaskWatch,
+    ping: Ping,
+    fetch: Callable[[], list[Task]],
+    *,
+    last_output: Callable[[], str],
+    is_new: Callable[[Pong], bool] = lambda _: True,
+    takes_one_call: bool = False,
+) -> Pong | None:
+    """Return the pong of a new replica that has loaded its handler.
+
+    Returns None if the replicas take one call each, and one has ended after its call before a ping
+    reached it.
+    """
+    started = time.monotonic()
+    announce(f"{watch.name}: asking whether the handler is loaded")
+    heard = is_slow = False
+    while watch.wanted:
+        pong = ping()
+        if not is_new(pong) or pong.state == "absent":  # old replicas may answer, too
+            watch.look(fetch(), time.monotonic())
+            if takes_one_call and watch.has_served:
+                return None
+        if is_new(pong):
+            heard = heard or pong.state != "absent"
+            if pong.state in _LOADED:
+                return pong
+            if pong.state == "failed":
+                raise DeployFailed(
+                    f"{watch.name} can't load its handler: {pong.message}",
+                    traceback=pong.traceback,
+                )
+        waited = time.monotonic() - started
+        if waited > _SLOW_S and not is_slow:
+            is_slow = True
+            announce(f"{watch.name}: still loading. {last_output()}".rstrip())
+        # After too long a load, the replica itself reports a failure, before PATIENCE ends.
+        if waited > (PATIENCE if heard else _FIRST_PONG_S):
+            problem = "is still loading its handler" if heard else "runs, but doesn't answer pings"
+            raise DeployFailed(
+                f"{watch.name} {problem} after {waited:.0f}s",
+                hint=f"See `funker logs {watch.name}`.",
+            )
+        time.sleep(POLL)
+    if not heard:
+        _require_no_end(watch, "before it is ready")
+    raise Unverified(watch.name, "it was scaled to zero meanwhile")
+
+
+def _require_stable(
+    watch: TaskWatch, ping: Ping, fetch: Callable[[], list[Task]], first: Pong, seconds: float
+) -> None:
+    """Raise `DeployFailed` if the replica of a trial crashes within this time."""
+    if not seconds:
+        return
+    announce(f"{watch.name}: checking that it stays up for {seconds:g}s")
+    until, pong = time.monotonic() + seconds, first
+    watch.ended.clear()
+    # A replica that doesn't answer is either slow or dead, so only a pong ends the wait.
+    while time.monotonic() < until or pong.state not in _LOADED:
+        time.sleep(POLL)
+        pong = ping()
+        watch.look(fetch(), time.monotonic())
+        if pong.crash:
+            raise DeployFailed(f"{watch.name} crashes after it is ready: its process {pong.crash}")
+        _require_no_end(watch, "after it is ready")
+        # Earlier runtimes don't report crashes, and neither does a replica's successor.
+        is_restarted = pong.state != "absent" and (
+            pong.state not in _LOADED or pong.session != first.session
+        )
+        if is_restarted:
+            raise DeployFailed(f"{watch.name} crashes after it is ready")
+        if time.monotonic() > until + _FIRST_PONG_S:
+            raise DeployFailed(f"{watch.name} stops answering pings after it is ready")
+
+
+def _require_no_end(watch: TaskWatch, when: str, *, only_crashes: bool = False) -> None:
+    """Raise `DeployFailed` if a new task has failed. `only_crashes`: not because of its node."""
+    ends = {end for end in watch.ended.values() if "non-zero exit" in end or not only_crashes}
+    if ends:
+        causes = " ".join(sorted(ends)).strip() or "no reason is known"
+        raise DeployFailed(f"{watch.name} ends {when}: {causes}")
+
+
+def _task_of(pong: Pong) -> str:
+    return pong.replica.rpartition(".")[2]
+
+
+def _wait_for_old_versions(watch: TaskWatch, fetch: Callable[[], list[Task]]) -> None:
+    """Poll until replicas of other versions take no more calls.
+
+    The swarm stops idle replicas at once. Busy replicas finish their call, however long.
+    """
+    give_up = time.monotonic() + PATIENCE
+    while True:
+        tasks, now = fetch(), time.monotonic()
+        watch.look(tasks, now)
+        others = [task for task in tasks if task["ID"] not in watch.tasks]
+        others = [task for task in others if state_of(task) in ALIVE]
+        if all(task.get("DesiredState") not in ("running", "ready") for task in others):
+            give_up = min(give_up, now + _IDLE_STOP_S)
+        if not others or now > give_up:
+            return
+        time.sleep(POLL)

@@ -1,0 +1,83 @@
+"""Gives a deployed function the current runtime, without its source."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from funker.backends import deployment
+from funker.backends.base import Deployment
+from funker.backends.deployment import Written
+from funker.backends.errors import NameTaken
+from funker.backends.labelled_store import VersionStore
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.images import repository_of
+from funker.backends.swarm.rollout.service_change import ServiceEdit
+from funker.backends.swarm.rollout.version_update import ServiceRollout, running
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import NETWORK, network_names
+from funker.backends.swarm.services.service_reader import (
+    container_of,
+    spec_of,
+    stack_of,
+    variables_of,
+)
+from funker.backends.swarm.services.store import SwarmStore
+from funker.images.registry import push
+from funker.images.runtime_upgrade import renew
+from funker.spec import FunctionSpec
+from funker.spec.labels import IMAGE_LABEL
+from funker.spec.replica_env import IMAGE_VARIABLE
+from funker.spec.versions import About
+
+
+def renew_runtime(engine: Engine, name: str, *, registry: str | None) -> Deployment | None:
+    """Put the current runtime into a function's image and deploy the new image.
+
+    Returns None if the image has the current runtime. The new image is pushed to `registry`, else
+    to the old image's registry.
+    """
+    engine.require_manager()
+    service = Services(engine).function(name)
+    name, old = service["Spec"]["Name"], str(container_of(service)["Image"])
+    image = renew(old, name=name, docker=engine.client)
+    if image is None:
+        return None
+    reference, shown = image.id, image.tag
+    home, _, called = repository_of(old.partition("@")[0]).rpartition("/")
+    if registry or ("@" in old and home):
+        image = image if registry else replace(image, name=called)
+        reference = push(image, registry or home, docker=engine.client)
+        shown = reference
+    if stack := stack_of(service):
+        raise NameTaken(
+            f"{name} belongs to the stack {stack}, which has to name its new image: {shown}",
+            hint="Write it as `image:` into the stack's file, and `docker stack deploy` that.",
+        )
+    spec = FunctionSpec(name=name, image=reference, image_name=image.tag)
+    versions, about = VersionStore(SwarmStore(engine)), About(message="the current runtime")
+    with engine.errors():
+        spec = deployment.begin(spec, running(engine, service), versions, about=about)
+        renewal = _Renewal(engine, spec)
+        return deployment.deploy(spec, renewal, versions, network=NETWORK)
+
+
+class _Renewal(ServiceRollout):
+    """Deploys another image and keeps all other settings."""
+
+    def new_spec(self) -> FunctionSpec:
+        assert self._change is not None
+        return spec_of(self._change.after, network_names(self._engine))
+
+    def write(self) -> Written:
+        name, image = self._spec.name, self._spec.image
+        self._before = self._services.existing(name)
+        change = self._change = ServiceEdit(self._engine, self._before)
+        wanted = change.wanted
+        wanted["Labels"] |= {**self._spec.labels, IMAGE_LABEL: self._spec.image_name}
+        container = wanted["TaskTemplate"]["ContainerSpec"]
+        container["Image"] = image
+        variables = variables_of(wanted) | {IMAGE_VARIABLE: image}
+        container["Env"] = [f"{key}={value}" for key, value in sorted(variables.items())]
+        self._verify(change)
+        change.write()
+        return replace(self._written("updated", restarted=True), was_pinned=False)

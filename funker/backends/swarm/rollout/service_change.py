@@ -1,0 +1,163 @@
+"""The one path by which commands change what the replicas of a service run.
+
+    verify: a trial beside the old replicas -> write -> wait -> after a failure, put back
+
+Deploys, rollbacks, rebuilds, new secret values and key rotations differ only in the spec they want.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+from typing import Any
+
+from funker.backends.errors import BackendError, NoNodeFits, Overtaken
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.rollout.preflight import try_out
+from funker.backends.swarm.rollout.replica_readiness import wait_for_update
+from funker.backends.swarm.services import function_keys
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.health_check import check_health, has_health_check
+from funker.backends.swarm.services.service_reader import (
+    Service,
+    container_of,
+    counts_resources,
+    is_function,
+    replicas_wanted,
+    stack_of,
+)
+from funker.backends.swarm.services.service_spec import same
+from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
+from funker.progress_log import announce
+
+
+class ServiceChange:
+    """Creates or updates one service."""
+
+    def __init__(self, engine: Engine, before: Service | None, wanted: dict[str, Any]) -> None:
+        """`before` is the service as the caller has read it. None: create the service."""
+        self._engine = engine
+        self._services = Services(engine)
+        self.before = before
+        self.wanted = wanted
+        #: The service after `write`.
+        self.after: Service = {}
+        #: Whether a replica of the wanted spec has passed a trial.
+        self.is_verified = False
+
+    @property
+    def name(self) -> str:
+        return str(self.wanted["Name"])
+
+    def verify(self, *, stable_s: float = 0.0) -> None:
+        """Run a trial, and give the wanted spec the health check that the replica recommends.
+
+        A trial isn't possible if the old replicas hold all GPUs or other counted resources. Then
+        the update stops old replicas first, one by one, and calls wait. Raises as `try_out`.
+        """
+        assert self.before is not None
+        wanted, current = self.wanted, self.before["Spec"]
+        is_of_stack = bool(stack_of(self.before))
+        try:
+            pong = try_out(self._engine, wanted, stable_s=stable_s, is_of_stack=is_of_stack)
+        except NoNodeFits as error:
+            frees = counts_resources(wanted) and counts_resources(current)
+            is_full = frees and "insufficient resources" in error.message
+            if not (is_full and replicas_wanted(current)):
+                raise
+            announce(f"{self.name}: no room for both versions: the old one stops first, calls wait")
+            wanted["UpdateConfig"] = UPDATE_IN_PLACE
+            return
+        self.is_verified = True
+        if not (is_of_stack and has_health_check(self.before)):
+            check_health(self._engine, wanted, pong)
+        if any(same(wanted.get("UpdateConfig"), one) for one in (UPDATE_IN_PLACE, UPDATE_AT_ONCE)):
+            wanted["UpdateConfig"] = UPDATE  # these were for a single update
+
+    def write(self) -> None:
+        if self.before is None:
+            announce(f"creating the service {self.name}")
+            self._services.create(self.wanted)
+        else:
+            announce(f"updating the service {self.name}")
+            self._services.update(self.before["ID"], self.wanted)
+        self.after = self._services.existing(self.name)
+
+    def wait(self) -> None:
+        """Return when the new replicas serve. Raises as `wait_for_update`."""
+        try:
+            with self._engine.errors():
+                wait_for_update(self._engine, self.after)
+        except KeyboardInterrupt:
+            if self.before is not None and not self.is_verified and self._stops_first:
+                self._restore(self.before)
+            raise
+
+    def put_back(self) -> bool:
+        """Restore the service's old spec, or remove a new service.
+
+        Returns False, having changed nothing, if the service has changed since `write`.
+        """
+        with self._engine.errors():
+            now = self._services.named(self.name)
+            if now is None or now["ID"] != self.after["ID"]:
+                return False
+            if container_of(now) != container_of(self.after):
+                return False
+            if self.before is None:
+                self._engine.api.remove_service(self.after["ID"])
+                function_keys.remove(self._engine, self.name)
+                return True
+            self._restore(self.before)
+            if self._stops_first:  # else the old replicas still run
+                with contextlib.suppress(BackendError):
+                    wait_for_update(self._engine, self._services.existing(self.name))
+        return True
+
+    @property
+    def _stops_first(self) -> bool:
+        return bool((self.after["Spec"].get("UpdateConfig") or {}).get("Order") == "stop-first")
+
+    def _restore(self, before: Service) -> None:
+        is_ours = self._stops_first and not stack_of(before)
+        order = {"UpdateConfig": UPDATE_IN_PLACE} if is_ours else {}
+        self._services.update(before["ID"], before["Spec"] | order)
+
+
+class ServiceEdit(ServiceChange):
+    """Changes a part of an existing service's spec. Implements `restarts.Restart`.
+
+    The caller edits `wanted`, a copy of the present spec. A service that isn't a function can't be
+    verified, and a stack's service is updated at the pace of its own `update_config`.
+    """
+
+    before: Service
+
+    def __init__(self, engine: Engine, service: Service) -> None:
+        super().__init__(engine, service, copy.deepcopy(service["Spec"]))
+
+    def verify(self, *, stable_s: float = 0.0) -> None:
+        if is_function(self.before):
+            with self._engine.errors():
+                super().verify(stable_s=stable_s)
+
+    def write(self) -> None:
+        """Raises `Overtaken` rather than undo a deploy that ran during the trial."""
+        now = self._services.existing(self.name)
+        if any(now["Spec"][part] != self.before["Spec"][part] for part in _SETTINGS):
+            raise Overtaken(
+                f"{self.name} was changed by somebody else meanwhile", hint="Try again."
+            )
+        self.wanted["Mode"] = now["Spec"]["Mode"]
+        with self._engine.errors():
+            super().write()
+
+    def wait(self) -> None:
+        if not is_function(self.before) or replicas_wanted(self.after["Spec"]) == 0:
+            return
+        if not (stack_of(self.before) and self.is_verified):
+            super().wait()
+
+
+#: The parts of a service's spec that the autoscaler doesn't change.
+_SETTINGS = ("Labels", "TaskTemplate")

@@ -1,0 +1,239 @@
+"""Deploys a new version of a function as a swarm service, and restores the old one on a failure."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import functools
+from collections.abc import Collection
+from typing import Any
+
+import docker.errors
+
+from funker.backends.base import Outcome, Permit
+from funker.backends.deployment import Running, Written, old_version_serves, with_replicas
+from funker.backends.errors import BackendError, NameTaken, Removed
+from funker.backends.labelled_store import VersionStore
+from funker.backends.swarm import image_pull_check
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.rollout.preflight import TRIAL_LABEL, try_out
+from funker.backends.swarm.rollout.replica_readiness import has_loaded, wait_for_tasks
+from funker.backends.swarm.rollout.service_change import ServiceChange
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import network_names, without_gone
+from funker.backends.swarm.services.references import find_attachments, require_attachments
+from funker.backends.swarm.services.service_reader import (
+    Service,
+    is_function,
+    policies_of,
+    replicas_wanted,
+    spec_of,
+    stack_of,
+    unix_time,
+)
+from funker.backends.swarm.services.service_spec import same, service_spec
+from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.services.tasks import TaskWatch
+from funker.backends.swarm.services.update_config import UPDATE_AT_ONCE
+from funker.progress_log import announce
+from funker.spec import FunctionSpec, SpecError
+
+
+class ServiceRollout:
+    """Implements `deployment.Rollout`."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        spec: FunctionSpec,
+        *,
+        subnet: str | None = None,
+        permit: Permit = contextlib.nullcontext,
+    ) -> None:
+        """`subnet` is for the network `funker`, if this deploy has to create it."""
+        self._engine = engine
+        self._services = Services(engine)
+        self._spec = spec
+        self._subnet = subnet
+        self._permit = permit
+        self._is_update = False
+        self._before: Service | None = None
+        self._change: ServiceChange | None = None
+
+    def old_spec(self) -> FunctionSpec | None:
+        """Raises `SpecError` if a person has edited the service so that no deploy accepts it."""
+        before = self._before or (None if self._change else self._services.named(self._spec.name))
+        self._is_update = before is not None
+        return None if before is None else spec_of(before, network_names(self._engine))
+
+    def new_spec(self) -> FunctionSpec:
+        return self._spec
+
+    def preview(self) -> tuple[FunctionSpec | None, FunctionSpec]:
+        """Return the function's present spec and the spec that `write` would give it."""
+        info = self._engine.require_manager()
+        before = self._before = self._services.named(self._spec.name)
+        if before is None:
+            require_attachments(self._engine, self._spec, info)
+            return None, self._spec
+        _require_deployable(self._spec.name, before)
+        spec = with_replicas(self._spec, replicas_wanted(before["Spec"]))
+        wanted, _ = without_gone(lambda gone: self._wanted(spec, info, gone))
+        names = network_names(self._engine)
+        return spec_of(before, names), spec_of({"Spec": wanted}, names)
+
+    def write(self) -> Written:
+        """Try a new version before the update."""
+        name = self._spec.name
+        info = self._engine.require_manager()
+        before = self._before = self._services.named(name)
+        if before is not None:
+            _require_deployable(name, before)
+        elif self._is_update:
+            raise Removed(name)
+        present = None if before is None else replicas_wanted(before["Spec"])
+        spec = with_replicas(self._spec, present)
+        try:
+            outcome, restarted, warnings = without_gone(lambda gone: self._put(spec, info, gone))
+        except docker.errors.APIError as error:
+            if before is None or self._services.named(name) is not None:
+                raise
+            raise Removed(name) from error  # the new service spec names the removed key
+        return self._written(outcome, restarted=restarted, warnings=warnings)
+
+    def wait(self) -> None:
+        assert self._change is not None
+        self._change.wait()
+
+    def put_back(self) -> bool:
+        assert self._change is not None
+        return self._change.put_back()
+
+    def _verify(self, change: ServiceChange) -> None:
+        with old_version_serves(change.name, VersionStore(SwarmStore(self._engine))):
+            change.verify()
+
+    def _written(
+        self, outcome: Outcome, *, restarted: bool, warnings: tuple[str, ...] = ()
+    ) -> Written:
+        assert self._change is not None
+        replicas = replicas_wanted(self._change.after["Spec"])
+        return Written(
+            outcome=outcome,
+            # A global service runs on every node: waiting for one replica is enough.
+            replicas=1 if replicas is None else replicas,
+            restarted=restarted,
+            is_verified=self._change.is_verified,
+            was_pinned=self._before is not None and policies_of(self._before).pinned,
+            warnings=warnings,
+        )
+
+    def _put(
+        self, spec: FunctionSpec, info: dict[str, Any], gone: Collection[str]
+    ) -> tuple[Outcome, bool, tuple[str, ...]]:
+        """Return the outcome, whether tasks restart, and warnings."""
+        wanted, warnings = self._wanted(spec, info, gone)
+        change = self._change = ServiceChange(self._engine, self._before, wanted)
+        if self._before is None:
+            warnings += self._reach(wanted, info)
+            with self._permit():
+                change.write()
+            return "created", True, warnings
+        current = self._before["Spec"]
+        if same(wanted["TaskTemplate"], current["TaskTemplate"]):  # so no task restarts
+            wanted["TaskTemplate"] = copy.deepcopy(current["TaskTemplate"])
+            wanted["UpdateConfig"] = current.get("UpdateConfig")
+        if same(wanted, current):
+            self._services.renew_login(self._before["ID"], spec.image)
+            change.after = self._services.existing(spec.name)
+            return "unchanged", False, warnings
+        restarted = not same(wanted["TaskTemplate"], current["TaskTemplate"])
+        if restarted:
+            warnings += self._reach(wanted, info)
+            self._verify(change)
+        with self._permit():
+            change.write()
+        return "updated", restarted, warnings
+
+    def _reach(self, wanted: dict[str, Any], info: dict[str, Any]) -> tuple[str, ...]:
+        """Warn about nodes that can't get the image."""
+        here = str(info["Swarm"]["NodeID"])
+        warning = image_pull_check.lacking(self._engine, wanted, here=here, label=TRIAL_LABEL)
+        if warning:
+            announce(f"{wanted['Name']}: {warning}")
+        return (warning,) if warning else ()
+
+    def _wanted(
+        self, spec: FunctionSpec, info: dict[str, Any], gone: Collection[str]
+    ) -> tuple[dict[str, Any], tuple[str, ...]]:
+        found = find_attachments(
+            self._engine,
+            spec,
+            info,
+            self._before,
+            subnet=self._subnet,
+            gone=gone,
+        )
+        return service_spec(found.spec, found.swarm), found.warnings
+
+
+class Rollback(ServiceRollout):
+    """Deploys an earlier version. The present version gets no further calls."""
+
+    def _verify(self, change: ServiceChange) -> None:
+        """Skip the trial, since a rollback is urgent. `wait` verifies the version instead."""
+        change.wanted["UpdateConfig"] = UPDATE_AT_ONCE
+        if not replicas_wanted(change.wanted):  # nothing to wait for
+            super()._verify(change)
+
+
+def running(engine: Engine, service: Service | None) -> Running | None:
+    """Return None if there is no function that a deploy could have made."""
+    if service is None or stack_of(service):
+        return None
+    try:
+        spec = spec_of(service, network_names(engine))
+    except SpecError:  # edited by hand
+        return None
+    works = functools.partial(_is_verified, engine, service)
+    return Running(spec, unix_time(service["UpdatedAt"]), works)
+
+
+def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> None:
+    """Set the number of replicas, and with `wait` return when exactly that many run."""
+    services = Services(engine)
+    name = service["Spec"]["Name"]
+    watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=replicas)
+    if services.scale(service, replicas):
+        announce(f"{name}: {replicas} replica{'' if replicas == 1 else 's'} wanted")
+    service = services.existing(name)
+    services.revive(service)  # a larger number doesn't restart dead replicas
+    if not wait:
+        return
+    if replicas:
+        wait_for_tasks(watch, lambda: services.tasks(service))
+    services.wait_for_surplus(service)
+
+
+def _is_verified(engine: Engine, service: Service) -> bool:
+    """Ask a replica of the function whether it has loaded the handler, or else run a trial."""
+    if replicas_wanted(service["Spec"]) != 0:
+        return has_loaded(engine, service)
+    try:
+        try_out(engine, service["Spec"])
+    except BackendError:
+        return False
+    return True
+
+
+def _require_deployable(name: str, service: Service) -> None:
+    if stack := stack_of(service):
+        raise NameTaken(
+            f"{name} is a service of the stack {stack}",
+            hint="Change the stack's file and `docker stack deploy` it, or choose another name.",
+        )
+    if not is_function(service):
+        raise NameTaken(
+            f"{name} is a service, but not a function",
+            hint=f"Choose another name, or remove it first: `docker service rm {name}`.",
+        )

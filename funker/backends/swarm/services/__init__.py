@@ -1,0 +1,1 @@
+"""Translates between function specs and Docker services."""

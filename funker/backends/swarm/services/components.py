@@ -1,0 +1,119 @@
+"""Finds the controller's services in the swarm, whatever their stack is called."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from funker.backends.errors import BackendError, NoController
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.service_reader import Service, container_of, variables_of
+from funker.backends.swarm.services.tasks import state_of
+
+#: The label with the part's name, on the containers of each part.
+PART_LABEL = "funker.control"
+ANCHOR_LABEL = f"{PART_LABEL}=anchor"
+#: The address of the registry from compose.registry.yaml on each node.
+OWN_REGISTRY = "127.0.0.1:5000"
+
+
+def services(engine: Engine) -> list[Service]:
+    with engine.errors():
+        existing: list[Service] = engine.api.services()
+    return sorted(filter(part, existing), key=lambda service: str(service["Spec"]["Name"]))
+
+
+def parts(engine: Engine) -> dict[str, Service]:
+    """Return the controller's services by part."""
+    return {part(service): service for service in services(engine)}
+
+
+def part(service: Service) -> str:
+    """Like `router`. Empty: the service isn't the controller's."""
+    labels: Mapping[str, str] = container_of(service).get("Labels") or {}
+    return labels.get(PART_LABEL, "")
+
+
+def registry(engine: Engine) -> str:
+    """The controller's registry, or the swarm's own, which may run without a controller."""
+    found = parts(engine)
+    if "reconciler" not in found:
+        return OWN_REGISTRY if "registry" in found else ""
+    return variables_of(found["reconciler"]["Spec"]).get("FUNKER_REGISTRY", "")
+
+
+def ports(service: Service) -> list[int]:
+    """Return the published ports."""
+    endpoint: Mapping[str, Any] = service["Spec"].get("EndpointSpec") or {}
+    return [int(port["PublishedPort"]) for port in endpoint.get("Ports") or []]
+
+
+def published(service: Service) -> int:
+    return next(iter(ports(service)), 0)
+
+
+def https_port(engine: Engine) -> int:
+    """Return Caddy's port for HTTPS, or 0 without Caddy."""
+    caddy = parts(engine).get("caddy")
+    return int(variables_of(caddy["Spec"])["FUNKER_HTTPS_PORT"]) if caddy else 0
+
+
+def variable(engine: Engine, part: str, name: str) -> str:
+    """Return a variable of a part of the controller, or nothing."""
+    found = parts(engine).get(part)
+    return variables_of(found["Spec"]).get(name, "") if found else ""
+
+
+def address(engine: Engine, name: str) -> str:
+    """Return the `host:port` of a part for callers outside of the network, or nothing."""
+    found = parts(engine).get(name)
+    if found is None or not (port := published(found)):
+        return ""
+    with engine.errors():
+        tasks = engine.api.tasks(filters={"service": found["ID"], "desired-state": "running"})
+        running = next((task for task in tasks if state_of(task) == "running"), None)
+        if running is None:
+            return ""
+        host = str(engine.api.inspect_node(running["NodeID"])["Status"].get("Addr") or "")
+        if host in ("", "0.0.0.0", "127.0.0.1"):  # noqa: S104 - the node doesn't know its address
+            host = str(engine.api.info()["Swarm"]["NodeAddr"])
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def anchors(engine: Engine) -> list[dict[str, Any]]:
+    """Return this node's running anchor containers, newest first."""
+    filters = {"label": ANCHOR_LABEL, "status": "running"}
+    running: list[dict[str, Any]] = engine.api.containers(filters=filters)
+    return sorted(running, key=lambda container: -int(container["Created"]))
+
+
+def anchor_starts(engine: Engine) -> bool:
+    """Whether this node's anchor is about to start."""
+    wanted = parts(engine).get("anchor")
+    if wanted is None or anchors(engine):
+        return False
+    with engine.errors():
+        tasks = engine.api.tasks(filters={"service": wanted["ID"], "desired-state": "running"})
+        node = engine.api.info()["Swarm"]["NodeID"]
+    # A new service has no tasks yet.
+    return not tasks or any(task.get("NodeID") == node for task in tasks)
+
+
+def no_anchor(engine: Engine) -> NoController:
+    return NoController(
+        f"no controller is up: {engine.host} has no anchor", hint="`funker up` brings it up."
+    )
+
+
+def run_in_anchor(engine: Engine, *command: str) -> bytes:
+    """Return the output of a command in this node's anchor. Raises `NoController`."""
+    with engine.errors():
+        if not (containers := anchors(engine)):
+            raise no_anchor(engine)
+        process = engine.api.exec_create(containers[0]["Id"], list(command))
+        stdout, stderr = engine.api.exec_start(process["Id"], demux=True)
+        code = engine.api.exec_inspect(process["Id"])["ExitCode"]
+    if code != 0:
+        error = (stderr or b"").decode(errors="replace").strip()
+        raise BackendError(f"{' '.join(command)} failed in the anchor: {error}")
+    return bytes(stdout or b"")

@@ -1,0 +1,75 @@
+"""The key with which a function's replicas join the router.
+
+A secret contains the key file. Labels of the service list the valid keys and allowed calls.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import time
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any
+
+from funker.backends.errors import BackendError
+from funker.backends.labelled_store import Item, item_name
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.store import SwarmStore
+from funker.protocol.key_files import make_client_key, parse
+from funker.protocol.key_permissions import Key, function_key
+from funker.spec.labels import FUNCTION_LABEL, KEY_LABEL, read_may_call
+
+#: On the controller's secrets: the public half of the router's key.
+ROUTER_LABEL = "funker.router-key"
+
+
+def ensure(engine: Engine, function: str, router: str, *, another: bool = False) -> list[Item]:
+    """Return the secrets with the function's keys, newest first. Create the first if necessary.
+
+    During a rotation the function has two keys: `another` creates the second.
+    `router` is the public half of the router's key.
+    """
+    end = f"-funker-key-{hashlib.sha256(router.encode()).hexdigest()[:8]}"
+    names = [item_name(function, end), item_name(function, f"{end}-2")]
+    store = SwarmStore(engine)
+    found = store.items("secret", FUNCTION_LABEL, function)
+    free = [name for name in names if name not in {item.name for item in found}]
+    if free == names or (another and free):
+        file = make_client_key(router, serves=True)
+        labels = {FUNCTION_LABEL: function, KEY_LABEL: parse(file)["CLIENT_PUBLIC"]}
+        store.put("secret", free[0], file.encode(), labels)  # unless another deploy was first
+        found = store.items("secret", FUNCTION_LABEL, function)
+    return [item for item in found if item.name in names]
+
+
+def remove(engine: Engine, function: str, *, keep: str = "") -> None:
+    """Remove the function's keys, except the secret with the ID `keep`."""
+    store = SwarmStore(engine)
+    for item in store.items("secret", FUNCTION_LABEL, function):
+        if item.id != keep:
+            store.remove(item)
+
+
+def remove_unused(engine: Engine, functions: Collection[str], age: float) -> None:
+    """Remove keys older than `age` seconds, except those of `functions`.
+
+    `docker service rm` leaves the key of the function behind.
+    """
+    store = SwarmStore(engine)
+    for item in store.items("secret", KEY_LABEL):
+        function = item.labels.get(FUNCTION_LABEL)
+        if function and function not in functions and time.time() - item.created > age:
+            with contextlib.suppress(BackendError):  # a service may still hold the secret
+                store.remove(item)
+
+
+def label(keys: Sequence[Item]) -> str:
+    """Return the service's label `funker.key` for these valid keys."""
+    return ",".join(item.labels[KEY_LABEL] for item in keys)
+
+
+def in_service(spec: Mapping[str, Any]) -> list[Key]:
+    """Return the function's own valid keys: two during a rotation, none with a shared key."""
+    labels = spec.get("Labels") or {}
+    halves = filter(None, labels.get(KEY_LABEL, "").split(","))
+    return [function_key(spec["Name"], public, read_may_call(labels)) for public in halves]

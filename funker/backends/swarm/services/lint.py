@@ -1,0 +1,237 @@
+"""Advice for services whose settings lose or delay calls, with lines for the stack file. Pure.
+
+Services that `funker deploy` makes need no advice. Services from stack files and from `docker
+service create` often have Docker's defaults.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from funker.backends.swarm.services.network import NETWORK, STACK_LABEL
+from funker.backends.swarm.services.service_reader import (
+    grace_of,
+    has_key,
+    is_routed,
+    isolation_of,
+    longest_call,
+    network_aliases,
+    networks_of,
+    variables_of,
+)
+from funker.backends.swarm.services.service_spec import CLIENT_SECRET, IDENTITY, NANOSECONDS, same
+from funker.backends.swarm.services.update_config import UPDATE_IN_PLACE
+from funker.images.dockerfiles.runtime_dockerfile import AWAIT_READY, ENTRYPOINT_APART
+from funker.images.plan import has_runtime
+from funker.protocol.defaults import FAILED_S
+from funker.spec.function import GRACE
+from funker.spec.labels import PORT_LABEL, read_port
+from funker.spec.replica_env import PORT_VARIABLE
+
+#: Docker's default delay before a restart, in seconds.
+_DEFAULT_DELAY = 5.0
+
+#: Seconds for which an update watches each new replica by default.
+_DEFAULT_MONITOR = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Advice:
+    problem: str
+    #: YAML to merge into the service in its stack file.
+    lines: str
+    #: Whether the setting loses or delays calls. `funker ls` shows such advice, too.
+    serious: bool = False
+
+
+def advise(spec: Mapping[str, Any]) -> list[Advice]:
+    template = spec.get("TaskTemplate") or {}
+    return [
+        *_grace(spec),
+        *_restart(template.get("RestartPolicy") or {}),
+        *_endpoint(spec.get("EndpointSpec") or {}),
+        *_update(spec),
+        *_container(template.get("ContainerSpec") or {}),
+        *_health(template.get("ContainerSpec") or {}, isolation_of(spec)),
+        *_names(spec),
+    ]
+
+
+def advise_server(spec: Mapping[str, Any], image: Mapping[str, Any]) -> Iterator[Advice]:
+    """Yield the advice for a web server in a stack file.
+
+    `image` is the configuration of its image, or empty if unknown.
+    """
+    if not _is_of_a_stack(spec):
+        return
+    port, given = read_port(spec.get("Labels") or {}), variables_of(spec)
+    in_image = dict(each.split("=", 1) for each in image.get("Env") or [])
+    found = in_image | given
+    if port is None:
+        stays = in_image.get("FUNKER_ISOLATION") == "none" and "FUNKER_ISOLATION" not in given
+        if stays and found.get(PORT_VARIABLE):
+            yield Advice(
+                "the web server is scaled as if each replica took a single request",
+                f'deploy:\n  labels:\n    {PORT_LABEL}: "{found[PORT_VARIABLE]}"',
+            )
+        return
+    if image and not has_runtime(image):
+        name = str(spec["TaskTemplate"]["ContainerSpec"]["Image"]).partition("@")[0]
+        yield Advice(
+            "the image has no runtime, so its replicas get no requests",
+            f"image: ${{IMAGE}}  # IMAGE=$(funker build --image {name} --port {port})",
+            serious=True,
+        )
+    elif image and found.get(PORT_VARIABLE) != str(port):
+        yield Advice(
+            f"no variable tells the replicas that the server's port is {port}",
+            f'environment:\n  {PORT_VARIABLE}: "{port}"\n  FUNKER_ISOLATION: none',
+            serious=True,
+        )
+    container = spec["TaskTemplate"]["ContainerSpec"]
+    if ((container.get("Healthcheck") or {}).get("Test") or ["NONE"]) == ["NONE"]:
+        test = "until grep -q @funker-ready /proc/net/unix; do sleep 0.2; done"
+        if image.get("Entrypoint") == ENTRYPOINT_APART:  # the image may lack a shell
+            test = json.dumps(["CMD", *AWAIT_READY])
+        yield Advice(
+            "an update doesn't wait until the new server is ready",
+            f"healthcheck:\n  test: {test}\n  interval: 15s\n  timeout: 10m\n  start_period: 10m",
+        )
+
+
+def advise_joining(spec: Mapping[str, Any], networks: Collection[str]) -> list[Advice]:
+    """Return the advice for a service whose replicas can't join the router.
+
+    `networks` has the IDs of the network `funker`.
+    """
+    if is_routed(spec, networks) or variables_of(spec).get("FUNKER_ROUTER") == "direct":
+        return []
+    lacks_network = not set(networks_of(spec)) & set(networks)
+    lacks_key = not has_key(spec)
+    lacking = [*(["its network"] if lacks_network else []), *(["its key"] if lacks_key else [])]
+    problem = f"replicas can't join the router: they lack {' and '.join(lacking)}"
+    if not _is_of_a_stack(spec):
+        flags = [
+            *([f"--network-add {NETWORK}"] if lacks_network else []),
+            *([f"--secret-add {CLIENT_SECRET}"] if lacks_key else []),
+        ]
+        lines = f"docker service update {' '.join(flags)} {spec.get('Name')}"
+    else:
+        own, top = [], ["# and at the end of the file"]
+        if lacks_network:
+            own.append(f"networks: [{NETWORK}]")
+            top.append(f"networks:\n  {NETWORK}:\n    external: true")
+        if lacks_key:
+            own.append(f"secrets: [{CLIENT_SECRET}]")
+            top.append(f"secrets:\n  {CLIENT_SECRET}:\n    external: true")
+        lines = "\n".join([*own, *top])
+    return [Advice(problem, lines)]
+
+
+def _is_of_a_stack(spec: Mapping[str, Any]) -> bool:
+    return bool((spec.get("Labels") or {}).get(STACK_LABEL))
+
+
+def _grace(spec: Mapping[str, Any]) -> Iterator[Advice]:
+    wanted = longest_call(spec) + GRACE
+    grace = grace_of(spec)
+    if grace < wanted:
+        yield Advice(
+            f"stop_grace_period is {grace:g}s: an update or a drain kills calls that may run "
+            f"for {wanted - GRACE:g}s",
+            f"stop_grace_period: {wanted:g}s",
+            serious=True,
+        )
+
+
+def _restart(policy: Mapping[str, Any]) -> Iterator[Advice]:
+    condition = policy.get("Condition") or "any"
+    delay = policy.get("Delay")
+    seconds = _DEFAULT_DELAY if delay is None else delay / NANOSECONDS
+    attempts = policy.get("MaxAttempts") or 0
+    if condition == "any" and not seconds and not attempts:
+        return
+    if condition != "any":
+        problem = f'restart condition is "{condition}": a replica isn\'t replaced after its call'
+    elif attempts:
+        problem = f"restarts end after {attempts} attempts, and a replica needs one for each call"
+    else:
+        problem = f"a replica waits {seconds:g}s before it is ready for its next call"
+    yield Advice(
+        problem,
+        "deploy:\n  restart_policy:\n    condition: any\n    delay: 0s",
+        serious=True,
+    )
+
+
+def _endpoint(endpoint: Mapping[str, Any]) -> Iterator[Advice]:
+    if (endpoint.get("Mode") or "vip") != "dnsrr":
+        yield Advice(
+            "endpoint mode is vip: callers of any name but `tasks.NAME` reach busy replicas",
+            "deploy:\n  endpoint_mode: dnsrr",
+        )
+
+
+def _update(spec: Mapping[str, Any]) -> Iterator[Advice]:
+    update = spec.get("UpdateConfig") or {}
+    if same(update, UPDATE_IN_PLACE):
+        return  # the swarm has no room for two versions
+    order = update.get("Order") or "stop-first"
+    action = update.get("FailureAction") or "pause"
+    lines = "deploy:\n  update_config:\n    order: start-first\n    failure_action: "
+    # If a replica ends that serves many calls, its version has failed. `funker deploy` tries new
+    # versions and needs no rollback.
+    if _is_of_a_stack(spec) and isolation_of(spec) != "container":
+        watched = (update.get("Monitor") or 0) / NANOSECONDS or _DEFAULT_MONITOR
+        delay = (update.get("Delay") or 0) / NANOSECONDS
+        if (order, action) != ("start-first", "rollback") or min(watched, delay) <= FAILED_S:
+            yield Advice(
+                f"the update order is {order}, the failure action {action} and the delay "
+                f"{delay:g}s: a broken version can replace the working version",
+                f"{lines}rollback\n    monitor: 30s\n    delay: 10s"
+                "  # without a health check, more if a replica takes over 5s to start",
+            )
+    elif order != "start-first" or action == "pause":
+        yield Advice(
+            f"the update order is {order} and the failure action {action}: updates leave pauses "
+            "without replicas, and a replica that ends after a call counts as a failure",
+            f"{lines}continue",
+        )
+
+
+def _container(container: Mapping[str, Any]) -> Iterator[Advice]:
+    image = str(container.get("Image") or "")
+    if "sha256:" not in image:
+        yield Advice(
+            f"the swarm looks up the tag of image {image} at each start of a replica",
+            f"image: {image.partition('@')[0]}@sha256:...",
+        )
+
+
+def _health(container: Mapping[str, Any], isolation: str) -> Iterator[Advice]:
+    test = (container.get("Healthcheck") or {}).get("Test") or ["NONE"]
+    is_ours = "funker-ready" in test[-1]  # replicas have recommended this check to a deploy
+    if test != ["NONE"] and isolation == "container" and not is_ours:
+        yield Advice(
+            "a health check delays each start of a replica, and each call needs one",
+            "healthcheck:\n  disable: true",
+        )
+
+
+def _names(spec: Mapping[str, Any]) -> Iterator[Advice]:
+    environment = variables_of(spec)
+    aliases = network_aliases(spec)
+    known = {alias.strip() for alias in environment.get("FUNKER_ALIASES", "").split(",")}
+    # A replica of `shop_add` derives the alias `add` from its name.
+    known |= {alias for alias in aliases if str(spec.get("Name") or "").endswith(f"_{alias}")}
+    lines = [f'  {name}: "{value}"' for name, value in IDENTITY.items() if name not in environment]
+    if aliases - known:
+        lines.append(f'  FUNKER_ALIASES: "{",".join(sorted(aliases))}"')
+    if lines:
+        yield Advice(
+            "replicas don't know their names" + (" and aliases" if aliases - known else ""),
+            "\n".join(["environment:", *lines]),
+        )

@@ -1,0 +1,136 @@
+"""Reads the log of a service, line by line.
+
+The API's stream consists of blocks with a stream number, a length and a line. Each line begins with
+the requested fields: a time stamp, and details about the task and the node. The engine itself
+writes to the third stream, for example if a node is away.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterator
+from typing import Any, Literal
+from urllib.parse import unquote
+
+import docker.errors
+import requests
+
+from funker.backends.base import LogLine
+from funker.backends.log_lines import unwrapped
+from funker.backends.swarm.engine.client import TIMEOUT, Engine
+
+_TASK = "com.docker.swarm.task.id"
+_NODE = "com.docker.swarm.node.id"
+#: Streams 1 and 2 are the replica's stdout and stderr.
+_ENGINES_STREAM = 3
+
+
+def read(
+    engine: Engine,
+    service: dict[str, Any],
+    *,
+    follow: bool,
+    tail: int | None,
+    since: float | None,
+) -> Iterator[LogLine]:
+    """Yield the lines sorted by time, and with `follow` new lines as replicas write them."""
+    wish = {
+        "follow": "1" if follow else "0",
+        "tail": "all" if tail is None else str(tail),
+        "since": "0" if since is None else f"{since:.9f}",
+    }
+    found = _stream(engine, _TaskNames(engine, service), wish)
+    if follow:
+        yield from found
+        return
+    # The engine returns the last lines of each task, one task after the other. Its own lines have
+    # no time, and come last.
+    lines = sorted(found, key=lambda line: (not line.time, line.time))
+    yield from lines if tail is None else lines[max(0, len(lines) - tail) :]
+
+
+def tail(engine: Engine, service: dict[str, Any], lines: int) -> str:
+    read_lines = read(engine, service, follow=False, tail=lines, since=None)
+    return "\n".join(line.text for line in read_lines if line.task)
+
+
+def _stream(engine: Engine, names: _TaskNames, wish: dict[str, str]) -> Iterator[LogLine]:
+    with engine.errors():
+        api = engine.api
+        response = api.get(
+            f"{api.base_url}/v{api.api_version}/services/{names.service}/logs",
+            params={"stdout": "1", "stderr": "1", "details": "1", "timestamps": "1", **wish},
+            stream=True,
+            timeout=(TIMEOUT, None if wish["follow"] == "1" else TIMEOUT),
+        )
+        with response:
+            if not response.ok:
+                # Raises Docker's error, which `Engine.errors` translates.
+                docker.errors.create_api_error_from_http_exception(
+                    requests.HTTPError(response=response)
+                )
+            for stream, data in _blocks(response.raw):
+                yield parse(stream, data, names)
+
+
+def parse(stream: int, data: bytes, names: _TaskNames) -> LogLine:
+    text = data.decode(errors="replace").rstrip("\n")
+    if stream == _ENGINES_STREAM:
+        return LogLine(text=text, stream="stderr")
+    moment, _, text = text.partition(" ")
+    written, _, text = text.partition(" ")
+    details = dict(_pair(item) for item in written.split(","))
+    task, node = details.get(_TASK, ""), details.get(_NODE, "")
+    kind: Literal["stdout", "stderr"] = "stderr" if stream == 2 else "stdout"
+    return unwrapped(
+        LogLine(
+            text=text,
+            stream=kind,
+            replica=names.replica(task),
+            task=task,
+            node=names.node(node),
+            time=moment,
+        )
+    )
+
+
+class _TaskNames:
+    """Caches the readable names of tasks and nodes."""
+
+    def __init__(self, engine: Engine, service: dict[str, Any]) -> None:
+        #: The service's ID.
+        self.service: str = service["ID"]
+        self._name: str = service["Spec"]["Name"]
+        self._engine = engine
+        self._known: dict[str, str] = {}
+
+    def replica(self, task: str) -> str:
+        if task and task not in self._known:
+            slot = self._ask(lambda: str(self._engine.api.inspect_task(task).get("Slot") or ""))
+            self._known[task] = f"{self._name}.{slot}" if slot else self._name
+        return self._known.get(task, self._name)
+
+    def node(self, node: str) -> str:
+        if node and node not in self._known:
+            found = self._ask(
+                lambda: str(self._engine.api.inspect_node(node)["Description"]["Hostname"]),
+            )
+            self._known[node] = found or node
+        return self._known.get(node, "")
+
+    def _ask(self, question: Callable[[], str]) -> str:
+        try:
+            return question()
+        except docker.errors.NotFound:
+            return ""  # the swarm forgets tasks before their output
+
+
+def _blocks(raw: Any) -> Iterator[tuple[int, bytes]]:
+    while len(header := raw.read(8)) == 8:
+        stream, size = struct.unpack(">BxxxL", header)
+        yield stream, raw.read(size)
+
+
+def _pair(item: str) -> tuple[str, str]:
+    name, _, value = item.partition("=")
+    return unquote(name), unquote(value)

@@ -1,0 +1,222 @@
+"""The overlay network `funker`, on which callers reach functions.
+
+The first deploy or the stack of compose.yaml creates the network. Containers of no service may
+join. The subnet is large, because each start of a replica takes an address and returns the old one
+a little later.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import Any, TypeVar
+
+import docker.errors
+from docker.types import IPAMConfig, IPAMPool
+
+from funker.backends.errors import NetworkUnusable, SubnetClash
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.placement import hostname
+from funker.progress_log import announce
+from funker.spec import SpecError
+
+NETWORK = "funker"
+#: Outside of Docker's default pools, which begin at 10.0.0.0 and 172.17.0.0.
+DEFAULT_SUBNET = "10.213.0.0/16"
+#: The controller's stack. The network has the stack's label, so the stack adopts the network.
+STACK = "funker"
+
+STACK_LABEL = "com.docker.stack.namespace"
+#: Subnets to suggest.
+_CANDIDATES = [f"10.{second}.0.0/16" for second in (*range(213, 255), *range(100, 213))]
+
+Network = dict[str, Any]
+T = TypeVar("T")
+
+
+def network_names(engine: Engine) -> dict[str, str]:
+    return {str(network["Id"]): str(network["Name"]) for network in engine.api.networks()}
+
+
+def parse_subnet(text: str | None) -> ipaddress.IPv4Network:
+    try:
+        subnet = ipaddress.IPv4Network(text or DEFAULT_SUBNET)
+    except ValueError as exc:
+        raise SpecError("subnet", str(exc), hint=f"Write it like `{DEFAULT_SUBNET}`.") from exc
+    if subnet.prefixlen > 24:
+        raise SpecError(
+            "subnet",
+            f"{subnet} has {subnet.num_addresses} addresses, and replicas need many",
+            hint=f"Give a /16, like `{DEFAULT_SUBNET}`.",
+        )
+    return subnet
+
+
+class NetworkGone(NetworkUnusable):
+    """Raised for a network that was removed from the swarm, but that the engine still lists.
+
+    A node keeps its part of a removed overlay until the last container has left.
+    """
+
+    def __init__(self, identity: str) -> None:
+        super().__init__(f"the network {identity} was removed meanwhile", hint="Deploy again.")
+        self.identity = identity
+
+
+def without_gone(attempt: Callable[[Collection[str]], T]) -> T:
+    """Call `attempt` with the IDs of removed networks until it raises no more `NetworkGone`."""
+    gone: set[str] = set()
+    while True:
+        try:
+            return attempt(gone)
+        except NetworkGone as error:
+            if error.identity in gone:
+                raise
+            gone.add(error.identity)
+
+
+def gone_network(error: docker.errors.APIError) -> NetworkGone | None:
+    """Return the removed network for which the swarm refused a service, if any."""
+    match = re.search(r"network (\w+) not found", str(error.explanation))
+    return NetworkGone(match[1]) if match else None
+
+
+def ensure_network(
+    engine: Engine,
+    *,
+    subnet: str | None,
+    without: Collection[str] = (),
+    name: str = NETWORK,
+) -> str:
+    """Return the ID of the network with this `name`, and create the network if necessary.
+
+    `without` has IDs of removed networks.
+    """
+    wanted = parse_subnet(subnet)
+    with engine.errors():
+        found = [network for network in engine.api.networks() if network["Id"] not in without]
+        if (ours := find_network(found, name)) is not None:
+            return _checked(ours)
+        taken = [*_subnets(found), *_addresses_of_nodes(engine)]
+        _check_free(name, wanted, taken)
+        announce(f"creating the network {name} ({wanted})")
+        return _create(engine, name, wanted)
+
+
+def find_network(networks: Sequence[Network], name: str) -> Network | None:
+    """Return the network with this name or ID, preferably the swarm's rather than an engine's."""
+    same = [network for network in networks if network["Name"] == name or network["Id"] == name]
+    same.sort(key=lambda network: network.get("Scope") != "swarm")
+    return same[0] if same else None
+
+
+def is_ours(network: Network) -> bool:
+    return bool(network["Name"] == NETWORK and network.get("Scope") == "swarm")
+
+
+def is_attachable(network: Network) -> bool:
+    """Whether containers of no service, like a relay, may join."""
+    return bool(network.get("Driver") == "overlay" and network.get("Attachable"))
+
+
+def our_network(networks: Sequence[Network]) -> str:
+    network = find_network(networks, NETWORK)
+    if network is None:
+        raise NetworkUnusable(
+            f"there is no network {NETWORK} yet", hint="The first `funker deploy` makes it."
+        )
+    return _checked(network)
+
+
+def attachable_of(networks: Sequence[Network], identities: Sequence[str], *, function: str) -> str:
+    """Return the ID of the network on which a relay reaches a function, preferably `funker`."""
+    joined = [network for network in networks if network["Id"] in identities]
+    usable = [network for network in joined if is_attachable(network)]
+    usable.sort(key=lambda network: (network["Name"] != NETWORK, identities.index(network["Id"])))
+    if usable:
+        return str(usable[0]["Id"])
+    names = ", ".join(network["Name"] for network in joined) or "none"
+    raise NetworkUnusable(
+        f"{function} is on no attachable network (its networks: {names})",
+        hint=f"Add `networks: [{NETWORK}]` to the service, and at the end of its stack file "
+        f"`networks: {{{NETWORK}: {{external: true}}}}`; or declare one of its own networks "
+        "with `attachable: true`.",
+    )
+
+
+def _checked(network: Network) -> str:
+    """Return the network's ID. Raises `NetworkUnusable` if relays can't join."""
+    if is_attachable(network):
+        return str(network["Id"])
+    problem = "not attachable" if network.get("Driver") == "overlay" else "no overlay of the swarm"
+    name = network["Name"]
+    raise NetworkUnusable(
+        f"there is a network {name}, but it is {problem}",
+        hint=f"Remove it (`docker network rm {name}`) and try again, to create it anew.",
+    )
+
+
+def _create(engine: Engine, name: str, subnet: ipaddress.IPv4Network) -> str:
+    try:
+        made = engine.api.create_network(
+            name,
+            driver="overlay",
+            attachable=True,
+            scope="swarm",
+            labels={STACK_LABEL: STACK},
+            ipam=IPAMConfig(pool_configs=[IPAMPool(subnet=str(subnet))]),
+        )
+        return str(made["Id"])
+    except docker.errors.APIError as exc:
+        message = str(exc.explanation)
+        if "already exists" in message or "name conflicts" in message:  # another deploy was faster
+            if (ours := find_network(engine.api.networks(), name)) is not None:
+                return _checked(ours)
+        elif "overlap" in message:
+            raise _clash(name, subnet, "a network of another node", []) from exc
+        raise
+
+
+def _check_free(
+    name: str, wanted: ipaddress.IPv4Network, taken: Sequence[tuple[ipaddress.IPv4Network, str]]
+) -> None:
+    for other, owner in taken:
+        if wanted.overlaps(other):
+            raise _clash(name, wanted, f"{owner} ({other})", [subnet for subnet, _ in taken])
+
+
+def _clash(
+    name: str, wanted: ipaddress.IPv4Network, owner: str, taken: Sequence[ipaddress.IPv4Network]
+) -> SubnetClash:
+    free = (ipaddress.IPv4Network(text) for text in _CANDIDATES)
+    suggestion = next(
+        (s for s in free if not s.overlaps(wanted) and not any(map(s.overlaps, taken))), None
+    )
+    setting = "--subnet " if name == NETWORK else "FUNKER_REGISTRY_SUBNET="
+    return SubnetClash(
+        f"the network {name} would have {wanted}, which overlaps with {owner}",
+        hint=f"Choose another: `{setting}{suggestion or 'CIDR'}`.",
+    )
+
+
+def _subnets(networks: Sequence[Network]) -> Iterator[tuple[ipaddress.IPv4Network, str]]:
+    for network in networks:
+        for config in (network.get("IPAM") or {}).get("Config") or []:
+            subnet = _network_or_none(str(config.get("Subnet") or ""))
+            if subnet is not None:
+                yield subnet, f"the network {network['Name']}"
+
+
+def _addresses_of_nodes(engine: Engine) -> Iterator[tuple[ipaddress.IPv4Network, str]]:
+    for node in engine.api.nodes():
+        address = _network_or_none(str((node.get("Status") or {}).get("Addr") or ""))
+        if address is not None and address.network_address != ipaddress.IPv4Address(0):
+            yield address, f"the address of node {hostname(node)}"
+
+
+def _network_or_none(text: str) -> ipaddress.IPv4Network | None:
+    try:
+        return ipaddress.IPv4Network(text)
+    except ValueError:
+        return None  # IPv6, or empty

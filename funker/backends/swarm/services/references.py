@@ -1,0 +1,247 @@
+"""Finds what a spec names in a swarm: the image, networks, secrets, configs and nodes."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import docker.errors
+from docker import utils
+
+from funker.backends.errors import ImageMissing, MissingResource, NetworkUnusable
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services import function_keys, placement
+from funker.backends.swarm.services.function_keys import ROUTER_LABEL
+from funker.backends.swarm.services.network import NETWORK, Network, ensure_network, find_network
+from funker.backends.swarm.services.service_reader import Service, constraints_of, container_of
+from funker.backends.swarm.services.service_settings import SwarmFacts
+from funker.backends.swarm.services.service_spec import CLIENT_SECRET
+from funker.backends.swarm.services.store import SwarmStore
+from funker.images.dockerfiles.runtime_dockerfile import unprivileged_user
+from funker.protocol.key_files import CLIENT_FILE
+from funker.spec import FunctionSpec, Secret
+
+#: The base of users' Dockerfiles. Every engine that has built a function has this image.
+RUNTIME_IMAGE = "funker-python:latest"
+#: The first version of the engine's API with `NoNewPrivileges` for services (Docker 25).
+_PRIVILEGES_API = "1.44"
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    spec: FunctionSpec
+    swarm: SwarmFacts
+    warnings: tuple[str, ...]
+
+
+def find_attachments(
+    engine: Engine,
+    spec: FunctionSpec,
+    info: Mapping[str, Any],
+    before: Service | None,
+    *,
+    subnet: str | None,
+    gone: Collection[str] = (),
+) -> Found:
+    """Find everything that the function's service needs, and create the network `funker` if
+    necessary.
+
+    `before` is the present service. `gone` has IDs of removed networks that the engine still lists.
+    """
+    api = engine.api
+    spec, warnings = _with_image(engine, spec)
+    store = SwarmStore(engine)
+    listed = {item.name: item for item in store.items("secret")}
+    secrets = {name: item.id for name, item in listed.items()}
+    joining = with_key(spec, secrets)
+    configs = {item.name: item.id for item in store.items("config")} if spec.configs else {}
+    for secret in spec.secrets:
+        _require("secret", secret.source, secrets)
+    for config in spec.configs:
+        _require("config", config.source, configs)
+    builder = str(info["Swarm"]["NodeID"])
+    nodes = api.nodes()
+    pinned = before is not None and f"node.id=={builder}" in constraints_of(before["Spec"])
+    where = placement.place(spec, nodes, builder=builder, pinned=pinned)
+    # Create the network only when nothing else is missing.
+    networks = _networks(engine, spec, subnet=subnet, gone=gone)
+    key = ""
+    if joining != spec and (router := listed[CLIENT_SECRET].labels.get(ROUTER_LABEL)):
+        own = function_keys.ensure(engine, spec.name, router)
+        newest, key = own[0], function_keys.label(own)
+        secrets[newest.name] = newest.id
+        joining = with_key(spec, secrets, newest.name)
+    swarm = SwarmFacts(
+        networks=networks,
+        secrets=secrets,
+        configs=configs,
+        node=where.node,
+        key=key,
+        knows_privileges=utils.version_gte(api.api_version, _PRIVILEGES_API),
+    )
+    if where.warning:
+        warnings.append(where.warning)
+    if volumes := placement.own_volumes(spec.mounts):
+        able = [node for node in nodes if where.node in ("", node["ID"])]
+        able = [node for node in able if placement.fits(spec, node)]
+        warnings += _scattered(engine, spec.name, volumes, before, nodes, able, builder)
+    return Found(joining, swarm, tuple(warnings))
+
+
+def require_attachments(engine: Engine, spec: FunctionSpec, info: Mapping[str, Any]) -> None:
+    """Raise what `find_attachments` would raise for a new function, without creating anything."""
+    spec, _ = _with_image(engine, spec)
+    store = SwarmStore(engine)
+    for secret in spec.secrets:
+        _require("secret", secret.source, {item.name: item for item in store.items("secret")})
+    for config in spec.configs:
+        _require("config", config.source, {item.name: item for item in store.items("config")})
+    placement.place(spec, engine.api.nodes(), builder=str(info["Swarm"]["NodeID"]), pinned=False)
+    _own_networks(engine, spec, gone=())
+
+
+def _scattered(
+    engine: Engine,
+    name: str,
+    volumes: Sequence[str],
+    before: Service | None,
+    nodes: Sequence[placement.Node],
+    able: Sequence[placement.Node],
+    builder: str,
+) -> list[str]:
+    """Warn about volumes whose data the function may lose sight of on the nodes `able`."""
+    mounts = container_of(before).get("Mounts") or [] if before else []
+    had = here = ""
+    if before and {mount.get("Source") for mount in mounts} & {*volumes}:
+        had = placement.last_node(engine.api.tasks(filters={"service": before["ID"]}), nodes)
+    there = {each["Name"]: each for each in engine.api.volumes()["Volumes"] or ()}
+    for volume in [each for each in volumes if each in there]:
+        if placement.is_shared(there[volume]["Driver"], there[volume]["Options"] or {}):
+            volumes = [each for each in volumes if each != volume]
+        else:
+            here = next(placement.hostname(node) for node in nodes if node["ID"] == builder)
+    warning = placement.scattered(name, volumes, able, had=had, here=here)
+    return [warning] if warning else []
+
+
+def relay_image(engine: Engine, service: Service | None) -> str:
+    """Return an image on this engine that can run a relay."""
+    own = str(container_of(service).get("Image") or "") if service else ""
+    for image in (RUNTIME_IMAGE, own):
+        if image and _inspected(engine, image):
+            return image
+    if "@" in own:
+        try:
+            engine.client.images.pull(own)
+        except docker.errors.APIError as exc:
+            raise ImageMissing(
+                f"{engine.host} can't pull {own}: {exc.explanation}",
+                hint="Log in to the registry (`docker login`).",
+            ) from exc
+        return own
+    raise ImageMissing(
+        f"{engine.host} has no image that can run a relay to functions",
+        hint="Build a function there (`funker build PATH`), which also builds such an image.",
+    )
+
+
+def image_config(engine: Engine, spec: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the configuration of a service's image. Empty: the engine doesn't have the image."""
+    return _inspected(engine, container_of({"Spec": spec})["Image"]).get("Config") or {}
+
+
+def _with_user(spec: FunctionSpec, images: str) -> FunctionSpec:
+    """Add the image's user, unless that is root or unknown."""
+    return spec.changed(user=spec.user or unprivileged_user(images))
+
+
+def _with_image(engine: Engine, spec: FunctionSpec) -> tuple[FunctionSpec, list[str]]:
+    if not (image := _inspected(engine, spec.image)):
+        if "@" in spec.image:
+            return _with_user(spec, ""), []  # the nodes pull the image
+        raise ImageMissing(
+            f"{engine.host} has no image {spec.image_name or spec.image}",
+            hint="Build it there: `funker build PATH`.",
+        )
+    warnings, config = [], image.get("Config") or {}
+    if volumes := config.get("Volumes"):
+        warnings.append(
+            f"the image has VOLUME {' '.join(volumes)}: each replica leaves a volume behind"
+        )
+    spec = _with_user(spec, config.get("User") or "")
+    if not spec.platform:
+        spec = spec.changed(platform=f"{image['Os']}/{image['Architecture']}")
+    return spec, warnings
+
+
+def with_key(
+    spec: FunctionSpec, secrets: Collection[str], source: str = CLIENT_SECRET
+) -> FunctionSpec:
+    """Add the secret `source`, unless the user has chosen another key or direct calls."""
+    if CLIENT_SECRET not in secrets or spec.env.get("FUNKER_ROUTER") == "direct":
+        return spec
+    if any(secret.target in (CLIENT_SECRET, CLIENT_FILE) for secret in spec.secrets):
+        return spec
+    # The API's default mode lets only root read the key.
+    key = Secret(source=source, target=CLIENT_SECRET, mode=0o444)
+    return spec.changed(secrets=(*spec.secrets, key))
+
+
+def has_client_key(engine: Engine) -> bool:
+    found = engine.api.secrets(filters={"name": CLIENT_SECRET})
+    return any(secret["Spec"]["Name"] == CLIENT_SECRET for secret in found)
+
+
+def _networks(
+    engine: Engine,
+    spec: FunctionSpec,
+    *,
+    subnet: str | None,
+    gone: Collection[str],
+) -> dict[str, str]:
+    ours = ensure_network(engine, subnet=subnet, without=gone)
+    return {NETWORK: ours, **_own_networks(engine, spec, gone=gone)}
+
+
+def _own_networks(engine: Engine, spec: FunctionSpec, *, gone: Collection[str]) -> dict[str, str]:
+    """Return the IDs of the networks that the spec names, by name."""
+    found = {}
+    listed: Sequence[Network] = engine.api.networks() if spec.networks else []
+    existing = [network for network in listed if network["Id"] not in gone]
+    usable = {network["Name"]: network for network in existing if network["Scope"] == "swarm"}
+    for name in sorted({network.name for network in spec.networks} - {NETWORK}):
+        network = find_network(existing, name)
+        if network is None:
+            _require("network", name, usable)
+        elif network.get("Scope") != "swarm":
+            raise NetworkUnusable(
+                f"the network {name} is local to a node ({network.get('Driver')})",
+                hint=f"Make it an overlay: `docker network create -d overlay {name}`.",
+            )
+        else:
+            found[name] = str(network["Id"])
+    return found
+
+
+def _require(kind: str, name: str, existing: Mapping[str, Any]) -> None:
+    if name in existing:
+        return
+    close = difflib.get_close_matches(name, existing, n=3)
+    if close:
+        hint = f"Did you mean {' or '.join(close)}?"
+    elif kind == "network":
+        hint = f"`docker network create -d overlay {name}` makes one."
+    else:
+        hint = f"`docker {kind} create {name} FILE` makes one."
+    raise MissingResource(f"the swarm has no {kind} {name}", hint=hint)
+
+
+def _inspected(engine: Engine, image: str) -> dict[str, Any]:
+    """Return the engine's description of an image. Empty: the engine doesn't have the image."""
+    try:
+        found: dict[str, Any] = engine.api.inspect_image(image)
+    except docker.errors.NotFound:
+        return {}
+    return found

@@ -1,0 +1,267 @@
+"""Reads Docker services: which function a service is, and with which settings. Pure.
+
+A service may come from `funker deploy`, from an earlier release, or from a stack file, which leaves
+most settings out. `service_spec` writes services.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from datetime import datetime
+from typing import Any
+
+from funker.backends.swarm.services.network import NETWORK, STACK_LABEL
+from funker.backends.swarm.services.service_settings import (
+    read_constraints,
+    read_container,
+    read_platform,
+    read_resources,
+)
+from funker.backends.swarm.services.service_spec import CLIENT_SECRET, NANOSECONDS, TEXT_BRACES
+from funker.images.dockerfiles.runtime_dockerfile import UID
+from funker.protocol.defaults import TIMEOUT_S
+from funker.protocol.key_files import CLIENT_FILE
+from funker.spec import FunctionSpec, Network, SpecError, parse_duration
+from funker.spec.function import FunctionSettings
+from funker.spec.labels import (
+    FUNCTION_LABEL,
+    IMAGE_LABEL,
+    Policies,
+    read_policies,
+    read_port,
+    read_settings,
+)
+from funker.spec.replica_env import PORT_VARIABLE, settings_of
+from funker.spec.settings_table import SETTINGS
+
+#: A service as the Docker API returns it.
+Service = dict[str, Any]
+
+#: Seconds that the engine gives a container to stop if the service has no grace period.
+_DEFAULT_GRACE = 10.0
+
+
+# -- services --------------------------------------------------------------------------------------
+
+
+def is_function(service: Service) -> bool:
+    """Whether the service has the label `funker.function`, with any value but false, 0 and no."""
+    value = labels_of(service).get(FUNCTION_LABEL)
+    return value is not None and value.lower() not in ("false", "0", "no")
+
+
+def labels_of(service: Service) -> dict[str, str]:
+    return service["Spec"].get("Labels") or {}
+
+
+def stack_of(service: Service) -> str:
+    return labels_of(service).get(STACK_LABEL, "")
+
+
+def container_of(service: Service) -> dict[str, Any]:
+    return _container(service["Spec"])
+
+
+def image_of(service: Service) -> str:
+    """The image's readable name."""
+    if named := labels_of(service).get(IMAGE_LABEL):
+        return named
+    reference = str(container_of(service).get("Image") or "")
+    if reference.startswith("sha256:"):
+        return reference[len("sha256:") :][:12]
+    return reference.partition("@")[0]
+
+
+def policies_of(service: Service) -> Policies:
+    """The policies in the labels. Only replicated services can have a scale policy."""
+    policies = read_policies(labels_of(service))
+    if policies.scale is None or "Replicated" in service["Spec"]["Mode"]:
+        return policies
+    mode = ", ".join(service["Spec"]["Mode"]).lower()
+    problem = f"it has labels of scaling, but its mode is {mode}; only `replicated` can be scaled"
+    return replace(policies, scale=None, pinned=False, problems=(*policies.problems, problem))
+
+
+def is_updating(service: Service) -> bool:
+    return (service.get("UpdateStatus") or {}).get("State") in ("updating", "rollback_started")
+
+
+def unix_time(text: str) -> float:
+    """Parse RFC 3339. The API sends nanoseconds, of which Python reads the microseconds."""
+    return datetime.fromisoformat(text).timestamp()
+
+
+# -- service specs ---------------------------------------------------------------------------------
+
+
+def replicas_wanted(spec: Mapping[str, Any]) -> int | None:
+    """None for modes without a number, like `global`."""
+    replicated = spec["Mode"].get("Replicated")
+    return None if replicated is None else int(replicated.get("Replicas") or 0)
+
+
+def variables_of(spec: Mapping[str, Any]) -> dict[str, str]:
+    """The containers' environment as stored, with the swarm's templates."""
+    pairs = (item.partition("=") for item in _container(spec).get("Env") or [])
+    return {name: value for name, _, value in pairs}
+
+
+def given_variables(spec: Mapping[str, Any]) -> dict[str, str]:
+    """The containers' environment as the user wrote it."""
+    return {name: text.replace(TEXT_BRACES, "{{") for name, text in variables_of(spec).items()}
+
+
+def isolation_of(spec: Mapping[str, Any]) -> str:
+    """The isolation in the variables. A server's image has its isolation, `none`."""
+    usual = "container" if read_port(spec.get("Labels") or {}) is None else "none"
+    return variables_of(spec).get("FUNKER_ISOLATION") or usual
+
+
+def timeout_of(spec: Mapping[str, Any]) -> float:
+    """Seconds that a handler may run."""
+    return _duration(spec, "FUNKER_TIMEOUT", TIMEOUT_S)
+
+
+def longest_call(spec: Mapping[str, Any]) -> float:
+    """Seconds that a call may run, by the longest of the replicas' time limits."""
+    limits = [each.variable for each in SETTINGS.values() if each.unit == "duration"]
+    return max(timeout_of(spec), *(_duration(spec, variable, 0.0) for variable in limits))
+
+
+def _duration(spec: Mapping[str, Any], variable: str, default: float) -> float:
+    text = variables_of(spec).get(variable, "")
+    try:
+        return parse_duration(text) if text else default
+    except SpecError:
+        return default  # the replica refuses the value, and logs why
+
+
+def grace_of(spec: Mapping[str, Any]) -> float:
+    """Seconds between SIGTERM and SIGKILL."""
+    grace = _container(spec).get("StopGracePeriod")
+    return _DEFAULT_GRACE if grace is None else grace / NANOSECONDS
+
+
+def networks_of(spec: Mapping[str, Any]) -> list[str]:
+    return list(aliases_by_network(spec))
+
+
+def aliases_by_network(spec: Mapping[str, Any]) -> dict[str, list[str]]:
+    # Old services have their networks outside of the task template.
+    attachments = (spec.get("TaskTemplate") or {}).get("Networks") or spec.get("Networks") or []
+    return {str(each["Target"]): each.get("Aliases") or [] for each in attachments}
+
+
+def network_aliases(spec: Mapping[str, Any]) -> set[str]:
+    return {alias for aliases in aliases_by_network(spec).values() for alias in aliases}
+
+
+def aliases_of(spec: Mapping[str, Any]) -> set[str]:
+    """The aliases on networks and in FUNKER_ALIASES."""
+    names = variables_of(spec).get("FUNKER_ALIASES", "").split(",")
+    return network_aliases(spec) | {alias.strip() for alias in names if alias.strip()}
+
+
+def constraints_of(spec: Mapping[str, Any]) -> list[str]:
+    placement = (spec.get("TaskTemplate") or {}).get("Placement") or {}
+    return placement.get("Constraints") or []
+
+
+def counts_resources(spec: Mapping[str, Any]) -> bool:
+    """Whether replicas reserve units that nodes count, such as GPUs."""
+    resources = (spec.get("TaskTemplate") or {}).get("Resources") or {}
+    return bool((resources.get("Reservations") or {}).get("GenericResources"))
+
+
+def has_key(spec: Mapping[str, Any]) -> bool:
+    secrets = _container(spec).get("Secrets") or []
+    return any(map(is_key, secrets)) or "FUNKER_KEY_FILE" in variables_of(spec)
+
+
+def is_key(secret: Mapping[str, Any]) -> bool:
+    """Whether a service's secret is the key with which replicas join the router."""
+    return (secret.get("File") or {}).get("Name") in (CLIENT_SECRET, CLIENT_FILE)
+
+
+def is_routed(spec: Mapping[str, Any], networks: Collection[str]) -> bool:
+    """Whether replicas can join the router. `networks` has the IDs of the network `funker`."""
+    forbidden = variables_of(spec).get("FUNKER_ROUTER") == "direct"
+    return has_key(spec) and bool(set(networks_of(spec)) & set(networks)) and not forbidden
+
+
+def _container(spec: Mapping[str, Any]) -> dict[str, Any]:
+    return (spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}
+
+
+# -- function specs --------------------------------------------------------------------------------
+
+
+def spec_of(service: Service, networks: Mapping[str, str]) -> FunctionSpec:
+    """The spec from which a deploy would make the same service. `networks` maps IDs to names.
+
+    Leaves out what a deploy adds by itself: the key, the network `funker`, the node of a local
+    image, and the default user. Raises `SpecError` for a service that no deploy could make.
+    """
+    image = str(container_of(service).get("Image") or "")
+    joined = aliases_by_network(service["Spec"]).items()
+    return FunctionSpec(
+        **_settings(service),
+        # A stack file may name a tag, which has no digest.
+        image=image if "sha256:" in image else f"{image}@sha256:",
+        image_name=image_of(service),
+        platform=read_platform(service["Spec"]["TaskTemplate"].get("Placement") or {}),
+        networks=tuple(
+            Network(name=networks.get(identity, identity), aliases=tuple(aliases))
+            for identity, aliases in joined
+            if aliases or networks.get(identity) != NETWORK
+        ),
+    )
+
+
+def known_settings(service: Service) -> FunctionSettings:
+    """The service's settings, without networks and without values that no deploy accepts."""
+    fields = _settings(service)
+    try:
+        return FunctionSettings(**fields)
+    except SpecError:
+        accepted = FunctionSettings()
+        for field, value in fields.items():
+            with contextlib.suppress(SpecError):
+                accepted = accepted.changed(**{field: value})
+        return accepted
+
+
+def _settings(service: Service) -> dict[str, Any]:
+    template, labels = service["Spec"]["TaskTemplate"], labels_of(service)
+    runs, port, policies = container_of(service), read_port(labels), policies_of(service)
+    own = {"Secrets": [each for each in runs.get("Secrets") or [] if not is_key(each)]}
+    is_local = "@" not in str(runs.get("Image") or "")
+    settings: dict[str, Any] = {
+        "name": service["Spec"]["Name"],
+        "replicas": replicas_wanted(service["Spec"]) or 0,
+        "scale": policies.scale,
+        "watch": policies.watch,
+        "calls": policies.calls,
+        "triggers": policies.triggers,
+        "labels": {
+            name: text
+            for name, text in labels.items()
+            if not name.startswith(("funker.", "com.docker."))
+        },
+        **read_settings(labels),
+        **read_container(runs | own, port=port),
+        **read_resources(template.get("Resources") or {}),
+        "constraints": read_constraints(template.get("Placement") or {}, is_local=is_local),
+        **settings_of(given_variables(service["Spec"])),
+    }
+    if settings["user"] == f"{UID}:{UID}":
+        settings["user"] = ""
+    if port is not None:
+        settings |= {"port": port, "isolation": isolation_of(service["Spec"])}
+    elif "port" in settings:  # a variable of the user's
+        settings["env"][PORT_VARIABLE] = settings.pop("port")
+    if settings.get("writable"):  # then Landlock protects the other paths, not a read-only root
+        settings["read_only"] = True
+    return settings

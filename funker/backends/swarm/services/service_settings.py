@@ -1,0 +1,198 @@
+"""A function's settings in the task template of Docker's API. Pure.
+
+Each setting is written and read here, next to each other. Replicas and the controller obey the
+other settings, which are in the service's variables and labels.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from funker.spec import Config, FunctionSpec, Mount, Secret
+from funker.spec.function import FunctionSettings
+from funker.spec.parse.values import check_constraint
+from funker.spec.settings_table import SETTINGS
+
+#: Docker counts in billionths of a CPU.
+CPU = 1_000_000_000
+#: Servers' programs may have this capability in their file, like Caddy's, and Linux starts such a
+#: program only if the container could have it. Unprivileged users still don't get it.
+PORTS_BELOW_1024 = "CAP_NET_BIND_SERVICE"
+#: Where functions may write if all else is read-only.
+_TMP = {"Type": "tmpfs", "Target": "/tmp"}  # noqa: S108 - in the container
+_NODE = "node.id=="
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SwarmFacts:
+    """The swarm's IDs for the names in a spec, and other facts about the swarm."""
+
+    #: Network IDs by name, in the order in which replicas join.
+    networks: Mapping[str, str]
+    secrets: Mapping[str, str] = field(default_factory=dict)
+    configs: Mapping[str, str] = field(default_factory=dict)
+    #: The only node with the image, or nothing.
+    node: str = ""
+    #: The label of the function's own key, or nothing.
+    key: str = ""
+    #: Whether the managers know `NoNewPrivileges`. Managers drop unknown fields.
+    knows_privileges: bool = True
+
+
+def write_container(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
+    """Return the settings of the `ContainerSpec`."""
+    container: dict[str, Any] = {}
+    if spec.user:
+        container["User"] = spec.user
+    if spec.cap_add:
+        # Users other than root get capabilities from a program's file, as a new privilege.
+        container["CapabilityAdd"] = sorted(spec.cap_add)
+    else:
+        if spec.port is not None:
+            container["CapabilityAdd"] = [PORTS_BELOW_1024]
+        if swarm.knows_privileges:
+            container["Privileges"] = {"NoNewPrivileges": True}
+    mounts = [_write_mount(mount) for mount in spec.mounts]
+    if spec.read_only and not spec.writable:  # with `writable`, Landlock protects other paths
+        container["ReadOnly"] = True
+        if not any(mount.target == _TMP["Target"] for mount in spec.mounts):
+            mounts.append(_TMP)
+    if mounts:
+        container["Mounts"] = sorted(mounts, key=lambda mount: str(mount["Target"]))
+    if spec.secrets:
+        container["Secrets"] = _write_files("Secret", spec.secrets, swarm.secrets)
+    if spec.configs:
+        container["Configs"] = _write_files("Config", spec.configs, swarm.configs)
+    return container
+
+
+def read_container(container: Mapping[str, Any], *, port: int | None) -> dict[str, Any]:
+    """Return the fields of a spec. A `port` is that of a web server."""
+    capabilities = container.get("CapabilityAdd") or []
+    is_usual = port is not None and capabilities == [PORTS_BELOW_1024]
+    return {
+        "user": str(container.get("User") or ""),
+        "cap_add": [] if is_usual else capabilities,
+        "read_only": bool(container.get("ReadOnly")),
+        "mounts": list(_read_mounts(container)),
+        "secrets": [_read_file("Secret", each) for each in container.get("Secrets") or []],
+        "configs": [_read_file("Config", each) for each in container.get("Configs") or []],
+    }
+
+
+def _write_files(
+    kind: str, files: tuple[Secret, ...] | tuple[Config, ...], ids: Mapping[str, str]
+) -> list[dict[str, Any]]:
+    return [
+        {
+            f"{kind}ID": ids[file.source],
+            f"{kind}Name": file.source,
+            "File": {"Name": file.target, "UID": file.uid, "GID": file.gid, "Mode": file.mode},
+        }
+        for file in sorted(files, key=lambda file: file.target)
+    ]
+
+
+def _read_file(kind: str, given: Mapping[str, Any]) -> dict[str, Any]:
+    file = given.get("File") or {}
+    return {
+        "source": given[f"{kind}Name"],
+        "target": file.get("Name"),
+        "uid": file.get("UID") or "0",
+        "gid": file.get("GID") or "0",
+        "mode": file.get("Mode", 0o444),
+    }
+
+
+def _write_mount(mount: Mount) -> dict[str, Any]:
+    made: dict[str, Any] = {"Type": mount.type, "Target": mount.target}
+    if mount.source:
+        made["Source"] = mount.source
+    if mount.read_only:
+        made["ReadOnly"] = True
+    match mount.type:
+        case "tmpfs" if mount.tmpfs_size is not None or mount.tmpfs_mode is not None:
+            options = {"SizeBytes": mount.tmpfs_size, "Mode": mount.tmpfs_mode}
+            made["TmpfsOptions"] = {k: v for k, v in options.items() if v is not None}
+        case "volume" if mount.volume_driver or mount.volume_options or mount.volume_nocopy:
+            driver = {"Name": mount.volume_driver, "Options": mount.volume_options}
+            made["VolumeOptions"] = {"NoCopy": mount.volume_nocopy, "DriverConfig": driver}
+        case "bind" if mount.bind_propagation:
+            made["BindOptions"] = {"Propagation": mount.bind_propagation}
+    return made
+
+
+def _read_mounts(container: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
+    for mount in container.get("Mounts") or []:
+        if container.get("ReadOnly") and mount == _TMP:
+            continue
+        tmpfs, volume = mount.get("TmpfsOptions") or {}, mount.get("VolumeOptions") or {}
+        driver = volume.get("DriverConfig") or {}
+        yield {
+            "type": mount.get("Type", "volume"),
+            "source": mount.get("Source", ""),
+            "target": mount["Target"],
+            "read_only": bool(mount.get("ReadOnly")),
+            "tmpfs_size": tmpfs.get("SizeBytes"),
+            "tmpfs_mode": tmpfs.get("Mode"),
+            "volume_driver": driver.get("Name", ""),
+            "volume_options": driver.get("Options") or {},
+            "volume_nocopy": bool(volume.get("NoCopy")),
+            "bind_propagation": (mount.get("BindOptions") or {}).get("Propagation", ""),
+        }
+
+
+def write_resources(spec: FunctionSettings) -> dict[str, Any]:
+    """Return what a replica may use, and what a node must have free for the replica."""
+    resources: dict[str, Any] = {}
+    for setting in SETTINGS.values():
+        if setting.resource and (amount := getattr(spec, setting.field)):
+            kind, name = setting.resource.split(".")
+            amount = round(amount * CPU) if name == "NanoCPUs" else amount
+            resources.setdefault(kind, {})[name] = amount
+    if spec.generic_resources:
+        resources.setdefault("Reservations", {})["GenericResources"] = [
+            {"DiscreteResourceSpec": {"Kind": kind, "Value": units}}
+            for kind, units in sorted(spec.generic_resources.items())
+        ]
+    return resources
+
+
+def read_resources(resources: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of a spec."""
+    fields: dict[str, Any] = {"limit_pids": 0}  # a service without a limit has none
+    for setting in SETTINGS.values():
+        kind, _, name = setting.resource.partition(".")
+        if amount := (resources.get(kind) or {}).get(name):
+            fields[setting.field] = amount / CPU if name == "NanoCPUs" else amount
+    counted = (resources.get("Reservations") or {}).get("GenericResources") or []
+    units = [each.get("DiscreteResourceSpec") for each in counted]
+    return {**fields, "generic_resources": {each["Kind"]: each["Value"] for each in units if each}}
+
+
+def write_placement(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
+    placement: dict[str, Any] = {}
+    constraints = {check_constraint(constraint) for constraint in spec.constraints}
+    if swarm.node:
+        constraints.add(f"{_NODE}{swarm.node}")
+    if constraints:
+        placement["Constraints"] = sorted(constraints)
+    if spec.platform:
+        system, architecture, *_ = spec.platform.split("/")
+        placement["Platforms"] = [{"OS": system, "Architecture": architecture}]
+    return placement
+
+
+def read_constraints(placement: Mapping[str, Any], *, is_local: bool) -> list[str]:
+    """Leave out the node that a deploy adds if the image is local."""
+    given = placement.get("Constraints") or []
+    return [each for each in given if not (is_local and each.startswith(_NODE))]
+
+
+def read_platform(placement: Mapping[str, Any]) -> str:
+    platforms = placement.get("Platforms") or []
+    if len(platforms) != 1:
+        return ""
+    return f"{platforms[0].get('OS', '')}/{platforms[0].get('Architecture', '')}"

@@ -1,0 +1,213 @@
+"""The state of functions and nodes, from what the Docker API returns. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict
+from typing import Any
+
+from funker.backends.base import DeployedFunction, NodeReport
+from funker.backends.swarm.services import lint
+from funker.backends.swarm.services.components import part
+from funker.backends.swarm.services.network import is_attachable, is_ours
+from funker.backends.swarm.services.placement import (
+    Node,
+    able,
+    hostname,
+    last_node,
+    node_state,
+    own_volumes,
+    scattered,
+)
+from funker.backends.swarm.services.service_reader import (
+    Service,
+    aliases_of,
+    constraints_of,
+    container_of,
+    given_variables,
+    grace_of,
+    image_of,
+    is_function,
+    is_routed,
+    known_settings,
+    labels_of,
+    networks_of,
+    policies_of,
+    stack_of,
+    timeout_of,
+    unix_time,
+    variables_of,
+)
+from funker.backends.swarm.services.tasks import Task, has_no_image, problem_of, state_of
+from funker.names.lookup import short
+from funker.spec.labels import KEY_LABEL
+from funker.spec.replica_env import IMAGE_VARIABLE
+
+
+def deployed_function(service: Service) -> DeployedFunction:
+    """Return the function and its state, as far as known without tasks."""
+    spec, counts = service["Spec"], service.get("ServiceStatus") or {}
+    policies = policies_of(service)
+    serious = (item.problem for item in lint.advise(spec) if item.serious)
+    warnings = (*policies.problems, *serious)
+    names = {short(spec["Name"], stack_of(service)), *aliases_of(spec)}
+    return DeployedFunction(
+        spec=known_settings(service),
+        names=tuple(sorted(names - {spec["Name"], ""})),
+        stack=stack_of(service),
+        image=image_of(service),
+        digest=variables_of(spec).get(IMAGE_VARIABLE, ""),
+        labels=labels_of(service),
+        constraints=tuple(constraints_of(spec)),
+        read_only=bool(container_of(service).get("ReadOnly")),
+        created=unix_time(service["CreatedAt"]),
+        updated=unix_time(service["UpdatedAt"]),
+        wanted=int(counts.get("DesiredTasks") or 0),
+        running=int(counts.get("RunningTasks") or 0),
+        pinned=policies.pinned,
+        needs_router=bool(labels_of(service).get(KEY_LABEL)),
+        warnings=warnings,
+        problem="; ".join(warnings),
+    )
+
+
+def details_of(
+    service: Service,
+    tasks: Sequence[dict[str, Any]],
+    nodes: Sequence[Node],
+    known_networks: Mapping[str, dict[str, Any]],
+    *,
+    has_key: bool,
+    image: Mapping[str, Any],
+) -> dict[str, object]:
+    """Return all details of a function, ready for JSON.
+
+    `known_networks` maps IDs to networks. `has_key`: the swarm has the key with which replicas join
+    the router. `image` is the configuration of the image, or empty
+    if unknown.
+    """
+    row, names = deployed_function(service), {node["ID"]: hostname(node) for node in nodes}
+    newest_first = sorted(tasks, key=lambda task: str(task["CreatedAt"]), reverse=True)
+    joined = [
+        known_networks.get(identity, {"Name": identity})
+        for identity in networks_of(service["Spec"])
+    ]
+    warnings = list(row.warnings)
+    if not any(is_attachable(network) for network in joined):
+        warnings.append("no attachable network: it can be called from its own networks only")
+    ours = [identity for identity, each in known_networks.items() if is_ours(each)]
+    volumes = own_volumes(row.spec.mounts)
+    fitting = able(service["Spec"]["TaskTemplate"], nodes)
+    if warning := scattered(row.name, volumes, fitting, had=last_node(tasks, nodes)):
+        warnings.append(warning)
+    advices = [*lint.advise(service["Spec"]), *lint.advise_server(service["Spec"], image)]
+    if has_key:
+        advices += lint.advise_joining(service["Spec"], ours)
+    return {
+        "name": row.name,
+        "id": service["ID"],
+        "stack": row.stack,
+        "image": row.image,
+        "replicas": {"wanted": row.wanted, "running": row.running},
+        **row.policies(),
+        "created": service["CreatedAt"],
+        "updated": service["UpdatedAt"],
+        "networks": [network["Name"] for network in joined],
+        "routed": is_routed(service["Spec"], ours),
+        "settings": _settings(service),
+        "tasks": [_task(task, row.name, names) for task in newest_first],
+        "warnings": warnings,
+        "advice": [asdict(advice) for advice in advices],
+    }
+
+
+def _settings(service: Service) -> dict[str, object]:
+    spec = service["Spec"]
+    template = spec["TaskTemplate"]
+    runs = container_of(service)
+    limits = template.get("Resources") or {}
+    placement = template.get("Placement") or {}
+    return {
+        "image": runs.get("Image"),
+        "timeout": timeout_of(spec),
+        "stop_grace_period": grace_of(spec),
+        "env": given_variables(spec),
+        "secrets": [item["SecretName"] for item in runs.get("Secrets") or []],
+        "configs": [item["ConfigName"] for item in runs.get("Configs") or []],
+        "mounts": runs.get("Mounts") or [],
+        "read_only": bool(runs.get("ReadOnly")),
+        "constraints": constraints_of(spec),
+        "platforms": [
+            f"{item.get('OS')}/{item.get('Architecture')}"
+            for item in placement.get("Platforms") or []
+        ],
+        "limits": limits.get("Limits") or {},
+        "reservations": limits.get("Reservations") or {},
+        "restart_policy": template.get("RestartPolicy") or {},
+        "update_config": spec.get("UpdateConfig") or {},
+        "endpoint_mode": (spec.get("EndpointSpec") or {}).get("Mode", "vip"),
+        "labels": labels_of(service),
+    }
+
+
+def _task(task: dict[str, Any], name: str, nodes: Mapping[str, str]) -> dict[str, object]:
+    node = str(task.get("NodeID") or "")
+    state = task.get("Status") or {}
+    return {
+        "id": task["ID"],
+        "replica": f"{name}.{task.get('Slot') or node}",
+        "node": nodes.get(node, node),
+        "state": state_of(task),
+        "wanted": task.get("DesiredState"),
+        "since": state.get("Timestamp"),
+        "error": problem_of(task),
+        "image": (task["Spec"].get("ContainerSpec") or {}).get("Image"),
+    }
+
+
+#: Runs on each node that can get the controller's image.
+_EVERYWHERE = "anchor"
+
+
+def node_reports(
+    nodes: Sequence[Node], services: Iterable[Service], tasks: Iterable[Task]
+) -> list[NodeReport]:
+    services = list(services)
+    functions = {each["ID"]: each["Spec"]["Name"] for each in services if is_function(each)}
+    parts = {each["ID"]: part(each) for each in services if part(each)}
+    running: defaultdict[str, Counter[str]] = defaultdict(Counter)
+    refused: defaultdict[str, set[str]] = defaultdict(set)
+    has_anchor = set()
+    for task in tasks:
+        place = str(task.get("NodeID") or "")
+        name = functions.get(task["ServiceID"]) or parts.get(task["ServiceID"], "")
+        if task.get("DesiredState") == "running":
+            running[place][name] += state_of(task) == "running"
+            if name == _EVERYWHERE:
+                has_anchor.add(place)
+        elif has_no_image(task) and name:
+            refused[place].add(name)
+    found = []
+    for node in nodes:
+        here = running[node["ID"]]
+        state = node_state(node)
+        lacks = [f"the image of {name}" for name in sorted(refused[node["ID"]]) if not here[name]]
+        if state == "ready" and parts and node["ID"] not in has_anchor:
+            lacks.append("the controller's image")
+        found.append(
+            NodeReport(
+                name=hostname(node),
+                state=state,
+                role=_role(node),
+                functions={name: here[name] for name in sorted(functions.values()) if here[name]},
+                controller=tuple(name for name in sorted(parts.values()) if here[name]),
+                lacks=tuple(lacks),
+            )
+        )
+    return sorted(found, key=lambda report: report.name)
+
+
+def _role(node: Node) -> str:
+    manager = node.get("ManagerStatus") or {}
+    return "leader" if manager.get("Leader") else str(node["Spec"].get("Role") or "")

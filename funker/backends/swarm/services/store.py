@@ -1,0 +1,80 @@
+"""A swarm's configs and secrets as a `LabelledStore`. A swarm never changes either of them."""
+
+from __future__ import annotations
+
+import contextlib
+from base64 import b64decode
+from collections.abc import Mapping
+from typing import Any
+
+import docker.errors
+
+from funker.backends.errors import NameTaken
+from funker.backends.labelled_store import Item
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.service_reader import container_of, unix_time
+from funker.spec.content import Kind
+
+_CONFLICT = 409
+
+
+class SwarmStore:
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+
+    def put(self, kind: Kind, name: str, content: bytes, labels: Mapping[str, str]) -> str:
+        api = self._engine.api
+        create = api.create_secret if kind == "secret" else api.create_config
+        with self._engine.errors():
+            try:
+                return str(create(name, content, labels=dict(labels))["ID"])
+            except docker.errors.APIError as error:
+                if error.status_code != _CONFLICT:
+                    raise
+                return ""
+
+    def items(self, kind: Kind, label: str = "", value: str = "") -> list[Item]:
+        """Return the items newest first; without a `label`, all that the swarm has."""
+        api = self._engine.api
+        list_all = api.secrets if kind == "secret" else api.configs
+        wanted = f"{label}={value}" if value else label
+        with self._engine.errors():
+            found = list_all(filters={"label": wanted} if wanted else None)
+        found.sort(key=lambda each: int(each["Version"]["Index"]), reverse=True)
+        return [_item(kind, each) for each in found]
+
+    def replace(self, kind: Kind, name: str, content: bytes, label: str, value: str) -> None:
+        replaced = self.items(kind, label, value)
+        if not self.put(kind, name, content, {label: value}):
+            raise NameTaken(f"there is a {kind} {name} already")
+        for item in replaced:
+            self.remove(item)
+
+    def remove(self, item: Item) -> None:
+        """Raises `BackendError` if a service holds the item."""
+        api = self._engine.api
+        remove = api.remove_secret if item.kind == "secret" else api.remove_config
+        with self._engine.errors(), contextlib.suppress(docker.errors.NotFound):
+            remove(item.id)
+
+    def held(self) -> str:
+        with self._engine.errors():
+            containers = [container_of(service) for service in self._engine.api.services()]
+        return "\n".join(
+            held[f"{kind}Name"]
+            for container in containers
+            for kind in ("Secret", "Config")
+            for held in container.get(f"{kind}s") or ()
+        )
+
+
+def _item(kind: Kind, resource: Mapping[str, Any]) -> Item:
+    spec = resource["Spec"]
+    return Item(
+        kind=kind,
+        name=spec["Name"],
+        labels=spec.get("Labels") or {},
+        content=b64decode(spec.get("Data") or ""),
+        created=unix_time(resource["CreatedAt"]),
+        id=resource["ID"],
+    )

@@ -1,0 +1,272 @@
+"""Reads from tasks which replicas live, why others don't, and when a new version is up. Pure.
+
+A slot holds one replica after another, each a task of its own. When a task ends, the swarm starts
+another in its slot, unless the restart policy forbids that. Then the slot is dead: the swarm counts
+it as filled and never fills it again.
+"""
+
+from __future__ import annotations
+
+import collections
+import math
+from collections.abc import Container, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from funker.backends.errors import LOGIN_HINT, DeployFailed, ImageMissing, NoNodeFits
+from funker.backends.swarm.services.placement import REGISTRY_HINT
+from funker.backends.swarm.services.service_reader import replicas_wanted, unix_time
+from funker.backends.swarm.services.service_spec import same
+
+#: A task as the engine's API gives it.
+Task = dict[str, Any]
+
+#: Seconds between two requests for tasks.
+POLL = 0.2
+#: Seconds for the next replica of a new version to come up. A node may have to pull the image.
+PATIENCE = 300.0
+#: Seconds that the scheduler may find no node, because nodes come back.
+_SCHEDULING_S = 3.0
+#: Seconds that nodes may fail to pull an image before the image counts as missing. The swarm tries
+#: up to five times on a node, and then goes on to the next node.
+_PULLING_S = 10.0
+#: Seconds in which handlers are loaded, unless FUNKER_LOAD_TIMEOUT allows more.
+_LOADED_S = 150.0
+#: The swarm replaces a failed task sooner. Otherwise somebody has scaled the function meanwhile.
+_PAUSE_S = 3.0
+#: Failed tasks of a new version after which the version has failed, if no replica was up.
+_ENDS = 3
+#: States of tasks that have ended, and the desired states of tasks that shall end.
+OVER = ("complete", "shutdown", "failed", "rejected", "remove", "orphaned")
+#: States of tasks whose replica was up, of tasks that failed, and of tasks that may run.
+_UP = ("running", "complete")
+_ENDED = ("failed", "rejected")
+ALIVE = ("new", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running")
+
+
+def dead_slots(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
+    """Return the number of wanted replicas that neither run nor will be started."""
+    return max(0, (replicas_wanted(spec) or 0) - len(live_slots(tasks)))
+
+
+def surplus_replicas(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
+    """Return the number of running replicas beyond the wanted number.
+
+    Surplus replicas have surplus slots or share a slot: if a replica ends while an update starts
+    another in the slot, the swarm also restarts the old one and keeps both. A replica that still
+    loads isn't surplus, because the other replica of its slot serves.
+    """
+    number = replicas_wanted(spec)
+    if number is None:
+        return 0
+    up = [t for t in tasks if state_of(t) == "running" and t.get("DesiredState") not in OVER]
+    return max(0, len(live_slots(tasks)) - number) + len(up) - len(live_slots(up))
+
+
+def live_slots(tasks: Sequence[Task]) -> set[str]:
+    """Return the slots with a task that runs or that the swarm will start."""
+    return {_slot(task) for task in tasks if task.get("DesiredState") not in OVER}
+
+
+def orphaned(tasks: Sequence[Task], lost: Container[str]) -> list[Task]:
+    """Return the tasks with the state that the swarm gives those on `lost` nodes a day later."""
+    return [
+        {**task, "Status": {**task["Status"], "State": "orphaned"}}
+        if task.get("NodeID") in lost and state_of(task) not in OVER
+        else task
+        for task in tasks
+    ]
+
+
+def leaving_tasks(tasks: Sequence[Task]) -> list[Task]:
+    return [
+        task for task in tasks if task.get("DesiredState") in OVER and state_of(task) not in OVER
+    ]
+
+
+def why_missing(spec: dict[str, Any], tasks: Sequence[Task]) -> str:
+    """Return the swarm's reason for missing replicas. Empty: they are starting."""
+    newest: dict[str, Task] = {}
+    for task in sorted(tasks, key=lambda task: str(task["CreatedAt"])):
+        newest[_slot(task)] = task
+    for task in newest.values():
+        if state_of(task) == "pending" and problem_of(task):
+            return problem_of(task)
+    last = _last_end(tasks)
+    if number := dead_slots(spec, tasks):
+        verb = "replica has" if number == 1 else "replicas have"
+        return f"{number} {verb} ended, and the restart policy starts none{last}"
+    return why_ending(tasks)
+
+
+def why_ending(tasks: Sequence[Task]) -> str:
+    """Return the swarm's reason why replicas end again and again, or nothing."""
+    slots = collections.defaultdict(list)
+    for task in sorted(tasks, key=lambda task: str(task["CreatedAt"]), reverse=True):
+        slots[_slot(task)].append(task)
+    last = _last_end([task for slot in slots.values() for task in _ended_again(slot)])
+    return f"replicas end{last}" if last else ""
+
+
+def comparable(template: dict[str, Any]) -> dict[str, Any]:
+    """Return the parts of a task template that tell versions apart.
+
+    Tasks and services describe networks differently. A change of placement alone restarts no task
+    whose node still fits.
+    """
+    return {key: value for key, value in template.items() if key not in ("Networks", "Placement")}
+
+
+def state_of(task: Task) -> str:
+    return str((task.get("Status") or {}).get("State") or "")
+
+
+def problem_of(task: Task) -> str:
+    return str((task.get("Status") or {}).get("Err") or "")
+
+
+def has_no_image(task: Task) -> bool:
+    return state_of(task) == "rejected" and "No such image" in problem_of(task)
+
+
+def _ended_again(slot: Sequence[Task]) -> list[Task]:
+    """Return the failed tasks that have followed one another in a slot until now, newest first.
+
+    A single failed task proves nothing: its node may have been lost.
+    """
+    if any(state_of(task) == "running" for task in slot):
+        return []
+    ends: list[Task] = []
+    followed_at = -math.inf
+    for task in slot:
+        began_at = unix_time(str(task["CreatedAt"]))
+        if state_of(task) in OVER:
+            ended_at = unix_time(str(task["Status"]["Timestamp"]))
+            was_up = state_of(task) not in _ENDED or ended_at - began_at > _LOADED_S
+            if was_up or followed_at - ended_at > _PAUSE_S:
+                break
+            ends.append(task)
+        followed_at = began_at
+    return ends if len(ends) > 1 or any(state_of(task) == "rejected" for task in ends) else []
+
+
+def _last_end(tasks: Sequence[Task]) -> str:
+    """Return ": " and the most frequent error of failed tasks, or nothing."""
+    ends = collections.Counter(
+        problem_of(task) for task in tasks if state_of(task) in _ENDED and problem_of(task)
+    )
+    return f": {ends.most_common(1)[0][0]}" if ends else ""
+
+
+def _slot(task: Task) -> str:
+    return str(task.get("Slot") or task.get("NodeID") or "")
+
+
+@dataclass(slots=True)
+class TaskWatch:
+    """Follows the tasks of one version until its replicas are up or have failed.
+
+    A replica can answer a call and end between two looks. So a slot is up as soon as one of its
+    tasks was seen running or complete; the slots needn't be up at the same time.
+    """
+
+    name: str
+    template: dict[str, Any]
+    wanted: int
+    #: When the first look was, or the last slot came up.
+    started: float = 0.0
+    up: set[int] = field(default_factory=set)
+    #: The IDs of all tasks of this version.
+    tasks: set[str] = field(default_factory=set)
+    ended: dict[str, str] = field(default_factory=dict)
+    #: Whether a replica has ended without an error, as one-shot replicas do after a call.
+    has_served: bool = False
+    #: The IDs of tasks that had ended before the first look, from an old deploy of this version.
+    _history: set[str] | None = None
+    _no_node_since: float | None = None
+    _refused_since: float | None = None
+    #: The last error of a node that couldn't get the image.
+    _image_problem: str = ""
+
+    def look(self, tasks: Sequence[Task], now: float) -> bool:
+        """Return whether all slots have been up. Raises `BackendError` if they won't be."""
+        new = [task for task in tasks if same(comparable(task["Spec"]), comparable(self.template))]
+        self.tasks |= {task["ID"] for task in new}
+        if self._history is None:
+            self._history = {task["ID"] for task in new if state_of(task) not in ALIVE}
+            self.started = now
+        new = [task for task in new if task["ID"] not in self._history]
+        count = len(self.up)
+        for task in new:
+            self.has_served |= state_of(task) == "complete"
+            if state_of(task) in _UP:
+                self.up.add(int(task.get("Slot") or 0))
+            elif state_of(task) in _ENDED and not has_no_image(task):
+                self.ended[task["ID"]] = problem_of(task)
+        if self._image_problem and not self.wanted and not self.up:
+            # The autoscaler stops a failing function before `_PULLING_S` has passed.
+            problem = self._image_problem
+            raise _no_image(self.name, problem, is_of_registry="@" in problem)
+        if len(self.up) >= self.wanted:
+            return True
+        if len(self.up) > count:  # the swarm replaces a few at a time, and each may load for long
+            self.started = now
+        self._judge(new, now, makes_room=bool(leaving_tasks(tasks)))
+        return False
+
+    def summary(self, tasks: Sequence[Task]) -> str:
+        new = [task for task in tasks if task["ID"] in self.tasks and state_of(task) not in OVER]
+        slow = sorted({state_of(task) for task in new if state_of(task) not in _UP})
+        more = f" ({', '.join(slow)})" if slow else ""
+        return f"{self.name}: {min(len(self.up), self.wanted)} of {self.wanted} replicas up{more}"
+
+    def _judge(self, new: Sequence[Task], now: float, *, makes_room: bool) -> None:
+        """`makes_room`: other replicas are stopping and will free resources."""
+        if refused := [problem_of(task) for task in new if has_no_image(task)]:
+            if self._refused_since is None:
+                self._refused_since = now
+            self._image_problem = refused[0]
+            is_of_registry = "@" in refused[0]
+            if now - self._refused_since >= (_PULLING_S if is_of_registry else 0):
+                raise _no_image(self.name, refused[0], is_of_registry=is_of_registry)
+        stuck = [task for task in new if state_of(task) == "pending" and problem_of(task)]
+        if stuck and not makes_room:
+            if self._no_node_since is None:
+                self._no_node_since = now
+            if now - self._no_node_since >= _SCHEDULING_S:
+                raise _no_node(self.name, problem_of(stuck[0]))
+        else:
+            self._no_node_since = None
+        if len(self.ended) >= _ENDS and not self.up:
+            raise DeployFailed(
+                f"the replicas of {self.name} end at once: {next(reversed(self.ended.values()))}",
+                hint=f"See `funker logs {self.name}`.",
+            )
+        if now - self.started > PATIENCE:
+            last = next(reversed(self.ended.values()), "")
+            raise DeployFailed(
+                f"only {len(self.up)} of {self.wanted} replicas of {self.name} came up, and none "
+                f"in {PATIENCE:g}s{': ' + last if last else ''}",
+                hint=f"See `docker service ps --no-trunc {self.name}`.",
+            )
+
+
+def _no_image(name: str, problem: str, *, is_of_registry: bool) -> ImageMissing:
+    hint = REGISTRY_HINT
+    if is_of_registry:
+        hint = f"Check that the registry has the image, and nodes reach and trust it. {LOGIN_HINT}"
+    return ImageMissing(f"a node has no image for {name}: {problem}", hint=hint)
+
+
+def _no_node(name: str, problem: str) -> NoNodeFits:
+    hint = "See `docker node ls`; a node may be down, drained or of another platform."
+    if "insufficient resources" in problem:
+        hint = (
+            "Reserve less (`--reserve-memory`, `--reserve-cpu`, `--generic-resource`), or add "
+            "nodes."
+        )
+    elif "port already in use" in problem:
+        hint = "Another container has the port: choose one that is free."
+    elif "constraints" in problem:
+        hint = "See the function's `--constraint` and `docker node inspect NODE`."
+    return NoNodeFits(f"the swarm finds no node for {name}: {problem}", hint=hint)

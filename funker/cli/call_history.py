@@ -1,0 +1,248 @@
+"""The calls that the router and the jobs' process remember."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import time
+from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any
+
+from funker.cli import output, router_address
+from funker.cli.exit_codes import UsageError
+from funker.cli.output import age, milliseconds
+from funker.cli.session import Session
+from funker.cli.views.call_tree import connected
+from funker.names.lookup import FunctionNames
+from funker.protocol.errors import CallError, FunctionNotFound
+from funker.protocol.key_permissions import JOBS, PAGE
+from funker.protocol.status import CallRecord, RouterStatus
+
+if TYPE_CHECKING:
+    from funker.backends.base import Controller
+
+#: Digits of an id in a table.
+DIGITS = 12
+#: Calls to search for particular ones. The router remembers fewer of a function, and the jobs'
+#: process returns no more at once: `_stored` asks again for more.
+_RECENT = 1000
+#: Minutes that the jobs' process keeps.
+WEEK = 7 * 24 * 60
+#: Seconds for the jobs' process to answer.
+_STORE_S = 5.0
+
+
+@contextlib.contextmanager
+def asking(session: Session, name: str | None, way: str | None) -> Iterator[History]:
+    """Yield the calls of a function, or of all functions without a name.
+
+    A removed function needs its full name.
+    """
+    if address := router_address.address(way):
+        with router_address.opened(address) as ways:
+            status = RouterStatus.from_json(ways.query("status")) if name else RouterStatus()
+            yield History(ways, *_meant(name, lambda name: _full_name(status, name)))
+        return
+    backend = session.backend()
+    meant = _meant(name, lambda name: backend.find(name).name)
+    with backend.controller() as controller:
+        yield History(controller, *meant)
+
+
+def _meant(name: str | None, find: Callable[[str], str]) -> tuple[str, FunctionNotFound | None]:
+    try:
+        return find(name) if name else "", None
+    except FunctionNotFound as error:
+        return name or "", error
+
+
+class Forgotten(UsageError):
+    """Raised for a call that neither the router nor the jobs' process remembers."""
+
+
+class History:
+    """The calls of one function, or with "" of all.
+
+    The router remembers the latest calls; the jobs' process has stored the earlier ones. `unknown`
+    is raised for a function without any calls that doesn't exist either.
+    """
+
+    def __init__(
+        self, router: Controller, function: str, unknown: FunctionNotFound | None = None
+    ) -> None:
+        self._router = router
+        self.function = function
+        self._unknown = unknown
+        # Messages about missing records, each once.
+        self._gaps: dict[str, None] = {}
+
+    def tell_gaps(self) -> None:
+        """Print which of the searched records are missing."""
+        for text in self._gaps:
+            output.note(text)
+
+    def calls(
+        self,
+        *,
+        id: str = "",
+        since: float = 0.0,
+        failed: bool = False,
+        limit: int = 20,
+        slowest: bool = False,
+        after: str = "",
+    ) -> list[CallRecord]:
+        """Return ended calls, the latest or the slowest first.
+
+        `id` is the beginning of their ids, `after` the last call on the page before.
+        """
+        # Earlier releases of the controller don't know these fields.
+        new = {name: value for name, value in {"slowest": slowest, "after": after}.items() if value}
+        found = self._stored(id=id, since=since, failed=failed, limit=limit, **new)
+        if after:  # the router remembers only the latest calls, which come before
+            return [*found.values()]
+        is_chosen = bool(id or since or failed or slowest)
+        recent = self._router.query(
+            "calls", function=self.function, limit=max(limit, _RECENT) if is_chosen else limit
+        )
+        found |= {record["id"]: CallRecord.from_json(record) for record in recent}
+        if not found and self._unknown is not None:
+            raise self._unknown
+        chosen = [
+            record
+            for record in found.values()
+            if record.id.startswith(id)
+            and (record.at or 0.0) >= since
+            and not (failed and record.outcome == "ok")
+        ]
+        chosen.sort(key=lambda each: each.took_ms if slowest else each.at or 0.0, reverse=True)
+        return chosen[:limit]
+
+    def tree(self, id: str) -> list[CallRecord]:
+        """Return the calls that belong to a call, also the latest ones."""
+        stored = self._asked({"do": "tree", "id": id}) or []
+        recent = self._router.query("calls", function="", limit=_RECENT)
+        found = {each["id"]: CallRecord.from_json(each) for each in [*stored, *recent]}
+        return connected([*found.values()], id) if id in found else []
+
+    def contents(self, id: str) -> Mapping[str, Any]:
+        """Return the beginnings of a call's input, answer and traceback, as far as known."""
+        found = self._asked({"do": "call", "id": id}, function=PAGE) or {}
+        return found.get("contents") or {}
+
+    def minutes(self, *, since: float) -> list[dict[str, Any]]:
+        """Return the figures of the function's minutes with calls, the latest first.
+
+        Over more than 3 hours, an item stands for several minutes.
+        """
+        if self._unknown is not None:
+            raise self._unknown
+        minutes = round((time.time() - since) / 60)
+        asked = {"do": "function", "name": self.function, "minutes": min(max(minutes, 1), WEEK)}
+        if (found := self._asked(asked, function=PAGE)) is None:
+            return []
+        series = found["minutes"]
+        names = ("calls", "errors", "median_ms", "p95_ms")
+        return [
+            {
+                "at": series["first"] + number * series["step_s"],
+                **{name: series[name][number] for name in names},
+            }
+            for number, calls in reversed([*enumerate(series["calls"])])
+            if calls
+        ]
+
+    def find(self, id: str) -> CallRecord:
+        """Return the call with this id or beginning of an id, or the latest call of a job.
+
+        The call may still be running. Raises `Forgotten`, or `UsageError` if the text isn't an id,
+        fits several calls, or belongs to another function.
+        """
+        wanted, name = id.lower(), self.function
+        listing = f"`funker calls {name}`".replace(" `", "`")
+        if not re.fullmatch(r"[0-9a-f]{1,32}", wanted):
+            raise UsageError(f"{id!r} isn't the id of a call", hint=f"{listing} lists them.")
+        if len(wanted) < 32:
+            found = self.calls(id=wanted, limit=_RECENT)
+        elif (record := self._router.query("call", id=wanted)) is not None:
+            found = [CallRecord.from_json(record)]
+        else:
+            found = [*self._stored(function="", id=wanted).values()]
+        if name != JOBS and all(record.function == JOBS for record in found):
+            # `funker submit` prints the job's id: find the job's latest call.
+            recent = self.calls(limit=_RECENT) if len(wanted) == 32 else []
+            of_job = [one for one in recent if (one.source or "").endswith(f":{wanted}")]
+            found = of_job[:1] or ([] if name else found)
+        if not found:
+            self.tell_gaps()
+            raise self._unknown or Forgotten(
+                f"call {id} of {name or 'any function'} isn't on record",
+                hint=f"{listing} lists the calls on record.",
+            )
+        if len(found) > 1:
+            some = ", ".join(record.id[:DIGITS] for record in found[:5])
+            raise UsageError(f"{id} fits {len(found)} calls: {some}", hint="Give more digits.")
+        (one,) = found
+        if name and one.function != name:
+            raise UsageError(
+                f"the call {id} is one of {one.function}, not of {name}",
+                hint=f"`funker logs {one.function} --call {id}`",
+            )
+        return one
+
+    def _stored(self, **wanted: Any) -> dict[str, CallRecord]:
+        """Return the records of the jobs' process, by id."""
+        fields = {"do": "calls", "function": self.function, "limit": _RECENT, **wanted}
+        limit, found = fields["limit"], dict[str, CallRecord]()
+        while len(found) < limit:
+            fields["limit"] = min(limit - len(found), _RECENT)
+            if (stored := self._asked(fields)) is None:
+                break
+            self._gaps |= dict.fromkeys(_missing(gap, now=time.time()) for gap in stored["gaps"])
+            found |= {record["id"]: CallRecord.from_json(record) for record in stored["calls"]}
+            if len(stored["calls"]) < fields["limit"]:
+                break
+            fields["after"] = stored["calls"][-1]["id"]
+        return found
+
+    def _asked(self, fields: Mapping[str, Any], *, function: str = JOBS) -> Any:
+        """Ask the jobs' process. Warns and returns None if it doesn't answer."""
+        from funker.client.call_encoding import answer
+        from funker.client.jobs import question
+
+        jobs = RouterStatus.from_json(self._router.query("status")).functions.get(JOBS)
+        # Only keys that may call `funker.jobs` see its status.
+        if jobs is not None and not jobs.free + jobs.busy:
+            output.warn("earlier calls are missing: the jobs' process isn't running")
+            return None
+        try:
+            call = question(fields, deadline=_STORE_S).replace(function=function)
+            return answer(self._router.run(call))
+        except CallError as error:
+            output.warn(f"earlier calls are missing: {error.message}")
+            return None
+
+
+def _missing(gap: Mapping[str, Any], *, now: float) -> str:
+    ago = age(now - gap["at"])
+    if gap["dropped"]:
+        return f"{gap['dropped']} calls until {ago} ago are missing: there were too many to store"
+    return f"a router was killed less than {ago} ago: calls of its last second may be missing"
+
+
+def _full_name(status: RouterStatus, name: str) -> str:
+    """Return the function that a router means by this name. Raises like `FunctionNames.choose`."""
+    names = {function: each.names or () for function, each in status.functions.items()}
+    return FunctionNames(names).choose(name)
+
+
+def described(record: CallRecord, *, now: float) -> list[str]:
+    """Describe a call's outcome in one line, and add the error's message."""
+    where = f" on {record.replica}" if record.replica else ""
+    head = f"call {record.id} of {record.function}: {record.outcome}{where}"
+    if record.run_ms is not None and record.at is not None:
+        head += f", {age(now - record.at)} ago"
+        head += f" (queued {milliseconds(record.queue_ms)}"
+        head += f", of which starting {milliseconds(record.cold_ms)}" if record.cold_ms else ""
+        head += f", start {milliseconds(record.start_ms)}"
+        head += f", run {milliseconds(record.run_ms)})"
+    return [head, *(f"  {line}" for line in (record.message or "").splitlines())]

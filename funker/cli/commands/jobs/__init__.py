@@ -1,0 +1,1 @@
+"""`funker submit`, `funker publish` and the group `funker jobs`."""

@@ -1,0 +1,448 @@
+"""`funker submit`, `funker publish` and `funker jobs`: calls that run later."""
+
+from __future__ import annotations
+
+import functools
+import time
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from funker.cli import options, output, router_address
+from funker.cli.call_body import NOTHING
+from funker.cli.commands.call import payload, transport
+from funker.cli.exit_codes import UsageError
+from funker.cli.output import Format, age, as_json, as_yaml, columns_of, render, render_one
+from funker.cli.views.results import print_answer
+from funker.protocol.errors import FunctionError
+from funker.protocol.key_permissions import ANYBODY, JOBS, is_reserved
+from funker.protocol.messages import TEXT
+
+if TYPE_CHECKING:
+    from funker.backends.base import Backend
+
+app = typer.Typer(
+    help="Manage background jobs and workflows.",
+    no_args_is_help=True,
+    rich_markup_mode=None,
+    suggest_commands=False,
+)
+
+#: Digits of a job's id.
+DIGITS = 32
+
+_COLUMNS = columns_of("id", "function", "state", "attempt", "due", "age", "error")
+_SCHEDULES = {
+    "FUNCTION": "function", "SCHEDULE": "schedule", "LAST": "last_at", "STATE": "last_state",
+    "NEXT": "next_at",
+}  # fmt: skip
+
+Id = Annotated[str, typer.Argument(metavar="ID", help="The job: its id, or its idempotency key.")]
+Ids = Annotated[list[str] | None, typer.Argument(metavar="ID", help="The jobs.")]
+OfFunction = Annotated[
+    str,
+    typer.Option(
+        "--function", metavar="NAME", help="Select all failed jobs of this function instead."
+    ),
+]
+
+
+def submit(
+    ctx: typer.Context,
+    name: options.Function,
+    arguments: options.Arguments = None,
+    data: options.Data = None,
+    content_type: options.ContentType = None,
+    delay: Annotated[
+        str | None,
+        typer.Option(
+            metavar="DURATION", help="Delay the job by at least this long, such as 30 or 1h."
+        ),
+    ] = None,
+    at: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME", help="Delay the job until this local time, such as 2026-12-24T18:00."
+        ),
+    ] = None,
+    priority: Annotated[
+        int, typer.Option(metavar="N", help="Jobs with a higher priority run first.")
+    ] = 0,
+    idempotency_key: Annotated[
+        str | None,
+        typer.Option(metavar="KEY", help="Don't create a second job with the same key."),
+    ] = None,
+    callback: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME|URL", help="Send the result or error to this function or webhook URL."
+        ),
+    ] = None,
+    retries: Annotated[
+        int | None,
+        typer.Option(
+            metavar="N", min=0, help="Retry a failed job up to N times. It may run more than once."
+        ),
+    ] = None,
+    timeout: Annotated[
+        str | None,
+        typer.Option(metavar="DURATION", help="Execution timeout of the handler, such as 5 or 1h."),
+    ] = None,
+    idempotent: Annotated[
+        bool,
+        typer.Option("--idempotent", help="Retry if a replica is lost. The job may run twice."),
+    ] = False,
+    concurrency_key: Annotated[
+        str | None,
+        typer.Option(
+            "--concurrency-key",
+            "--share",
+            metavar="KEY",
+            help="Limit how many of the function's jobs with this key run at a time, so that one "
+            "tenant can't delay the others.",
+        ),
+    ] = None,
+    concurrency_limit: Annotated[
+        int | None,
+        typer.Option(
+            "--concurrency-limit",
+            "--at-once",
+            metavar="N",
+            min=1,
+            help="Run at most N jobs with the same concurrency key at a time (default: 2).",
+        ),
+    ] = None,
+    debounce: Annotated[
+        str | None,
+        typer.Option(
+            metavar="KEY", help="Cancel earlier jobs with the same key that haven't started."
+        ),
+    ] = None,
+    way: options.Router = None,
+    format: options.BareOutput = None,
+    json: options.Json = False,
+) -> None:
+    """Submit a background job and print its id."""
+    from funker.client.jobs import submission
+
+    form = options.chosen(format, json, default=Format.NAME)
+    sent = payload(arguments or [], data, content_type).at_once()
+    fields = submission(
+        _full_name(ctx, name, way),
+        sent.body,
+        sent.content_type,
+        delay=delay,
+        at=None if at is None else _time(at),
+        priority=priority,
+        idempotency_key=idempotency_key,
+        callback=_full_name(ctx, callback, way) if callback else None,
+        retries=retries,
+        timeout=timeout,
+        idempotent=idempotent,
+        share=concurrency_key,
+        at_once=concurrency_limit,
+        debounce=debounce,
+    )
+    output.data(render_one(ask(ctx, way, fields), form, key="id"))
+
+
+def publish(
+    ctx: typer.Context,
+    type: Annotated[
+        str, typer.Argument(metavar="TYPE", help="The event type, such as orders.created.")
+    ],
+    arguments: options.Arguments = None,
+    data: options.Data = None,
+    content_type: options.ContentType = None,
+    environment: Annotated[
+        str,
+        typer.Option(
+            metavar="NAME",
+            help="Publish the event to the functions of this environment.",
+        ),
+    ] = "",
+    way: options.Router = None,
+    format: options.Output = None,
+    json: options.Json = False,
+) -> None:
+    """Publish an event and print the jobs created for subscribers."""
+    from funker.client.events import described
+
+    form = options.chosen(format, json, default=Format.TABLE)
+    sent = payload(arguments or [], data, content_type).at_once()
+    event = described(type, sent.body, {"datacontenttype": sent.content_type})
+    place = {"environment": environment} if environment else {}
+    (published,) = ask(ctx, way, {"do": "publish", "events": [event], **place})
+    found = [{"function": name, "id": id} for name, id in published["jobs"].items()]
+    if not found:
+        output.warn(f"no function subscribes to {type}")
+    output.data(render(found, form, columns=columns_of("function", "id"), key="id"))
+
+
+@app.command("ls")
+def list_jobs(
+    ctx: typer.Context,
+    name: options.MaybeFunction = None,
+    state: Annotated[
+        str | None,
+        typer.Option(
+            metavar="STATE",
+            help="Show only jobs that are waiting, running, done, cancelled, dead or lost.",
+        ),
+    ] = None,
+    search: Annotated[
+        str,
+        typer.Option(
+            metavar="WORDS", help="Show only jobs whose input or error contains these words."
+        ),
+    ] = "",
+    limit: Annotated[
+        int, typer.Option("-n", metavar="N", min=1, max=1000, help="Show the last N jobs.")
+    ] = 100,
+    schedules: Annotated[
+        bool,
+        typer.Option(
+            "--schedules", help="Show schedules instead, each with its last and next run."
+        ),
+    ] = False,
+    way: options.Router = None,
+    format: options.Output = None,
+    json: options.Json = False,
+) -> None:
+    """List recent jobs."""
+    form = options.chosen(format, json, default=Format.TABLE)
+    fields = {"do": "schedules"} if schedules else {"do": "ls", "state": state, "limit": limit}
+    fields |= {"search": search} if search and not schedules else {}
+    found = _of_function(
+        ctx, way, name or "", lambda full: ask(ctx, way, {**fields, "function": full})
+    )
+    columns, key = (_SCHEDULES, "function") if schedules else (_COLUMNS, "id")
+    if form is Format.TABLE and schedules:
+        found = [each | {"next_at": each.get("says") or each["next_at"]} for each in found]
+    elif form is Format.TABLE:
+        found = [_row(job, now=time.time()) for job in found]
+    output.data(render(found, form, columns=columns, key=key))
+
+
+@app.command()
+def run(
+    ctx: typer.Context,
+    name: options.Function,
+    way: options.Router = None,
+    format: options.BareOutput = None,
+    json: options.Json = False,
+) -> None:
+    """Trigger a scheduled function now. Runs it without arguments and prints the job's id."""
+    from funker.client.jobs import submission
+
+    form = options.chosen(format, json, default=Format.NAME)
+    fields = submission(_full_name(ctx, name, way), NOTHING.body, NOTHING.content_type)
+    output.data(render_one(ask(ctx, way, fields), form, key="id"))
+
+
+@app.command()
+def inspect(
+    ctx: typer.Context,
+    id: Id,
+    way: options.Router = None,
+    format: options.Output = None,
+    json: options.Json = False,
+) -> None:
+    """Show all details of a job."""
+    form = options.chosen(format, json, default=Format.JSON)
+    found = ask(ctx, way, {"do": "inspect", "id": whole_id(ctx, way, id)})
+    output.data(as_yaml(found) if form is Format.YAML else as_json(found))
+
+
+@app.command()
+def result(
+    ctx: typer.Context,
+    id: Id,
+    timeout: Annotated[
+        str | None, typer.Option(metavar="DURATION", help="Stop waiting after this long.")
+    ] = None,
+    way: options.Router = None,
+    format: options.Output = None,
+    json: options.Json = False,
+) -> None:
+    """Wait for a job to finish and print its result."""
+    from funker.client.call_encoding import encode_value
+    from funker.client.jobs import Job
+    from funker.spec.parse.values import parse_duration
+
+    form = options.chosen(format, json, default=Format.TABLE)
+    seconds = None if timeout is None else parse_duration(timeout, field="timeout")
+    job = Job(whole_id(ctx, way, id), ask=lambda fields: ask(ctx, way, fields))
+    value = job.result(seconds)
+    is_text = isinstance(value, str)  # printed like the answer of `funker call`
+    content_type, body = (TEXT, value.encode()) if is_text else encode_value(value)
+    print_answer(body, content_type, form)
+
+
+@app.command()
+def cancel(
+    ctx: typer.Context,
+    id: Id,
+    way: options.Router = None,
+    format: options.BareOutput = None,
+    json: options.Json = False,
+) -> None:
+    """Cancel a job, even if it is running. Prints its state."""
+    form = options.chosen(format, json, default=Format.NAME)
+    job = ask(ctx, way, {"do": "cancel", "id": whole_id(ctx, way, id)})
+    output.data(render_one(job, form, key="state"))
+
+
+@app.command()
+def retry(
+    ctx: typer.Context, ids: Ids = None, function: OfFunction = "", way: options.Router = None
+) -> None:
+    """Retry finished jobs and print their number.
+
+    If you name a job by its id and its key no longer exists, you become its owner.
+    """
+    _change(ctx, way, "retry", ids or [], function, answer_key="retried")
+
+
+@app.command()
+def transfer(
+    ctx: typer.Context,
+    ids: Ids = None,
+    from_key: Annotated[
+        str, typer.Option("--from", metavar="KEY", help="Select all jobs of this key instead.")
+    ] = "",
+    to_key: Annotated[
+        str, typer.Option("--to", metavar="KEY", help="The new owner (default: you).")
+    ] = "",
+    way: options.Router = None,
+) -> None:
+    """Transfer jobs to another key. They continue with its permissions. Prints their number."""
+    if bool(ids) == bool(from_key):
+        raise UsageError("name either jobs or a key", hint="Give ids, or `--from KEY`.")
+    chosen = {"ids": [whole_id(ctx, way, id) for id in ids or []], "from_key": from_key}
+    done = ask(ctx, way, {"do": "transfer", **chosen, "to_key": to_key})["transferred"]
+    if from_key and not done:
+        output.warn(f"the key {from_key} has no jobs to transfer")
+    output.data(f"{done}\n")
+
+
+@app.command("rm")
+def remove(
+    ctx: typer.Context, ids: Ids = None, function: OfFunction = "", way: options.Router = None
+) -> None:
+    """Delete finished jobs and print their number."""
+    _change(ctx, way, "rm", ids or [], function, answer_key="removed")
+
+
+def _change(
+    ctx: typer.Context, way: str | None, do: str, ids: list[str], function: str, *, answer_key: str
+) -> None:
+    if not ids and not function:
+        raise UsageError("the job's id is missing", hint="Give ids, or `--function NAME`.")
+    ids = [whole_id(ctx, way, id) for id in ids]
+
+    def change(full_name: str) -> Any:
+        changed = ask(ctx, way, {"do": do, "ids": ids, "function": full_name})
+        if taken_over := changed.get("taken_over"):
+            output.note(f"Jobs whose key no longer exists now run with your rights: {taken_over}.")
+        return changed[answer_key]
+
+    done = _of_function(ctx, way, function, change)
+    if done < len(set(ids)):
+        output.warn("jobs that are waiting or running stay; `funker jobs cancel` cancels them")
+    output.data(f"{done}\n")
+
+
+def _row(job: dict[str, Any], *, now: float) -> dict[str, Any]:
+    from datetime import datetime
+
+    due, created = (datetime.fromisoformat(job[at]).timestamp() for at in ("due_at", "created_at"))
+    is_later = job["state"] == "waiting" and due > now
+    says = job.get("says", "")
+    state = says if says.startswith("can't") else ": ".join(filter(None, (job["state"], says)))
+    times = {"due": f"in {age(due - now)}" if is_later else None, "age": age(now - created)}
+    return {**job, **times, "state": state}
+
+
+def whole_id(ctx: typer.Context, way: str | None, id: str) -> str:
+    """Complete the first digits of a recent job's id, unless they are a job's idempotency key.
+
+    Raises `UsageError` if they fit several jobs.
+    """
+    if len(id) >= DIGITS:
+        return id
+    latest = ask(ctx, way, {"do": "ls", "limit": 1000})
+    found = [job["id"] for job in latest if job["id"].startswith(id.lower())]
+    if found and (keyed := _job_with_key(ctx, way, id)):
+        if keyed["caller"] != ANYBODY:
+            return str(keyed["id"])
+        found = [*{*found, keyed["id"]}]  # anybody can choose such a key
+    if len(found) > 1:
+        raise UsageError(f"{id!r} fits {len(found)} jobs", hint="Give more digits.")
+    return found[0] if found else id
+
+
+def _job_with_key(ctx: typer.Context, way: str | None, key: str) -> dict[str, Any] | None:
+    """Raises `UsageError` if several jobs have the key."""
+    try:
+        return dict(ask(ctx, way, {"do": "status", "id": key}))
+    except UsageError as error:
+        if error.message.startswith("there is no job"):
+            return None
+        raise
+
+
+def _of_function(ctx: typer.Context, way: str | None, name: str, get: Callable[[str], Any]) -> Any:
+    """Call `get` with the name, and if that finds nothing, with the full name.
+
+    Removed functions need the full name. Raises `FunctionNotFound`.
+    """
+    found = get(name)
+    if name and not found and (full_name := _full_name(ctx, name, way)) != name:
+        return get(full_name)
+    return found
+
+
+def _full_name(ctx: typer.Context, name: str, way: str | None) -> str:
+    """Raises `FunctionNotFound`, unless only a router knows the functions. Then the job fails
+    later."""
+    if "://" in name or is_reserved(name) or router_address.address(way):
+        return name
+    return str(ctx.obj.backend().find(name).name)
+
+
+def _time(text: str) -> str:
+    from datetime import datetime
+
+    from funker.spec.parse.values import SpecError
+
+    try:
+        return datetime.fromisoformat(text).astimezone().isoformat()
+    except (ValueError, OverflowError):
+        hint = "Write it like `2026-12-24T18:00`, or with a time zone: `2026-12-24T18:00+01:00`."
+        raise SpecError("at", f'"{text}" isn\'t a time', hint=hint) from None
+
+
+@functools.cache
+def _expect_process(backend: Backend) -> None:
+    """Raises a `BackendError` if the jobs' process isn't running. Cached for the command."""
+    if problem := backend.jobs_problem():
+        raise problem
+
+
+def ask(ctx: typer.Context, way: str | None, fields: Mapping[str, Any]) -> Any:
+    """Return the answer of `funker.jobs`. Raises a `CallError`."""
+    from funker.client.call_encoding import answer
+    from funker.client.jobs import question
+
+    if not router_address.address(way):
+        _expect_process(ctx.obj.backend())
+    with transport(ctx.obj, JOBS, None, way) as (router, _):
+        try:
+            return answer(router.run(question(fields)))
+        except FunctionError as error:
+            if error.traceback:
+                raise
+            # The request was wrong; no function of the user's has failed.
+            raise UsageError(error.message, hint=error.hint) from None

@@ -1,0 +1,159 @@
+"""`funker open`: opens the dashboard or a web app."""
+
+from __future__ import annotations
+
+import getpass
+import os
+import re
+import secrets
+import socket
+import sys
+import time
+import webbrowser
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated
+from urllib.parse import urlsplit
+
+import typer
+
+from funker.cli import options, output
+from funker.cli.commands import invite
+from funker.cli.exit_codes import UsageError
+from funker.cli.output import Format, render_one
+from funker.cli.session import backend_of
+from funker.protocol.key_permissions import FLEET, JOBS, PAGE
+from funker.spec.function_url import urls_of
+
+if TYPE_CHECKING:
+    from funker.backends.base import Backend
+    from funker.deploy.keys import NewKey
+
+#: The beginning of the names of the page's keys, and the seconds for which a key is valid.
+_PREFIX, _LASTS_S = "page-", 12 * 3600
+#: Seconds for which the address of an app signs in.
+_CODE_S = 60
+
+
+def open_page(
+    ctx: typer.Context,
+    app: Annotated[
+        str | None,
+        typer.Argument(metavar="APP", help="Open this web app instead of the dashboard."),
+    ] = None,
+    print_only: Annotated[
+        bool, typer.Option("--no-browser", help="Print the sign-in link without opening a browser.")
+    ] = False,
+    format: options.BareOutput = None,
+    json: options.Json = False,
+) -> None:
+    """Open the dashboard or a web app in the browser, signed in.
+
+    The printed sign-in link works once, within a minute. The session lasts 12 hours.
+    """
+    form = options.chosen(format, json, default=Format.NAME)
+    backend = backend_of(ctx)
+    url = _of_app(app, backend) if app else _of_page(backend)
+    output.data(render_one({"url": url}, form, key="url"))
+    if not print_only and _has_browser():
+        webbrowser.open(url)
+
+
+def _of_app(name: str, backend: Backend) -> str:
+    """Return the address of a function. For an app that isn't public, the address signs in."""
+    app = backend.find(name)
+    if app.spec.public:
+        return invite.url_of(app, backend)
+    if not app.spec.port:
+        hint = f"Call it with `funker call {name}`, or deploy it with `--public`."
+        raise UsageError(f"{app.name} is no web app, so nobody can sign in there", hint=hint)
+    door, host = invite.door_of(app, backend), app.http.get("host")
+    # The app's pages call their neighbours by paths.
+    beside = [each.name for each in backend.functions() if host and each.http.get("host") == host]
+    (code,) = invite.codes(
+        backend, new_key(backend, _PREFIX, [app.name, *beside], _LASTS_S).key, 1, _CODE_S
+    )
+    return f"{door}#now={code}"
+
+
+def _of_page(backend: Backend) -> str:
+    from funker.backends.route_conflicts import owner_of_host
+
+    address = page_address(backend)
+    if owner := owner_of_host(urlsplit(address).hostname or "", backend.functions()):
+        raise UsageError(
+            f"the dashboard can't be at {address}: the function {owner} has this host name",
+            hint="`funker up --dashboard-host HOST` gives the dashboard its own host name.",
+        )
+    return f"{address}/#/sign-in/{_code(backend)}"
+
+
+def page_address(backend: Backend) -> str:
+    """Return the page's address without a path. Raises `UsageError`."""
+    from funker.spec.route import Address
+
+    gateway, host, https = backend.gateway(), backend.page_host(), backend.https()
+    if not gateway and not (host and https):
+        raise UsageError(
+            "the dashboard needs the gateway, which isn't up",
+            hint="`funker up --http 8080` starts it.",
+        )
+    if host:
+        return urls_of("", Address(host), gateway, https=https)[0]
+    where, _, port = gateway.rpartition(":")
+    if not _is_here(where.strip("[]")):
+        output.note(
+            f"The dashboard is only reachable from {where} itself. Forward it with "
+            f"`ssh -L {port}:localhost:{port} {where}`, or give it a host name with "
+            "`funker up --dashboard-host HOST`."
+        )
+    return f"http://localhost:{port}"
+
+
+def _is_here(address: str) -> bool:
+    """Whether an address belongs to this machine: then a socket can have it."""
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    with socket.socket(family) as probe:
+        try:
+            probe.bind((address, 0))
+        except OSError:
+            return False
+    return True
+
+
+def new_key(backend: Backend, prefix: str, call: Sequence[str], lasts: float) -> NewKey:
+    """Create a key for this user, and remove the expired keys that were generated alike."""
+    from funker.deploy.keys import create_key
+
+    known = backend.keys()
+    for key in known:
+        is_generated = re.fullmatch(rf"{prefix}.+-[0-9a-f]{{6}}", key.name)
+        if is_generated and key.is_expired(time.time()):
+            backend.remove_key(key.name)
+    name = f"{prefix}{_user()}-{secrets.token_hex(3)}"
+    return create_key(backend, name, call=call, serve=(), lasts=lasts)
+
+
+def _code(backend: Backend) -> str:
+    """Create a key for the page, and return the code that gives the page its token."""
+    from funker.client.call_encoding import answer, encode_value, request
+
+    made = new_key(backend, _PREFIX, ("*", JOBS, FLEET), _LASTS_S)
+    content_type, body = encode_value({"do": "invite", "token": made.token})
+    with backend.controller() as controller:
+        return str(answer(controller.run(request(PAGE, body, content_type)))["code"])
+
+
+def _user() -> str:
+    """Return the user's name, as far as a key can have it."""
+    try:
+        name = getpass.getuser()
+    except (KeyError, OSError):  # the user of a container may have no name
+        name = ""
+    return "".join(one if one.isascii() and one.isalnum() else "-" for one in name)[:20] or "user"
+
+
+def _has_browser() -> bool:
+    """Whether a browser can open a window. Otherwise `webbrowser` may start one in the terminal."""
+    return sys.platform != "linux" or any(
+        os.environ.get(name) for name in ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")
+    )

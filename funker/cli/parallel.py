@@ -1,0 +1,39 @@
+"""Does the same for many functions in a few threads, since most of the time is spent waiting."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from typing import TypeVar
+
+from funker.protocol.errors import FunkerError
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+#: Threads. Each sends several requests to the engine.
+AT_ONCE = 16
+
+
+def side_by_side(items: Sequence[T], do: Callable[[T], R]) -> Iterator[tuple[T, R | FunkerError]]:
+    """Call `do` with each item. Yield the items in order, each with what `do` returned or raised.
+
+    A caller that stops iterating, because of Ctrl-C for example, doesn't wait for the rest.
+    """
+    from concurrent.futures import Future  # slow to import
+
+    results = [(item, Future[R]()) for item in items]
+    left = iter(results)  # threads may share the iterator of a list
+
+    def work() -> None:
+        for item, result in left:
+            try:
+                result.set_result(do(item))
+            except Exception as error:  # noqa: BLE001  # raised where the result is waited for
+                result.set_exception(error)
+
+    for _ in range(min(AT_ONCE, len(items))):
+        threading.Thread(target=work, name="side-by-side", daemon=True).start()
+    for item, result in results:
+        error = result.exception()
+        yield item, error if isinstance(error, FunkerError) else result.result()

@@ -1,0 +1,183 @@
+"""Chooses and connects the backend of a command. No other module of the CLI does."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Iterator
+from enum import StrEnum
+from typing import TYPE_CHECKING, NamedTuple
+
+from funker.cli.exit_codes import UsageError
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    import typer
+
+    from funker.backends.base import Backend, Deployment
+    from funker.backends.swarm.engine.client import Engine
+
+
+class BackendName(StrEnum):
+    SWARM = "swarm"
+    LOCAL = "local"
+
+
+class ForegroundBackend(NamedTuple):
+    """The backend for a function that `run` or `dev` removes at the end."""
+
+    backend: Backend
+    #: Variables with which another terminal finds the backend.
+    variables: Mapping[str, str]
+    #: Whether only this command has functions there.
+    private: bool = False
+    #: Kills the remaining functions of a private backend.
+    hurry: Callable[[], None] | None = None
+
+
+class Session:
+    """A command's backend, chosen and connected at first use.
+
+    The choice is the first of: `--backend` or `--context` on the command line, FUNKER_BACKEND, a
+    running local controller, the swarm of the docker context.
+    """
+
+    def __init__(
+        self,
+        *,
+        context: str | None = None,
+        backend: BackendName | None = None,
+        environ: Mapping[str, str] = os.environ,
+    ) -> None:
+        """`backend` comes from the command line or FUNKER_BACKEND."""
+        self._context = context
+        self._backend_name = backend
+        self.environ = environ
+        self._engine: Engine | None = None
+
+    @classmethod
+    def of(cls, ctx: typer.Context) -> Session:
+        """Open the session for the global options. Raises `UsageError`."""
+        given = ctx.find_root().params
+        context: str | None = given.get("context")
+        name: str | None = given.get("backend")
+        chosen = BackendName(name) if name else None
+        if context and _is_typed(ctx, "context"):
+            if chosen is BackendName.LOCAL and _is_typed(ctx, "backend"):
+                raise UsageError(
+                    "--context and --backend local exclude each other",
+                    hint="Only a swarm has docker contexts.",
+                )
+            chosen = BackendName.SWARM
+        return cls(context=context, backend=chosen)
+
+    def prefer(self, context: str) -> None:
+        """Use this docker context, unless the user has chosen a backend or a context."""
+        if context and self._context is None and self._backend_name is None:
+            self._context, self._backend_name = context, BackendName.SWARM
+
+    def backend_name(self) -> BackendName:
+        """Decided only once, because a local controller may start meanwhile."""
+        if self._backend_name is None:
+            self._backend_name = BackendName.LOCAL if _runs(self.environ) else BackendName.SWARM
+        return self._backend_name
+
+    def backend(self, *, subnet: str | None = None) -> Backend:
+        """Return the backend. `subnet` is for the network `funker`, if a deploy creates it.
+
+        Raises `BackendError`.
+        """
+        return open_backend(self, subnet=subnet)
+
+    @contextlib.contextmanager
+    def foreground_backend(self, *, join: bool) -> Iterator[ForegroundBackend]:
+        """Yield the backend for a function of `run` or `dev`.
+
+        Without `--backend swarm` the command starts a private local controller, where all names are
+        free. With `join` the command uses the controller in the background, if any. Raises
+        `BackendError`.
+        """
+        if self._backend_name is BackendName.SWARM:
+            variables = {"FUNKER_BACKEND": str(BackendName.SWARM)}
+            if self._context:
+                variables["FUNKER_CONTEXT"] = self._context
+            yield ForegroundBackend(self.backend(), variables)
+        elif join and self.backend_name() is BackendName.LOCAL and _runs(self.environ):
+            yield ForegroundBackend(self.backend(), {})
+        else:
+            from funker.backends.local.temporary import temporary_controller
+
+            with temporary_controller(self.environ) as made:
+                yield ForegroundBackend(
+                    made.backend, made.variables, private=True, hurry=made.hurry
+                )
+
+    def engine(self) -> Engine:
+        """Return the swarm's engine. Raises `BackendError`."""
+        if self._engine is None:
+            from funker.backends.swarm.engine.client import connect
+
+            self._engine = connect(self._context)
+        return self._engine
+
+    def workshop(self) -> Backend:
+        """Return the backend that builds images for a remote swarm.
+
+        Raises `BackendError`.
+        """
+        if self._backend_name is BackendName.LOCAL:  # the controller is on this machine
+            return self.backend()
+        from funker.backends.swarm.backend import Swarm
+
+        return Swarm(self.engine())
+
+    def close(self) -> None:
+        if self._engine is not None:
+            self._engine.close()
+
+
+def backend_of(ctx: typer.Context) -> Backend:
+    """Return the backend of the running command. Raises `BackendError`."""
+    session: Session = ctx.obj
+    return session.backend()
+
+
+def open_backend(session: Session, *, subnet: str | None) -> Backend:
+    """Import and open only the chosen backend: Docker's library loads slowly."""
+    match session.backend_name():
+        case BackendName.LOCAL:
+            from funker.backends.local.backend import Local
+
+            return Local()
+        case BackendName.SWARM:
+            from funker.backends.swarm.backend import Swarm
+
+            return Swarm(session.engine(), subnet=subnet)
+
+
+def renew_runtime(session: Session, name: str, *, registry: str | None) -> Deployment | None:
+    """Run a function on the current runtime. Return None if nothing had to change.
+
+    Raises `FunkerError`.
+    """
+    if session.backend_name() is BackendName.LOCAL:
+        from funker.backends.local.control_plane.lifecycle import require_current
+
+        require_current(session.backend().find(name).name, session.environ)
+        return None
+    from funker.backends.swarm.rollout import runtime_upgrade
+
+    return runtime_upgrade.renew_runtime(session.engine(), name, registry=registry)
+
+
+def _runs(environ: Mapping[str, str]) -> bool:
+    from funker.backends.local import running
+
+    return running(environ)
+
+
+def _is_typed(ctx: typer.Context, option: str) -> bool:
+    """Whether the option stands on the command line, and doesn't come from a variable."""
+    source = ctx.find_root().get_parameter_source(option)
+    return source is not None and source.name == "COMMANDLINE"

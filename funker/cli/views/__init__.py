@@ -1,0 +1,1 @@
+"""Formats results, calls and statuses for the terminal."""

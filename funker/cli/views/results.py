@@ -1,0 +1,84 @@
+"""Prints the answer to a call, whole or streamed."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any
+
+from funker.cli import output
+from funker.cli.call_body import as_value, for_pipe, for_terminal
+from funker.cli.exit_codes import UsageError
+from funker.cli.output import Format, as_data, as_yaml
+
+if TYPE_CHECKING:
+    from funker.client.transport.base import Transport
+    from funker.protocol.messages import Call
+
+
+def print_answer(body: bytes, content_type: str, form: Format) -> None:
+    if form in (Format.JSON, Format.YAML):
+        output.data(as_data(as_value(body, content_type), form))
+    elif not sys.stdout.isatty():
+        output.data_bytes(for_pipe(body, content_type))
+    elif (text := for_terminal(body, content_type)) is not None:
+        output.data(text)
+    else:
+        output.warn(f"the answer is {len(body)} bytes of {content_type}: redirect it to a file")
+
+
+def print_parts(
+    transport: Transport, call: Call, form: Format, *, body: Iterable[bytes] | None = None
+) -> str:
+    """Make a call and print each part of its streamed answer at once. Return the replica's name.
+
+    Text and bytes are printed unchanged, each other value on a line. `body` is for a call with
+    `upload`. Raises a `CallError`.
+    """
+    from funker.client.call_encoding import result_of
+    from funker.client.transport.stream_reader import AnswerReader, PartDecoder
+    from funker.protocol.flow_control import WINDOW
+    from funker.protocol.framing import PartReader
+
+    begun = transport.begin(call.replace(stream=WINDOW), body=body)
+    if not isinstance(begun, AnswerReader):
+        result = result_of(begun)
+        if result.items:
+            for value in json.loads(result.body or b"[]"):
+                _print_part(value, form, is_item=True)
+        else:
+            print_answer(result.body or b"", result.content_type, form)
+        return result.replica
+    if form is Format.TABLE and not begun.head.items and not sys.stdout.isatty():
+        # Unchanged, since later parts may not be text.
+        pieces = PartReader()
+        for data in begun:
+            output.data_bytes(b"".join([piece for piece, _ in pieces.pieces(data)]))
+        return begun.head.replica
+    decoder, last = PartDecoder(begun.head), None
+    try:
+        for data in begun:
+            for last in decoder.feed(data):
+                _print_part(last, form, is_item=begun.head.items)
+        decoder.end()
+    finally:
+        if isinstance(last, str) and not last.endswith("\n") and sys.stdout.isatty():
+            output.data("\n")
+    return begun.head.replica
+
+
+def _print_part(part: Any, form: Format, *, is_item: bool) -> None:
+    if isinstance(part, bytes):
+        if form is not Format.TABLE or sys.stdout.isatty():
+            raise UsageError(
+                "the answer consists of bytes",
+                hint="Leave out -o, and redirect the output to a file.",
+            )
+        output.data_bytes(part)
+    elif form is Format.YAML:
+        output.data(f"---\n{as_yaml(part)}")
+    elif form is Format.TABLE and not is_item:
+        output.data(part)
+    else:
+        output.data(f"{json.dumps(part, ensure_ascii=False)}\n")

@@ -1,0 +1,1 @@
+"""The SDK for callers: `funker.call`, `funker.submit` and `funker.publish`. Needs only pyzmq."""

@@ -1,0 +1,134 @@
+"""Makes CALL messages from Python values, and Python values from outcomes."""
+
+from __future__ import annotations
+
+import json
+import os
+import threading
+from typing import TYPE_CHECKING, Any
+
+from funker.client.call_context import parent, traceparent
+from funker.client.caller_settings import max_body
+from funker.protocol.defaults import DEADLINE_S
+from funker.protocol.errors import PayloadTooLarge, ProtocolError, Unauthorized
+from funker.protocol.messages import BYTES, JSON, Call, Error, Result, media_type
+
+if TYPE_CHECKING:
+    from funker.client.transport.base import Transport
+
+#: Seconds for the queue in the default deadline of a call with a timeout.
+QUEUE_S = 60.0
+
+#: The value of a call that has keyword arguments instead.
+NOTHING = object()
+
+
+def invoke(
+    transport: Transport,
+    name: str,
+    body: bytes,
+    content_type: str = JSON,
+    *,
+    timeout: float | None = None,
+    deadline: float | None = None,
+    idempotent: bool = False,
+    cancel: threading.Event | None = None,
+) -> Result:
+    """Make a call with raw bytes, and return the answer. Raises a `CallError`.
+
+    `timeout` and `deadline` are in seconds, as in `funker.function`.
+    """
+    call = request(
+        name, body, content_type, timeout=timeout, deadline=deadline, idempotent=idempotent
+    )
+    return result_of(transport.run(call, cancel=cancel))
+
+
+#: Seconds, 30,000 years. The numbers in messages are below 2**53 milliseconds.
+FOREVER_S = 1e12
+
+
+def request(
+    name: str,
+    body: bytes,
+    content_type: str = JSON,
+    *,
+    timeout: float | None = None,
+    deadline: float | None = None,
+    idempotent: bool = False,
+    service: str = "",
+    limit: int | None = None,
+) -> Call:
+    """Return a new call. Raises `PayloadTooLarge`.
+
+    `service` is the caller's own service (`caller_settings.own_service`). `limit` is the largest
+    body in bytes, FUNKER_MAX_BODY by default.
+    """
+    if os.environ.get("FUNKER_INTERNET") == "False":
+        raise Unauthorized(f"a function with `--no-internet` can't call {name}", function=name)
+    if len(body) > (limit := max_body() if limit is None else limit):
+        raise PayloadTooLarge(
+            f"the body has {len(body)} bytes, the limit is {limit}",
+            hint="pass a reference to the data, or raise FUNKER_MAX_BODY here and in the function",
+            function=name,
+            retry_safe=True,
+        )
+    if deadline is None:
+        deadline = DEADLINE_S if timeout is None else timeout + QUEUE_S
+    return Call(
+        id=os.urandom(16).hex(),
+        function=name,
+        timeout_ms=None if timeout is None else milliseconds(timeout),
+        deadline_ms=milliseconds(deadline),
+        idempotent=idempotent,
+        content_type=content_type,
+        traceparent=traceparent(),
+        parent=parent(),
+        service=service,
+        body=body,
+    )
+
+
+def milliseconds(seconds: float) -> int:
+    """Return a duration for a message. Durations above `FOREVER_S` don't fit into messages."""
+    return round(min(seconds, FOREVER_S) * 1000)
+
+
+def result_of(outcome: Result | Error) -> Result:
+    """Return the answer of a call, or raise its `CallError`."""
+    if isinstance(outcome, Error):
+        raise outcome.exception()
+    return outcome
+
+
+def answer(outcome: Result | Error) -> Any:
+    """Return what the handler returned, or raise the call's `CallError`."""
+    result = result_of(outcome)
+    return decode_value(result.content_type, result.body or b"")
+
+
+def encode_value(value: Any) -> tuple[str, bytes]:
+    """Return the content type and the bytes of an argument. Raises `TypeError`."""
+    if isinstance(value, bytes | bytearray | memoryview):
+        return BYTES, bytes(value)
+    try:
+        return JSON, json.dumps(value, allow_nan=False, separators=(",", ":")).encode()
+    except (TypeError, ValueError, RecursionError) as error:
+        raise TypeError(
+            f"the arguments can't be sent ({error}): use JSON values or bytes,"
+            " or one file: funker.function(NAME)(file)"
+        ) from None
+
+
+def decode_value(content_type: str, body: bytes) -> Any:
+    """Return a JSON value, `str` or `bytes`, depending on the content type.
+
+    Raises `ProtocolError` if the body doesn't match its content type.
+    """
+    kind = media_type(content_type)
+    try:
+        if kind == JSON:
+            return json.loads(body)
+        return body.decode() if kind.startswith("text/") else body
+    except (ValueError, RecursionError) as error:
+        raise ProtocolError(f"the answer isn't valid {kind}: {error}") from None

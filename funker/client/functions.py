@@ -1,0 +1,303 @@
+"""Calls functions: `funker.call`, `funker.function` and their like."""
+
+from __future__ import annotations
+
+import collections
+import threading
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from funker.client.call_encoding import NOTHING, answer, encode_value, request
+from funker.client.caller_settings import max_body, own_name, own_service
+from funker.client.transport import pool
+from funker.protocol.messages import Call, Error, Result
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
+    from datetime import datetime
+
+    from funker.client.jobs import Job
+    from funker.client.transport.stream_reader import AnswerReader, Stream
+
+#: Makes a call from a coroutine, with the `body` of an upload. Returns when the answer begins.
+Begin = Callable[..., Awaitable[Any]]
+
+#: How many calls `map` makes at a time.
+CONCURRENCY = 16
+
+
+def call(name: str, /, **kwargs: Any) -> Any:
+    """Call a function and return its answer.
+
+        funker.call("add", x=1, y=2)  # 3
+
+    All keyword arguments go to the handler. The answer is what the handler returns: a JSON value,
+    `str` or `bytes`. Raises a `CallError`, with a subclass for each way in which a call can fail.
+    """
+    return function(name)(**kwargs)
+
+
+def stream(name: str, /, **kwargs: Any) -> Stream:
+    """Call a function and iterate over its answer while the function is still working.
+
+        for word in funker.stream("chat", prompt="Hello"):
+            print(word, end="")
+
+    All keyword arguments go to the handler. Use `for` or `async for`; each part is a JSON value,
+    `str` or `bytes`. Leaving the loop cancels the call.
+    """
+    return function(name).stream(**kwargs)
+
+
+def submit(name: str, /, **kwargs: Any) -> Job:
+    """Call a function in the background, as a job.
+
+        job = funker.submit("add", x=1, y=2)
+        job.result()  # 3
+
+    All keyword arguments go to the handler. Returns as soon as the job is stored on disk. Raises a
+    `CallError` if the job can't be stored.
+    """
+    return function(name).submit(**kwargs)
+
+
+def function(
+    name: str,
+    /,
+    *,
+    timeout: float | None = None,
+    deadline: float | None = None,
+    idempotent: bool = False,
+    address: str = "",
+) -> Function:
+    """Return a function that you can call, with options for its calls.
+
+        add = funker.function("add", timeout=5, idempotent=True)
+        add(x=1, y=2)  # 3
+
+    - `timeout`: how many seconds the handler may run, within the function's own limit.
+    - `deadline`: how many seconds to wait for the answer, including time in the queue. The default
+      is 120, or `timeout` + 60.
+    - `idempotent`: running a call twice does no harm, so retry a call if its replica is lost.
+    - `address`: call the replica at "host" or "host:port" directly, without looking up the name.
+    """
+    return Function(name, timeout, deadline, idempotent, address)
+
+
+def is_read(value: Any) -> bool:
+    """Whether a value is a file or an iterator, whose bytes must be read before they are sent."""
+    return hasattr(value, "read") or hasattr(value, "__next__")
+
+
+class Function(NamedTuple):
+    """A function that you can call, with keyword arguments or with one value.
+
+    The value is a JSON value, `bytes`, a file, or an iterator over `bytes`. Files and iterators can
+    have any size.
+    """
+
+    name: str
+    timeout: float | None = None
+    deadline: float | None = None
+    idempotent: bool = False
+    address: str = ""
+
+    def __call__(self, value: Any = NOTHING, /, **kwargs: Any) -> Any:
+        return self._call(value, kwargs, None)
+
+    async def aio(self, value: Any = NOTHING, /, **kwargs: Any) -> Any:
+        """Call the function from a coroutine. Cancelling the task cancels the call."""
+        return answer(await self._begin_in_loop(value, kwargs))
+
+    def stream(self, value: Any = NOTHING, /, **kwargs: Any) -> Stream:
+        """Call the function and iterate over its answer. See `funker.stream`.
+
+        A `deadline` covers the whole answer. The default deadline covers only the first part.
+        """
+        return self._stream(value, kwargs)
+
+    def submit(self, value: Any = NOTHING, /, **kwargs: Any) -> Job:
+        """Call the function in the background, as a job. Returns when the job is stored."""
+        return self.later().submit(value, **kwargs)
+
+    def later(
+        self,
+        *,
+        delay: float | str | None = None,
+        at: datetime | None = None,
+        priority: int | None = None,
+        idempotency_key: str | None = None,
+        callback: str | None = None,
+        retries: int | None = None,
+        concurrency_key: str | None = None,
+        concurrency_limit: int | None = None,
+        debounce: str | None = None,
+        share: str | None = None,
+        at_once: int | None = None,
+    ) -> Submission:
+        """Set options for a job, which the result's `submit` then submits.
+
+            add.later(delay=60, priority=1).submit(x=1, y=2)
+
+        - `delay`: start the job after this time at the earliest: seconds, or a string like "30s".
+        - `at`: start the job at this time at the earliest. Without a time zone, the time is local.
+        - `priority`: start this job before waiting jobs with a lower priority.
+        - `idempotency_key`: make only one job, however often the same key is submitted.
+        - `callback`: send the job's result to this function or URL.
+        - `retries`: retry a failed job this many times. The function may then run more than once.
+        - `concurrency_key`: limit how many of the function's jobs with this key run at a time.
+        - `concurrency_limit`: that limit, by default 2.
+        - `debounce`: cancel earlier jobs with the same text, unless they have begun.
+
+        `share` is an alias for `concurrency_key`, and `at_once` for `concurrency_limit`. Passing
+        both names of an option raises `TypeError`.
+        """
+        if share is not None:
+            if concurrency_key is not None:
+                raise TypeError("later() got both concurrency_key and its alias share")
+            concurrency_key = share
+        if at_once is not None:
+            if concurrency_limit is not None:
+                raise TypeError("later() got both concurrency_limit and its alias at_once")
+            concurrency_limit = at_once
+        options = {
+            "share": None if concurrency_key is None else str(concurrency_key),
+            "at_once": concurrency_limit,
+            "debounce": debounce,
+            "delay": delay,
+            "at": at and at.astimezone().isoformat(),
+            "priority": priority,
+            "idempotency_key": idempotency_key,
+            "callback": callback,
+            "retries": retries,
+        }
+        return Submission(self, options)
+
+    def map(self, values: Iterable[Any], /, *, concurrency: int = CONCURRENCY) -> Iterator[Any]:
+        """Yield the answers for many values, in the order of the values.
+
+            list(add.map([{"x": 1, "y": 2}, {"x": 3, "y": 4}]))  # [3, 7]
+
+        Makes `concurrency` calls at a time. A mapping becomes keyword arguments, and any other
+        value is the only argument. The first error is raised, and cancels all running calls.
+        """
+        cancel = threading.Event()
+        waiting: collections.deque[Future[Any]] = collections.deque()
+        try:
+            for value in values:
+                waiting.append(pool.threads().submit(self._call, value, {}, cancel))
+                if len(waiting) >= concurrency:
+                    yield waiting.popleft().result()
+            while waiting:
+                yield waiting.popleft().result()
+        finally:
+            cancel.set()
+
+    def _call(self, value: Any, kwargs: Mapping[str, Any], cancel: threading.Event | None) -> Any:
+        outcome = self._begin(value, kwargs, cancel=cancel)
+        assert isinstance(outcome, Result | Error)  # the call didn't ask for a streamed answer
+        return answer(outcome)
+
+    def _stream(
+        self, value: Any, kwargs: Mapping[str, Any], begin_in_loop: Begin | None = None
+    ) -> Stream:
+        from funker.client.transport.stream_reader import Stream
+        from funker.protocol.flow_control import WINDOW
+
+        return Stream(
+            lambda: self._begin(value, kwargs, room=WINDOW),
+            lambda: self._begin_in_loop(value, kwargs, begin_in_loop, room=WINDOW),
+        )
+
+    def _begin(
+        self,
+        value: Any,
+        kwargs: Mapping[str, Any],
+        *,
+        cancel: threading.Event | None = None,
+        room: int = 0,
+    ) -> Result | Error | AnswerReader:
+        """Make a call. With `room` for parts, in bytes, the answer may be streamed."""
+        call, body = self.upload(value, kwargs)
+        if room:
+            call = self._in_parts(call, stream=room)
+        return pool.transport(self.address).begin(call, body=body, cancel=cancel)
+
+    async def _begin_in_loop(
+        self,
+        value: Any,
+        kwargs: Mapping[str, Any],
+        begin: Begin | None = None,
+        *,
+        room: int = 0,
+    ) -> Any:
+        """As `_begin`, from a coroutine: with `begin`, or over the event loop's own connection."""
+        import asyncio  # takes 25 ms
+
+        from funker.client.transport import admission, event_loop
+
+        waited_s = await admission.take_turn()
+        if is_read(value):
+            call, body = await asyncio.to_thread(self.upload, value, kwargs)
+        else:
+            call, body = self.request(value, kwargs), None
+        call = admission.without_wait(call, waited_s)
+        if room:
+            call = self._in_parts(call, stream=room)
+        if self.address:
+            return await event_loop.run_directly(call, self.address, body=body)
+        return await (begin or event_loop.begin)(call, body=body)
+
+    def _in_parts(self, call: Call, **said: Any) -> Call:
+        """Return the call with fields for streaming. `deadline` then covers the whole stream."""
+        return call.replace(firm=self.deadline is not None, **said)
+
+    def upload(self, value: Any, kwargs: Mapping[str, Any]) -> tuple[Call, Iterator[bytes] | None]:
+        """Return the call as `request` does. A body that is too large for one message comes
+        separately, as an iterator."""
+        if not is_read(value):
+            return self.request(value, kwargs), None
+        from funker.client.transport.upload import read
+
+        data, body = read(value, max_body())
+        call = self.request(data, kwargs)
+        if body is not None:
+            call = self._in_parts(call, upload=True)
+        return call, body
+
+    def request(self, value: Any, kwargs: Mapping[str, Any]) -> Call:
+        """Return a new call, ready to be sent. Raises `TypeError` for values that can't be sent."""
+        if kwargs and value is not NOTHING:
+            raise TypeError(f"{self.name} takes keyword arguments or one value, not both")
+        content_type, body = encode_value(kwargs if value is NOTHING else value)
+        return request(
+            self.name if self.address else own_name(self.name),
+            body,
+            content_type,
+            timeout=self.timeout,
+            deadline=self.deadline,
+            idempotent=self.idempotent,
+            service=own_service(),
+        )
+
+
+class Submission(NamedTuple):
+    """A function with the options of a job. See `Function.later`."""
+
+    function: Function
+    options: Mapping[str, Any]
+
+    def submit(self, value: Any = NOTHING, /, **kwargs: Any) -> Job:
+        """Submit the job, and return when it is stored.
+
+        Raises a `CallError` if the job can't be stored, and `TypeError` for values that can't be
+        sent.
+        """
+        from funker.client import jobs  # only needed here
+
+        function = self.function
+        call = function.request(value, kwargs)
+        limits = {"timeout": function.timeout, "deadline": function.deadline}
+        options = {**self.options, **limits, "idempotent": function.idempotent or None}
+        fields = jobs.submission(call.function, call.body or b"", call.content_type, **options)
+        return jobs.Job(jobs.ask_jobs(fields)["id"])

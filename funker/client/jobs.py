@@ -1,0 +1,161 @@
+"""Submits jobs, and waits for their results. `funker.jobs` stores the jobs and runs them.
+
+job = funker.function("add").submit(x=1, y=2)     # returns when the job is stored
+job.result()                                      # or `await job`
+funker.function("add").later(delay=60, priority=1).submit(x=1, y=2)
+"""
+
+from __future__ import annotations
+
+import time
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Generator, Mapping
+from typing import Any
+
+from funker.client import call_encoding
+from funker.client.caller_settings import max_body, own_service
+from funker.client.transport import pool
+from funker.protocol.errors import DeadlineExceeded
+from funker.protocol.key_permissions import JOBS
+from funker.protocol.messages import Call, Error
+
+#: Seconds for an answer from `funker.jobs`, and how long each question waits for a job's end.
+ANSWER_S, WAIT_S = 60.0, 30.0
+#: Seconds by which the question for a result may outlast the caller's `timeout`.
+LATE_ANSWER_S = 5.0
+#: States that a job leaves only if somebody retries it.
+FINAL = frozenset({"done", "cancelled", "dead", "lost"})
+
+#: Bytes of JSON for everything about a job except its body.
+BESIDE = 64 * 1024
+
+#: Sends a question to `funker.jobs`, and returns the answer.
+Ask = Callable[[Mapping[str, Any]], Any]
+
+
+def submission(function: str, body: bytes, content_type: str, **options: Any) -> dict[str, Any]:
+    """Return the question for submitting a job. Leaves out options with the value None."""
+    sent = {"body": b64encode(body).decode(), "content_type": content_type}
+    said = {name: value for name, value in options.items() if value is not None}
+    return {"do": "submit", "function": function, **sent, **said}
+
+
+def in_json(max_body: int) -> int:
+    """Return how many bytes a question or answer has with a body of this size, in base64."""
+    return max_body * 4 // 3 + BESIDE
+
+
+class Job:
+    """A call in the background. `await job` returns the answer.
+
+    `Job(id)` finds an earlier job again, by its id or its idempotency key.
+    """
+
+    def __init__(self, id: str, *, ask: Ask | None = None) -> None:
+        self.id = id
+        self._ask: Ask = ask_jobs if ask is None else ask
+
+    def __repr__(self) -> str:
+        return f"Job({self.id!r})"
+
+    def status(self) -> dict[str, Any]:
+        """Return the job's status: `state` is waiting, running, done, cancelled, dead or lost."""
+        status: dict[str, Any] = self._ask({"do": "status", "id": self.id})
+        return status
+
+    def signal(self, name: str, value: Any = None, /) -> bool:
+        """Send a signal: the job's `wait_for(name)` returns `value`.
+
+        Only the first signal for each name counts. Later ones return False.
+        """
+        content_type, body = call_encoding.encode_value(value)
+        said = {"body": b64encode(body).decode(), "content_type": content_type}
+        return bool(self._ask({"do": "answer", "id": self.id, "name": name, **said})["is_new"])
+
+    def answer(self, name: str, value: Any = None, /) -> bool:
+        """Alias for `signal`."""
+        return self.signal(name, value)
+
+    def steps(self) -> list[dict[str, Any]]:
+        """Return what the job has done, and what it waits for."""
+        return list(self._ask({"do": "steps", "id": self.id}))
+
+    def cancel(self) -> dict[str, Any]:
+        """Cancel the job, even if it is running. Returns the job's status afterwards."""
+        status: dict[str, Any] = self._ask({"do": "cancel", "id": self.id})
+        return status
+
+    def result(self, timeout: float | None = None) -> Any:
+        """Wait for the job to end, and return its answer.
+
+        Raises the job's `CallError` if the job failed, and `DeadlineExceeded` after `timeout`
+        seconds.
+        """
+        until = None if timeout is None else time.monotonic() + timeout
+        while True:
+            fields = self._question(until)
+            if self._ask is ask_jobs and fields["wait"] < WAIT_S:
+                # The timeout also limits the wait for a router that is away.
+                answer = ask_jobs(fields, deadline=fields["wait"] + LATE_ANSWER_S)
+            else:
+                answer = self._ask(fields)
+            if self._has_ended(answer, until):
+                return answered(answer)
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return self._result().__await__()
+
+    async def _result(self) -> Any:
+        from funker.client.transport import event_loop  # asyncio takes 25 ms
+
+        while True:
+            outcome = await event_loop.run(question(self._question(None)))
+            answer = call_encoding.answer(outcome)
+            if self._has_ended(answer, None):
+                return answered(answer)
+
+    def _question(self, until: float | None) -> dict[str, Any]:
+        left = WAIT_S if until is None else min(max(until - time.monotonic(), 0.0), WAIT_S)
+        return {"do": "result", "id": self.id, "wait": left}
+
+    def _has_ended(self, answer: Mapping[str, Any], until: float | None) -> bool:
+        if answer["state"] in FINAL:
+            return True
+        if until is not None and time.monotonic() >= until:
+            raise DeadlineExceeded(f"the job {self.id} is {answer['state']}, and goes on")
+        return False
+
+
+def answered(answer: Mapping[str, Any]) -> Any:
+    """Return the answer of an ended job, or raise the job's `CallError`."""
+    if answer["state"] == "done":
+        if "value" in answer:
+            return answer["value"]
+        return call_encoding.decode_value(answer["content_type"], b64decode(answer["body"]))
+    said = {"code": "cancelled", "message": f"the job {answer['id']} was cancelled"}
+    raise Error(**said | answer.get("failure", {})).exception()
+
+
+def question(fields: Mapping[str, Any], *, deadline: float = ANSWER_S + WAIT_S) -> Call:
+    """Return the call for a question to `funker.jobs`.
+
+    The call is idempotent: sending a submission twice makes one job.
+    """
+    content_type, body = call_encoding.encode_value(fields)
+    limit = in_json(max_body())
+    call = call_encoding.request(
+        JOBS,
+        body,
+        content_type,
+        deadline=deadline,
+        idempotent=True,
+        service=own_service(),
+        limit=limit,
+    )
+    return call.replace(max_answer=limit)
+
+
+def ask_jobs(fields: Mapping[str, Any], *, deadline: float = ANSWER_S + WAIT_S) -> Any:
+    """Ask `funker.jobs`, and return the answer. Raises a `CallError`."""
+    call = question(fields, deadline=deadline)
+    return call_encoding.answer(pool.transport().run(call))

@@ -1,0 +1,1 @@
+"""Transports that carry a call to a router or directly to a replica."""

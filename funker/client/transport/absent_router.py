@@ -1,0 +1,55 @@
+"""Decides which calls keep waiting for a router that is away, instead of going directly."""
+
+from __future__ import annotations
+
+import os
+import time
+
+from funker.client.transport.direct_call import after
+from funker.protocol.key_permissions import OF_JOBS
+from funker.protocol.messages import Call, Error, Result
+
+#: The name of the socket of a local controller's agent, in the directory of the router's socket.
+_AGENT_SOCKET = "agent"
+#: Linux's monotonic clock stands still while the machine is suspended.
+_SINCE_BOOT = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+
+
+def found_no_router(outcome: Result | Error) -> bool:
+    """Whether a call has ended without running, because no router could take it."""
+    return (
+        isinstance(outcome, Error) and outcome.code == "router_unavailable" and outcome.retry_safe
+    )
+
+
+def call_to_wait(
+    call: Call, outcome: Result | Error, spent_s: float, *, router: str
+) -> Call | None:
+    """Return the call that waits for the router at the address `router` until its deadline.
+
+    `outcome` is that of the first attempt, which took `spent_s` seconds. Returns None if the
+    outcome is final, or if the call can go directly.
+    """
+    if not found_no_router(outcome):
+        return None
+    if router.startswith("ipc://"):
+        path = router.removeprefix("ipc://")
+        if _is_local_controller_expected(path):
+            return after(call, spent_s)  # local replicas accept no direct calls
+        if not os.path.exists(path):  # noqa: PTH110 - importing pathlib costs 5 ms
+            return None  # the controller was stopped, so no router will come
+    # Calls of `funker.fleet` have deadlines of many minutes, too long to report a wrong address.
+    return after(call, spent_s) if call.upload or call.function in OF_JOBS else None
+
+
+def _is_local_controller_expected(router_socket: str) -> bool:
+    """Whether a local controller is running, or has crashed and may be restarted.
+
+    An agent that stops removes its socket. A socket from before the last boot doesn't count.
+    """
+    directory, _, _ = router_socket.rpartition("/")
+    try:
+        created_at = os.stat(f"{directory}/{_AGENT_SOCKET}").st_mtime  # noqa: PTH116 - as above
+    except OSError:
+        return False
+    return created_at > time.time() - time.clock_gettime(_SINCE_BOOT)

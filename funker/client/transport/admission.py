@@ -1,0 +1,83 @@
+"""Lets coroutines that make many calls at once take turns.
+
+An event loop runs all ready tasks before it looks at its sockets again. A call takes some 50 µs to
+make, so a hundred thousand at once would block the loop for seconds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import time
+import weakref
+
+from funker.client.transport.direct_call import after
+from funker.protocol.errors import DeadlineExceeded
+from funker.protocol.messages import Call
+
+#: Calls in one pass of the event loop. They take a few milliseconds.
+AT_ONCE = 64
+
+
+class _Turns:
+    """The queue of one event loop."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = weakref.ref(loop)
+        self._left = AT_ONCE
+        self._waiting: collections.deque[asyncio.Future[None]] = collections.deque()
+
+    async def take(self) -> None:
+        loop = asyncio.get_running_loop()
+        if self._left == AT_ONCE:
+            loop.call_soon(self._next_pass)
+        if self._left:
+            self._left -= 1
+            return
+        turn = loop.create_future()
+        self._waiting.append(turn)
+        await turn
+
+    def _next_pass(self) -> None:
+        """Wake the coroutines that have waited longest. New calls get the rest of the pass."""
+        self._left = AT_ONCE
+        while self._waiting and self._left:
+            turn = self._waiting.popleft()
+            if not turn.done():  # else the task was cancelled
+                turn.set_result(None)
+                self._left -= 1
+        if self._left < AT_ONCE and (loop := self._loop()) is not None:
+            loop.call_soon(self._next_pass)
+
+
+_turns: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _Turns] = weakref.WeakKeyDictionary()
+
+
+async def take_turn() -> float:
+    """Wait until the running event loop has time for another call, usually not at all.
+
+    Returns the seconds spent waiting.
+    """
+    loop = asyncio.get_running_loop()
+    turns = _turns.get(loop)
+    if turns is None:
+        turns = _turns[loop] = _Turns(loop)
+    began = time.monotonic()
+    await turns.take()
+    return time.monotonic() - began
+
+
+def without_wait(call: Call, waited_s: float) -> Call:
+    """Return the call with the deadline that is left after waiting.
+
+    Raises `DeadlineExceeded` if no time is left.
+    """
+    if (left := after(call, waited_s)) is not None:
+        return left
+    raise DeadlineExceeded(
+        f"the deadline passed before this process could send the call: it waited {waited_s:.1f} s"
+        " behind other calls",
+        hint="make fewer calls at once, or raise the deadline",
+        function=call.function,
+        retry_safe=True,
+    )

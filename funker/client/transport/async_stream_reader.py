@@ -1,0 +1,38 @@
+"""Reads streamed answers, for coroutines."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+
+from funker.client.transport.stream_reader import AnswerReader, Outcome, Tell
+from funker.protocol.messages import Part
+
+
+class LoopAnswerReader(AnswerReader):
+    """As `AnswerReader`, with `async for`, in the event loop of the transport."""
+
+    #: Seconds without a part after which the iteration yields `b""`. None: never.
+    quiet_s: float | None = None
+
+    def __init__(self, first: Part, tell: Tell) -> None:
+        super().__init__(first, tell)
+        self._items: asyncio.Queue[Part | Outcome] = asyncio.Queue()
+
+    def end(self, came: Part | Outcome) -> None:
+        self._items.put_nowait(came)
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        try:
+            while True:
+                try:
+                    async with asyncio.timeout(self.quiet_s):
+                        came = await self._items.get()
+                except TimeoutError:
+                    yield b""
+                    continue
+                if (data := self._taken(came)) is None:
+                    return
+                yield data
+        finally:
+            self.close()

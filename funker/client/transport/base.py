@@ -1,0 +1,197 @@
+"""What every way to the functions can do, and how a thread waits for the outcome of its call."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import math
+import threading
+import time
+from collections.abc import Iterable, Iterator
+from typing import Any, Protocol
+
+from funker.client.transport.pending import WaitingRoom
+from funker.client.transport.router_session import Asked, BodyRead, CancelAsked, Event, Submitted
+from funker.client.transport.stream_reader import SIGNAL_S, AnswerReader, Outcome
+from funker.client.transport.upload import BodyPump
+from funker.protocol.errors import ProtocolError, RouterUnavailable
+from funker.protocol.messages import Call, Error, Ping, Query, Reply, Result
+
+#: Seconds for which a router waits for news, unless its client asks for another time.
+NEWS_S = 5.0
+#: Seconds between checks whether the caller wants to cancel.
+CANCEL_S = 0.05
+#: Seconds for the outcome of a cancelled call.
+CANCELLED_S = 5.0
+
+
+class Transport(Protocol):
+    """A way to the functions. Thread-safe."""
+
+    def run(self, call: Call, *, cancel: threading.Event | None = None) -> Result | Error:
+        """Make a call and wait for its outcome. Setting `cancel` or Ctrl-C cancels the call."""
+        outcome = self.begin(call, cancel=cancel)
+        assert isinstance(outcome, Result | Error)  # the call didn't ask for a streamed answer
+        return outcome
+
+    def begin(
+        self,
+        call: Call,
+        *,
+        body: Iterable[bytes] | None = None,
+        cancel: threading.Event | None = None,
+    ) -> Result | Error | AnswerReader:
+        """Make a call and wait for its outcome, or for the first part of a streamed answer.
+
+        `body` is the body of a call with `upload`. An exception raised by `body` is raised here.
+        """
+        raise NotImplementedError
+
+
+class RouterQueries:
+    """Questions to a router. Subclasses pass them on with `ask`."""
+
+    def ask(self, query: Query) -> Reply:
+        """Return the router's answer. Raises a `FunkerError` if there is none."""
+        raise NotImplementedError
+
+    def query(self, what: str, *, function: str = "", id: str = "", limit: int = 0) -> Any:
+        """Return the router's `status`, the last `calls`, or one `call`, as a JSON value.
+
+        Raises as `ask` does, and `RouterUnavailable` with the router's reason if it can't answer.
+        """
+        query = Query(number=0, what=what, function=function, id=id, limit=limit)
+        return json_value(self.ask(query))
+
+    def news(
+        self, what: str, *, function: str = "", limit: int = 0, wait_s: float = NEWS_S
+    ) -> Iterator[Any]:
+        """Yield the router's answer now and after each change, for ever.
+
+        `what` is `status` (replicas come and go) or `calls` (calls end). Without a change the same
+        answer comes again after `wait_s` seconds. Raises as `query` does.
+        """
+        query = Query(
+            number=0, what=what, function=function, limit=limit, wait_ms=round(wait_s * 1000)
+        )
+        while True:
+            reply = self.ask(query)
+            query = query.replace(seen=reply.version)
+            yield json_value(reply)
+
+
+class BlockingTransport(RouterQueries, Transport):
+    """Calls from threads that wait, over a connection that another thread reads.
+
+    Subclasses pass events on with `_tell`, and what they receive to the `_room`.
+    """
+
+    def __init__(self) -> None:
+        self._room = WaitingRoom(self._tell)
+        self._numbers = itertools.count(1)
+
+    def begin(
+        self,
+        call: Call,
+        *,
+        body: Iterable[bytes] | None = None,
+        cancel: threading.Event | None = None,
+        waits: bool = False,
+    ) -> Result | Error | AnswerReader:
+        """As `Transport.begin`. With `waits`, the call waits for a router until its deadline."""
+        id, pump = call.id, None
+        if body is not None:
+            pump = BodyPump(
+                body,
+                give=lambda data, last: self._tell(BodyRead(id, data, last)),
+                give_up=lambda: self._tell(CancelAsked(id)),
+            )
+        try:
+            outcome = self._outcome(id, Submitted(call, waits), pump, cancel)
+        except KeyboardInterrupt:
+            self._tell(CancelAsked(id))
+            raise
+        if pump is not None and pump.error is not None:
+            raise pump.error
+        assert isinstance(outcome, Result | Error | AnswerReader)
+        if isinstance(outcome, Error) and not outcome.id:  # of the connection, not of the router
+            return outcome.replace(id=id, function=call.function)
+        return outcome
+
+    def ask(self, query: Query) -> Reply:
+        """Return the router's answer, under the query's own number.
+
+        Raises `RouterUnavailable` within seconds without a router, and `Unauthorized` if the router
+        refuses this process.
+        """
+        number = next(self._numbers)
+        outcome = self._outcome(number, Asked(query.replace(number=number)))
+        if isinstance(outcome, Error):
+            raise outcome.exception()
+        assert isinstance(outcome, Reply)
+        return outcome.replace(number=query.number)
+
+    def _tell(self, event: Event | Ping) -> None:
+        """Have the connection act on an event. A cancellation is on its way when this returns: the
+        process may end next."""
+        raise NotImplementedError
+
+    def _patience_s(self, event: Event | Ping) -> float:  # noqa: ARG002
+        """Seconds until the outcome of this call or question is overdue."""
+        return math.inf
+
+    def _outcome(
+        self,
+        key: str | int,
+        event: Event | Ping,
+        pump: BodyPump | None = None,
+        cancel: threading.Event | None = None,
+    ) -> Outcome | AnswerReader:
+        waiter = _ThreadWaiter()
+        if (closed := self._room.enter(key, waiter, pump)) is not None:
+            return closed
+        overdue_at = time.monotonic() + self._patience_s(event)
+        overdue = "deadline_exceeded" if isinstance(key, str) else "router_unavailable"
+        try:
+            self._tell(event)
+            while not waiter.done.acquire(timeout=SIGNAL_S if cancel is None else CANCEL_S):
+                if cancel is not None and cancel.is_set():
+                    cancel = None
+                    assert isinstance(key, str)
+                    self._tell(CancelAsked(key))
+                    overdue_at, overdue = time.monotonic() + CANCELLED_S, "cancelled"
+                if time.monotonic() >= overdue_at:
+                    return Error(code=overdue, message="no answer came over the connection in time")
+        finally:
+            self._room.leave(key)
+        return waiter.outcome
+
+
+class _ThreadWaiter:
+    """Wakes one thread. Uses a bare lock, because an `Event` takes twice as long."""
+
+    __slots__ = ("done", "outcome")
+
+    outcome: Outcome | AnswerReader
+
+    def __init__(self) -> None:
+        self.done = threading.Lock()
+        self.done.acquire()
+
+    def end(self, outcome: Outcome | AnswerReader) -> None:
+        self.outcome = outcome
+        self.done.release()
+
+
+def json_value(reply: Reply) -> Any:
+    """Return the answer of a router.
+
+    Raises `RouterUnavailable` with the router's reason if it can't answer, and `ProtocolError` if
+    the answer isn't JSON.
+    """
+    if reply.error:
+        raise RouterUnavailable(reply.error)
+    try:
+        return json.loads(reply.body or b"")
+    except (ValueError, RecursionError) as error:
+        raise ProtocolError(f"the router's answer isn't JSON: {error}") from None

@@ -1,0 +1,294 @@
+"""Calls straight to a function's replicas, which are found by name in the network's DNS.
+
+`direct_call.DirectCall` decides; this module has the sockets, the look-ups and the loop. Each call
+runs in the caller's thread, over its own connections.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import random
+import socket
+import threading
+import time
+from collections.abc import Iterable, Sequence
+
+import zmq
+
+from funker.client.transport import direct_call
+from funker.protocol import dns
+from funker.protocol.connection import guard, hang_up, heard, incoming, send
+from funker.protocol.errors import PayloadTooLarge
+from funker.protocol.messages import (
+    MAX_BODY,
+    REPLICA_PORT,
+    Call,
+    Error,
+    Message,
+    Ping,
+    Pong,
+    Result,
+    encode,
+)
+
+#: Milliseconds for the TCP connection. The address of a dead container doesn't answer at all.
+CONNECT_MS = 300
+#: Milliseconds to flush the last message (an ACK) after the call.
+LINGER_MS = 1000
+#: Milliseconds until ZeroMQ connects again by itself: never during a call, because another replica
+#: may have the address by then. The value -1 would forbid new connections, but like ZeroMQ's option
+#: IMMEDIATE it drops messages that the caller hasn't read when the replica exits.
+RECONNECT_MS = 7 * 86_400_000
+#: Seconds between checks whether the caller wants to cancel.
+CANCEL_POLL_S = 0.1
+#: Seconds for which the meaning of a short name is cached.
+MEANT_S = 60.0
+#: States of replicas. A function is in the first of these states that one of its replicas has.
+TELLING = ("failed", "idle", "busy", "boot")
+
+
+class Direct:
+    """The transport for callers on the function's own network. Thread-safe.
+
+    `address` is the "host:port" or "host" of one replica; by default names are looked up.
+    `max_body` limits answers, in bytes.
+    """
+
+    def __init__(self, *, address: str = "", max_body: int = MAX_BODY) -> None:
+        self.address = address
+        self.max_body = max_body
+        self.context = zmq.Context()
+        # The full names that short names meant for callers in a stack, and until when to use them.
+        self._meant: dict[str, tuple[str, float]] = {}
+
+    def run(self, call: Call, *, cancel: threading.Event | None = None) -> Result | Error:
+        """Make a call and wait for its outcome, until the call's deadline.
+
+        Setting `cancel` or Ctrl-C cancels the call.
+        """
+        call = call.replace(max_answer=call.max_answer or self.max_body, stream=0)
+        now, name = time.monotonic(), call.function
+        own = () if self.address else direct_call.names_in_stack(name, call.service)
+        meant, until = self._meant.get(name, ("", now))
+        if own and now < until:
+            call, own = call.replace(function=meant, service=""), ()
+        machine = direct_call.DirectCall(
+            call, now=now, jitter=random.random, fixed=bool(self.address)
+        )
+        with self._links(call.function, own) as links:
+            try:
+                outcome = self._drive(machine, links, cancel)
+            except KeyboardInterrupt:
+                self._act(machine.on(direct_call.CallerCancelled(), time.monotonic()), links)
+                raise
+        if own and machine.function:
+            self._meant[name] = machine.function, time.monotonic() + MEANT_S
+        elif not machine.function:
+            self._meant.pop(name, None)  # the function may be gone
+        return outcome
+
+    def begin(
+        self,
+        call: Call,
+        *,
+        body: Iterable[bytes] | None = None,
+        cancel: threading.Event | None = None,
+    ) -> Result | Error:
+        """As `run`. Without a router, answers and bodies can't be streamed."""
+        if body is None:
+            return self.run(call, cancel=cancel)
+        message = "without a router, a body can't be larger than FUNKER_MAX_BODY"
+        hint = "`funker up` starts a router"
+        return Error(**PayloadTooLarge(message, hint=hint, function=call.function).fields())
+
+    def _drive(
+        self, machine: direct_call.DirectCall, links: _Links, cancel: threading.Event | None
+    ) -> Result | Error:
+        events: list[direct_call.Event] = [direct_call.Tick()]
+        while True:
+            if cancel is not None and cancel.is_set():
+                events.append(direct_call.CallerCancelled())
+            for event in events:
+                actions = machine.on(event, time.monotonic())
+                if (outcome := self._act(actions, links)) is not None:
+                    return outcome
+            wait = machine.wakeup() - time.monotonic()
+            events = links.poll(wait if cancel is None else min(wait, CANCEL_POLL_S))
+            events = events or [direct_call.Tick()]
+
+    def _act(self, actions: list[direct_call.Action], links: _Links) -> Result | Error | None:
+        for action in actions:
+            match action:
+                case direct_call.Resolve():
+                    links.resolve()
+                case direct_call.ConnectTo(address):
+                    links.connect(address)
+                case direct_call.DisconnectFrom(address):
+                    links.disconnect(address)
+                case direct_call.SendTo(address, message):
+                    links.send(address, message)
+                case direct_call.EndWith(outcome):
+                    return outcome
+        return None
+
+    def probe(self, function: str, *, patience: float) -> Pong:
+        """Return the PONG that says most about a function's replicas (see `TELLING`).
+
+        Waits for `patience` seconds at most. The state is `absent` if no replica answers.
+        """
+        give_up = time.monotonic() + patience
+        with self._links(function) as links:
+            best = Pong(number=0, function=function, state="absent")
+            pending = {""}  # the look-up, then all addresses without an answer
+            links.resolve()
+            while pending and time.monotonic() < give_up:
+                for event in links.poll(give_up - time.monotonic()):
+                    match event:
+                        case direct_call.Resolved(addresses):
+                            pending = set(addresses)
+                            for address in addresses:
+                                links.connect(address)
+                        case direct_call.ConnectedTo(address):
+                            links.send(address, Ping(number=1, function=function))
+                        case direct_call.DisconnectedFrom(address):
+                            pending.discard(address)
+                        case direct_call.HeardFrom(address, Pong() as pong):
+                            pending.discard(address)
+                            if function in pong.names and _rank(pong) < _rank(best):
+                                best = pong
+                        case _:
+                            pass
+            return best
+
+    def close(self) -> None:
+        """Flush and close. All calls must have ended."""
+        self.context.term()
+
+    def _links(self, function: str, own: Sequence[str] = ()) -> contextlib.closing[_Links]:
+        return contextlib.closing(_Links(self, function, own))
+
+
+def _rank(pong: Pong) -> int:
+    return TELLING.index(pong.state) if pong.state in TELLING else len(TELLING)
+
+
+class _Links:
+    """The connections and look-ups of one call. Each address has a DEALER.
+
+    `own` are the possible names of the function in the caller's stack. They are looked up first.
+    """
+
+    def __init__(self, direct: Direct, function: str, own: Sequence[str]) -> None:
+        self._direct = direct
+        self._function = function
+        self._own = own
+        self._poller = zmq.Poller()
+        self._dealers: dict[str, zmq.Socket[bytes]] = {}
+        self._monitors: dict[str, zmq.Socket[bytes]] = {}
+        self._answers: collections.deque[tuple[str, ...]] = collections.deque()
+        # A socket pair instead of a ZeroMQ socket, because a look-up may outlive the call.
+        self._wake, self._waker = socket.socketpair()
+        self._poller.register(self._wake, zmq.POLLIN)
+
+    def resolve(self) -> None:
+        """Look the name up in a thread, because a DNS server may stall for seconds."""
+        threading.Thread(target=self._look_up, daemon=True).start()
+
+    def _look_up(self) -> None:
+        name = next(filter(dns.addresses, self._own), self._function)
+        address = self._direct.address
+        found = _addresses(address or name)
+        self._answer(found)
+        # A single address may be the virtual address of a service. The name `tasks.NAME` then has
+        # the addresses of its tasks. Look it up only now: Docker's DNS may ask slow servers for
+        # unknown names.
+        if len(found) == 1 and not address:
+            tasks = _addresses(f"tasks.{name}")
+            if tasks and tasks != found:
+                self._answer(tasks)
+
+    def _answer(self, found: tuple[str, ...]) -> None:
+        self._answers.append(found)
+        with contextlib.suppress(OSError):  # the call has ended
+            self._waker.send(b"x")
+
+    def connect(self, address: str) -> None:
+        self.disconnect(address)
+        dealer = self._direct.context.socket(zmq.DEALER)
+        dealer.setsockopt(zmq.RECONNECT_IVL, RECONNECT_MS)
+        dealer.setsockopt(zmq.CONNECT_TIMEOUT, CONNECT_MS)
+        guard(dealer, self._direct.max_body)
+        # A refused connection ends with CLOSED, an open one with DISCONNECTED.
+        monitor = dealer.get_monitor_socket(
+            zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | zmq.EVENT_CLOSED
+        )
+        for sock in (dealer, monitor):
+            self._poller.register(sock, zmq.POLLIN)
+        self._dealers[address], self._monitors[address] = dealer, monitor
+        dealer.connect(f"tcp://{address}")
+
+    def disconnect(self, address: str, *, linger: int = LINGER_MS) -> None:
+        dealer = self._dealers.pop(address, None)
+        if dealer is None:
+            return
+        monitor = self._monitors.pop(address)
+        for sock in (dealer, monitor):
+            self._poller.unregister(sock)
+        hang_up(dealer, monitor, linger=linger)
+
+    def send(self, address: str, message: Message) -> None:
+        """Send a message if connected. If not, `DisconnectedFrom` is about to follow."""
+        if (dealer := self._dealers.get(address)) is not None:
+            with contextlib.suppress(zmq.Again):
+                send(dealer, encode(message))
+
+    def poll(self, seconds: float) -> list[direct_call.Event]:
+        """Return the next events, after `seconds` at most."""
+        events: list[direct_call.Event] = []
+        ready = [sock for sock, _ in self._poller.poll(int(max(seconds, 0) * 1000) + 1)]
+        if self._wake.fileno() in ready:
+            self._wake.recv(64)
+            while self._answers:
+                events.append(direct_call.Resolved(self._answers.popleft()))
+        # Read the last messages of a replica before its disconnection.
+        for address, dealer in list(self._dealers.items()):
+            if dealer in ready:
+                events += self._hear(address, dealer)
+        for address, monitor in list(self._monitors.items()):
+            if monitor in ready:
+                events += self._watch(address, monitor)
+        return events
+
+    def _hear(self, address: str, dealer: zmq.Socket[bytes]) -> list[direct_call.Event]:
+        # A peer with unreadable messages isn't a replica. Its silence ends the call.
+        return [direct_call.HeardFrom(address, message) for message in incoming(dealer)]
+
+    def _watch(self, address: str, monitor: zmq.Socket[bytes]) -> list[direct_call.Event]:
+        events: list[direct_call.Event] = []
+        for event in heard(monitor):
+            if event != zmq.EVENT_HANDSHAKE_SUCCEEDED:
+                events += self._hear(address, self._dealers[address])  # the last messages
+                self.disconnect(address, linger=0)
+                return [*events, direct_call.DisconnectedFrom(address)]
+            events.append(direct_call.ConnectedTo(address))
+        return events
+
+    def close(self) -> None:
+        for address in list(self._dealers):
+            self.disconnect(address)
+        self._wake.close()
+        self._waker.close()
+
+
+def _addresses(name: str) -> tuple[str, ...]:
+    """Return `host:port` for each address of a name, in random order. Empty: unknown."""
+    host, _, explicit = name.rpartition(":") if ":" in name else (name, "", "")
+    try:
+        port = int(explicit) if explicit else REPLICA_PORT
+        found = socket.getaddrinfo(host, port, socket.AF_INET, socket.SOCK_STREAM)
+    except (OSError, ValueError):  # ValueError: an invalid host name or port
+        return ()
+    addresses = list({f"{info[4][0]!s}:{port}" for info in found})
+    random.shuffle(addresses)
+    return tuple(addresses)

@@ -1,0 +1,535 @@
+"""A call straight to a replica, as a pure state machine: events in, actions out.
+
+    SEEKING ─idle replica─► SENT ─ACCEPT─► RUNNING ─outcome─► DONE
+       ▲                     │ │              │
+       └────BUSY, BYE────────┘ └─cut off──► ASKING ─«what became of it?»─► RUNNING, DONE
+
+- One replica has the call at a time. Messages name the replica's session, because addresses are
+  reused.
+- The call goes to another replica only if the first certainly didn't accept it: the replica said
+  BUSY from the same session, or a BYE without the call. If the replica is lost, only idempotent
+  calls go on.
+- While no replica is idle, the caller looks the name up again and probes new addresses, until the
+  deadline. A replacement for a replica has a new address.
+- A name without any address is unknown after `NAME_S`.
+- A short name means a function of the caller's own stack first. Its only replica may be away for a
+  moment, so a function of another stack with the same alias has to wait for `OWN_S`.
+
+Times are in seconds on a monotonic clock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum
+
+from funker.protocol.defaults import DEADLINE_S
+from funker.protocol.heartbeat import NEVER
+from funker.protocol.messages import (
+    Accept,
+    Ack,
+    Busy,
+    Bye,
+    Call,
+    Cancel,
+    Error,
+    Message,
+    Ping,
+    Pong,
+    Result,
+)
+from funker.util.frozen_record import Record
+
+#: Seconds after which a name without an address is unknown. Longer than the replacement of a
+#: function's only replica takes.
+NAME_S = 10.0
+#: Seconds after which a short name may mean another stack's function.
+OWN_S = 3.0
+#: How many stacks are derived from the name of a service at most.
+STACKS = 3
+#: Seconds between look-ups of the name: at first, and later.
+LOOKUP_S, LOOKUP_MAX_S = 0.03, 0.25
+#: Seconds before the next try at an address that refused: the replica may be about to listen.
+RETRY_S = 0.03
+#: Seconds before the next try at an address where another function answered.
+STRANGER_S = 1.0
+#: Seconds to connect and get the first PONG.
+CONNECT_S = 1.0
+#: Seconds between probes of a replica that is loading, and of one that is busy.
+BOOT_PROBE_S, BUSY_PROBE_S = 0.03, 0.25
+#: Seconds for which the caller asks a replica about the call after a lost connection.
+ASK_S = 1.5
+#: Seconds without a message from the replica after which the replica is lost.
+SILENCE_S = 8.0
+#: Seconds for the router or the replica to end a call after the deadline or a cancellation.
+GRACE_S = 0.5
+
+# Events
+
+
+def patience(call: Call) -> float:
+    """Seconds from sending a call to its deadline."""
+    return DEADLINE_S if call.deadline_ms is None else call.deadline_ms / 1000
+
+
+def after(call: Call, spent_s: float) -> Call | None:
+    """Return the call with the deadline left after `spent_s` seconds. None: no time is left."""
+    left = round((patience(call) - spent_s) * 1000)
+    return call.replace(deadline_ms=left) if left > 0 else None
+
+
+def stacks_of(service: str) -> tuple[str, ...]:
+    """Return the possible stacks of a service, likeliest first: `a_b_` and `a_` for `a_b_c`."""
+    stacks = [service[: at + 1] for at, letter in enumerate(service) if letter == "_" and at]
+    return tuple(stacks[: -STACKS - 1 : -1])
+
+
+def names_in_stack(name: str, service: str) -> tuple[str, ...]:
+    """Return the full names that a short name may have in a service's stack, likeliest first."""
+    return tuple(stack + name for stack in stacks_of(service) if not name.startswith(stack))
+
+
+class Resolved(Record):
+    """The current addresses of the name. Empty: the name is unknown."""
+
+    addresses: tuple[str, ...]
+
+
+class ConnectedTo(Record):
+    address: str
+
+
+class DisconnectedFrom(Record):
+    """The connection ended, or couldn't be made."""
+
+    address: str
+
+
+class HeardFrom(Record):
+    address: str
+    message: Message
+
+
+class CallerCancelled(Record):
+    """The caller cancelled the call."""
+
+
+class Tick(Record):
+    """Time has passed."""
+
+
+Event = Resolved | ConnectedTo | DisconnectedFrom | HeardFrom | CallerCancelled | Tick
+
+# Actions
+
+
+class Resolve(Record):
+    """Look the name up. `Resolved` follows."""
+
+
+class ConnectTo(Record):
+    address: str
+
+
+class DisconnectFrom(Record):
+    address: str
+
+
+class SendTo(Record):
+    address: str
+    message: Message
+
+
+class EndWith(Record):
+    """Return this outcome to the caller. Flush all messages before closing the connections."""
+
+    outcome: Result | Error
+
+
+Action = Resolve | ConnectTo | DisconnectFrom | SendTo | EndWith
+
+
+class DirectCallState(Enum):
+    SEEKING = "seeking"
+    SENT = "sent"
+    RUNNING = "running"
+    ASKING = "asking"
+    DONE = "done"
+
+
+_WITH_REPLICA = (DirectCallState.SENT, DirectCallState.RUNNING)
+
+
+class _Peer:
+    """A replica from the caller's view. `state` is connecting, asked, or the last state it
+    `said`."""
+
+    def __init__(self, now: float) -> None:
+        self.state, self.said = "connecting", ""
+        self.since = now
+        self.pong: Pong | None = None
+
+    def says(self, state: str, now: float) -> None:
+        self.state = self.said = state
+        self.since = now
+
+
+class DirectCall:
+    """One call, from the first look-up to the outcome.
+
+    `jitter` returns numbers in [0, 1), and spreads the look-ups of many callers. `fixed`: the
+    caller gave the address, so the call fails if another function answers there.
+    """
+
+    def __init__(
+        self, call: Call, *, now: float, jitter: Callable[[], float], fixed: bool = False
+    ) -> None:
+        self.state = DirectCallState.SEEKING
+        self._call = call
+        self._jitter = jitter
+        self._fixed = fixed
+        #: The full name of the function that has the call.
+        self.function = ""
+        # The full names that the caller may mean, likeliest first. Others have the name as an
+        # alias.
+        own = () if fixed else names_in_stack(call.function, call.service)
+        self._names = (*own, call.function)
+        self._stacks = stacks_of(call.service)
+        self._own_until = now + min(OWN_S, patience(call) / 2) if own else NEVER
+        self._actions: list[Action] = []
+        self._started_at = now
+        self._deadline = now + patience(call)
+        self._cancel_by = NEVER
+        self._known = False
+        self._lookup_at = now  # never: during a look-up
+        self._lookup_interval = LOOKUP_S
+        self._peers: dict[str, _Peer] = {}
+        self._avoid: dict[str, float] = {}
+        #: Addresses that didn't answer in time. Their replicas may only be slow.
+        self._silent: set[str] = set()
+        self._probes = 0
+        # The replica with the call: its address, its session, and the time of its last message.
+        self._address = ""
+        self._session = ""
+        self._accepted = False
+        self._heard_at = 0.0
+        self._ask_until = NEVER  # never: the replica has answered
+        self._reconnect_at = NEVER
+
+    def on(self, event: Event, now: float) -> list[Action]:
+        self._actions = []
+        if self.state is DirectCallState.DONE:
+            return []
+        match event:
+            case Resolved(addresses):
+                self._on_resolved(addresses, now)
+            case ConnectedTo(address):
+                self._on_connected(address, now)
+            case DisconnectedFrom(address):
+                self._on_disconnected(address, now)
+            case HeardFrom(address, message):
+                self._on_heard(address, message, now)
+            case CallerCancelled() if self._cancel_by == NEVER:
+                self._on_cancel(now)
+            case _:
+                pass
+        self._on_time(now)
+        return self._actions
+
+    def wakeup(self) -> float:
+        """When to call `on(Tick(), …)` at the latest."""
+        if self.state is DirectCallState.SEEKING:
+            name_by = NEVER if self._known else self._started_at + NAME_S
+            probes = (peer.since + _PATIENCE[peer.state] for peer in self._peers.values())
+            due = min(self._deadline, self._lookup_at, name_by, self._own_until, *probes)
+        elif self.state is DirectCallState.ASKING:
+            due = min(self._deadline + GRACE_S, self._ask_until, self._reconnect_at)
+        else:
+            due = min(self._deadline + GRACE_S, self._heard_at + SILENCE_S)
+        return min(due, self._cancel_by)
+
+    # Finding a replica
+
+    def _on_resolved(self, addresses: tuple[str, ...], now: float) -> None:
+        self._known = self._known or bool(addresses)
+        self._silent.intersection_update(addresses)
+        self._lookup_at = now + self._lookup_interval * (0.75 + 0.5 * self._jitter())
+        self._lookup_interval = min(self._lookup_interval * 1.5, LOOKUP_MAX_S)
+        if self.state is not DirectCallState.SEEKING:
+            return
+        for address in addresses:
+            if address not in self._peers and now >= self._avoid.get(address, now):
+                self._peers[address] = _Peer(now)
+                self._actions.append(ConnectTo(address))
+
+    def _on_connected(self, address: str, now: float) -> None:
+        if self.state is DirectCallState.ASKING and address == self._address:
+            self._heard_at = now
+            self.state = DirectCallState.RUNNING if self._accepted else DirectCallState.SENT
+            self._send_call(now, resend=True)
+        elif (peer := self._peers.get(address)) is not None:
+            self._probe(address, peer, now)
+
+    def _probe(self, address: str, peer: _Peer, now: float) -> None:
+        peer.state, peer.since = "asked", now
+        self._probes += 1
+        self._actions.append(
+            SendTo(address, Ping(number=self._probes, function=self._call.function))
+        )
+
+    def _on_pong(self, address: str, pong: Pong, now: float) -> None:
+        peer = self._peers.get(address)
+        if peer is None or address == self._address:
+            return  # the replica with the call only says that it still runs
+        self._silent.discard(address)
+        if self._call.function not in pong.names and self._fixed:
+            message = f"{address} is a replica of {pong.function!r}, not of {self._call.function!r}"
+            self._fail("function_not_found", message, safe=True)
+            return
+        if self._call.function not in pong.names:
+            self._drop(address, now + STRANGER_S)
+        elif pong.state in _PATIENCE:
+            peer.says(pong.state, now)
+            peer.pong = pong
+        if self.state is DirectCallState.SEEKING:
+            self._choose(now)
+
+    def _choose(self, now: float) -> None:
+        if now >= self._deadline:
+            return
+        pongs = {a: peer.pong for a, peer in self._peers.items() if peer.pong is not None}
+        known = {pong.function for pong in pongs.values()}
+        unheard = any(peer.pong is None for peer in self._peers.values())
+        meant = set(next(([name] for name in self._names if name in known), []))
+        if not meant:
+            own = {function for function in known if function.startswith(self._stacks)}
+            if unheard or (self._own_until < NEVER and not own):
+                return  # a function that hasn't answered yet may have the same alias
+            meant = own or known
+        pongs = {a: pong for a, pong in pongs.items() if pong.function in meant}
+        functions = sorted({pong.function for pong in pongs.values()})
+        if len(functions) > 1:
+            message = f"{self._call.function!r} may be {' or '.join(functions)}"
+            self._fail("ambiguous_function", message, hint="call it by its full name", safe=True)
+            return
+        if functions and any(pong.routed for pong in pongs.values()):
+            message = f"{functions[0]} accepts calls only through its router"
+            hint = "`funker up` makes the keys; give this process the funker-client-key"
+            self._fail("unauthorized", message, hint=hint, safe=True)
+            return
+        for address, pong in pongs.items():
+            if self._peers[address].state == "idle":
+                size = len(self._call.body or b"")
+                if pong.max_body and size > pong.max_body:  # the replica would close the connection
+                    message = f"the body has {size} bytes, the limit is {pong.max_body}"
+                    self._fail("payload_too_large", message, safe=True)
+                    return
+                self._address, self._session, self.function = address, pong.session, pong.function
+                self._accepted, self._ask_until = False, NEVER
+                self._heard_at = now
+                self.state = DirectCallState.SENT
+                self._send_call(now, resend=False)
+                return
+        failed = [pong for a, pong in pongs.items() if self._peers[a].state == "failed"]
+        if failed and not (unheard or self._silent) and len(failed) == len(pongs):
+            self._finish(
+                Error(
+                    id=self._call.id,
+                    code="init_failed",
+                    message=failed[0].message,
+                    traceback=failed[0].traceback,
+                    function=failed[0].function,
+                    replica=failed[0].replica,
+                    retry_safe=True,
+                )
+            )
+
+    def _send_call(self, now: float, *, resend: bool) -> None:
+        patience = max(1, round((self._deadline - now) * 1000))
+        message = self._call.replace(session=self._session, deadline_ms=patience, resend=resend)
+        self._actions.append(SendTo(self._address, message))
+
+    # With a replica
+
+    def _on_heard(self, address: str, message: Message, now: float) -> None:
+        ours = address == self._address and self.state in _WITH_REPLICA
+        if ours:
+            self._heard_at, self._ask_until = now, NEVER
+        match message:
+            case Pong():
+                self._on_pong(address, message, now)
+            case Bye(session=session, held=held) if self._call.id not in held:
+                # Keep the connection: its end tells that another replica may take this address.
+                self._actions.append(SendTo(address, Ack(id=session)))
+                self._mark_busy(address, now)
+                if ours and session == self._session and not self._accepted:
+                    self._seek(now)
+                elif ours:
+                    self._lost(f"{address} doesn't know the call", now)
+                elif self.state is DirectCallState.SEEKING:
+                    self._choose(now)
+            case Accept(id=id) if ours and id == self._call.id:
+                self.state, self._accepted = DirectCallState.RUNNING, True
+                for other in [a for a in self._peers if a != address]:
+                    self._drop(other, now)
+            case Busy(id=id, session=session) if ours and id == self._call.id:
+                if session == self._session and not self._accepted:
+                    self._mark_busy(address, now)
+                    self._seek(now)
+                else:
+                    self._lost(f"another replica has its address {address}", now)
+            case Error(id=id, code="init_failed" | "function_not_found") if (
+                ours and id == self._call.id and not self._accepted
+            ):  # the replica compares sessions first, so the call didn't start
+                self._drop(address, now + STRANGER_S)
+                self._seek(now)
+            case Result(id=id) | Error(id=id) if ours and id in (self._call.id, None):
+                self._actions.append(SendTo(address, Ack(id=self._call.id)))
+                self._finish(message)
+            case _:
+                pass
+
+    def _on_disconnected(self, address: str, now: float) -> None:
+        if address == self._address and self.state in _WITH_REPLICA:
+            self.state = DirectCallState.ASKING
+            self._peers.pop(address, None)
+            if self._ask_until == NEVER:
+                self._ask_until = now + ASK_S
+                self._reconnect_at = now
+            else:  # no answer yet: pause between tries, and keep the time limit
+                self._reconnect_at = now + RETRY_S
+        elif address == self._address and self.state is DirectCallState.ASKING:
+            self._reconnect_at = now + RETRY_S
+        elif self._peers.pop(address, None) is not None:
+            self._avoid[address] = now + RETRY_S
+            self._silent.discard(address)
+            if self.state is DirectCallState.SEEKING:
+                self._choose(now)
+
+    def _mark_busy(self, address: str, now: float) -> None:
+        if (peer := self._peers.get(address)) is not None:
+            peer.says("busy", now)
+
+    def _seek(self, now: float) -> None:
+        if self._cancel_by < NEVER:
+            self._fail("cancelled", "cancelled by the caller", safe=self._call.attempt == 1)
+            return
+        self.state = DirectCallState.SEEKING
+        self._address = ""
+        self._lookup_interval = LOOKUP_S
+        if self._lookup_at < NEVER:
+            self._lookup_at = now
+        self._choose(now)
+
+    def _drop(self, address: str, avoid_until: float) -> None:
+        if self._peers.pop(address, None) is not None:
+            self._avoid[address] = avoid_until
+            self._actions.append(DisconnectFrom(address))
+
+    # The end
+
+    def _lost(self, why: str, now: float) -> None:
+        self._drop(self._address, now + STRANGER_S)
+        if self._call.idempotent:
+            self._call = self._call.replace(attempt=self._call.attempt + 1)
+            self._seek(now)
+        else:
+            self._fail("replica_lost", f"the replica is gone ({why}); the call may have run")
+
+    def _on_cancel(self, now: float) -> None:
+        if self.state in (DirectCallState.SENT, DirectCallState.RUNNING):
+            self._cancel_by = now + GRACE_S
+            self._actions.append(SendTo(self._address, Cancel(id=self._call.id)))
+        else:
+            safe = self.state is DirectCallState.SEEKING
+            self._fail("cancelled", "cancelled by the caller", safe=safe)
+
+    def _on_time(self, now: float) -> None:
+        if self.state is DirectCallState.DONE:
+            return
+        if now >= self._cancel_by:
+            self._fail("cancelled", "cancelled by the caller")
+        elif self.state is DirectCallState.SEEKING:
+            self._seek_on(now)
+        elif now >= self._deadline + GRACE_S:
+            if self.state is not DirectCallState.ASKING:
+                self._actions.append(SendTo(self._address, Cancel(id=self._call.id)))
+            self._fail("deadline_exceeded", "the deadline passed while the call was running")
+        elif self.state is DirectCallState.ASKING:
+            if now >= self._ask_until:
+                self._lost(f"{self._address} doesn't answer any more", now)
+            elif now >= self._reconnect_at:
+                self._reconnect_at = NEVER
+                self._actions += [DisconnectFrom(self._address), ConnectTo(self._address)]
+        elif now >= self._heard_at + SILENCE_S:
+            self._lost(f"no sign of life for {SILENCE_S:g} s", now)
+
+    def _seek_on(self, now: float) -> None:
+        name = self._call.function
+        if not self._known and now >= min(self._started_at + NAME_S, self._deadline):
+            self._fail(
+                "function_not_found",
+                f"no function {name!r} on this network",
+                hint="check the name, and that the function and its caller share a network",
+                safe=True,
+            )
+            return
+        if now >= self._deadline:
+            # A replica that is being asked again is still in its last state.
+            states = sorted(peer.said or peer.state for peer in self._peers.values())
+            seen = f"; its replicas: {', '.join(states)}" if states else ""
+            self._fail(
+                "deadline_exceeded",
+                f"no replica of {name!r} was free before the deadline{seen}",
+                hint="raise the deadline, or the number of replicas",
+                safe=True,
+            )
+            return
+        if now >= self._lookup_at:
+            self._lookup_at = NEVER
+            self._actions.append(Resolve())
+        if now >= self._own_until:
+            self._own_until = NEVER
+            self._choose(now)
+            if self.state is not DirectCallState.SEEKING:
+                return
+        for address, peer in list(self._peers.items()):
+            if now < peer.since + _PATIENCE[peer.state]:
+                continue
+            if peer.state in ("connecting", "asked"):
+                self._silent.add(address)
+                self._drop(address, now + RETRY_S)
+                self._choose(now)
+                if self.state is not DirectCallState.SEEKING:
+                    return
+            else:
+                self._probe(address, peer, now)
+
+    def _fail(self, code: str, message: str, *, hint: str = "", safe: bool = False) -> None:
+        self._finish(
+            Error(
+                id=self._call.id,
+                code=code,
+                message=message,
+                hint=hint,
+                function=self._call.function,
+                retry_safe=safe,
+            )
+        )
+
+    def _finish(self, outcome: Result | Error) -> None:
+        if isinstance(outcome, Error) and self._call.attempt > 1:
+            outcome = outcome.replace(retry_safe=False)  # an earlier replica may have run the call
+        self.state = DirectCallState.DONE
+        self._actions.append(EndWith(outcome))
+
+
+#: Seconds after which a replica in this state is probed again, or given up.
+_PATIENCE = {
+    "connecting": CONNECT_S,
+    "asked": CONNECT_S,
+    "idle": CONNECT_S,
+    "boot": BOOT_PROBE_S,
+    "busy": BUSY_PROBE_S,
+    "failed": BUSY_PROBE_S,
+}

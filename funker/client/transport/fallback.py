@@ -1,0 +1,124 @@
+"""Calls through the router if there is one, and straight to a replica otherwise.
+
+A call goes directly only if no router can have it, or if the router says that it can't reach the
+function. A wrong key is no reason. Functions with a key of their own refuse direct calls; such a
+call then waits for a router, as do calls without a direct way (`absent_router`).
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterable, Mapping
+
+from funker.client.caller_settings import max_body, router_address, router_wait
+from funker.client.transport.absent_router import found_no_router
+from funker.client.transport.base import RouterQueries, Transport
+from funker.client.transport.direct import Direct
+from funker.client.transport.direct_call import after
+from funker.client.transport.router_session import ROUTER_WAIT_S
+from funker.client.transport.stream_reader import AnswerReader
+from funker.client.transport.threaded import Routed
+from funker.protocol.key_files import client_keys
+from funker.protocol.key_permissions import is_reserved
+from funker.protocol.messages import Call, Error, Query, Reply, Result
+
+
+class RoutedOrDirect(RouterQueries, Transport):
+    """Prefers a router, and works without one. Thread-safe."""
+
+    def __init__(self, routed: Routed, *, max_body: int) -> None:
+        self._routed = routed
+        self._max_body = max_body
+        self._direct: Direct | None = None
+        self._making = threading.Lock()
+
+    def begin(
+        self,
+        call: Call,
+        *,
+        body: Iterable[bytes] | None = None,
+        cancel: threading.Event | None = None,
+    ) -> Result | Error | AnswerReader:
+        """As `Transport.begin`. Both ways share the call's id, deadline and `cancel`.
+
+        Uploads need a router. Raises `PayloadTooLarge` if the header is too large.
+        """
+        started = time.monotonic()
+        outcome = self._routed.begin(call, body=body, cancel=cancel)
+        if isinstance(outcome, AnswerReader) or body is not None:
+            return outcome
+        if (rest := call_for_replicas(call, outcome, time.monotonic() - started)) is None:
+            return outcome
+        direct = self._replicas().run(rest, cancel=cancel)
+        if (rest := call_for_router(call, direct, time.monotonic() - started)) is None:
+            return explained(direct, outcome)
+        return self._routed.begin(rest, cancel=cancel, waits=True)
+
+    def ask(self, query: Query) -> Reply:
+        return self._routed.ask(query)
+
+    def close(self) -> None:
+        """Flush and close. All calls must have ended."""
+        self._routed.close()
+        if self._direct is not None:
+            self._direct.close()
+
+    def _replicas(self) -> Direct:
+        with self._making:
+            if self._direct is None:
+                self._direct = Direct(max_body=self._max_body)
+            return self._direct
+
+
+def open_transport(environ: Mapping[str, str]) -> RoutedOrDirect | Direct:
+    """Return the transport for these variables: `Direct` if they name no router.
+
+    Raises `Unauthorized` for an invalid key file, and `FunkerError` for an invalid setting.
+    """
+    if not (router := router_address(environ)):
+        return Direct(max_body=max_body())
+    routed = Routed(
+        router,
+        keys=client_keys(environ),
+        max_body=max_body(),
+        wait_s=router_wait(environ, ROUTER_WAIT_S),
+    )
+    return RoutedOrDirect(routed, max_body=max_body())
+
+
+def call_for_replicas(call: Call, outcome: Result | Error, spent_s: float) -> Call | None:
+    """Return the call to make directly, after this outcome at the router.
+
+    `spent_s` seconds of the deadline have passed. Returns None if the outcome is final.
+    """
+    if not found_no_router(outcome):
+        return None
+    if is_reserved(call.function):
+        return None  # a namesake on the network isn't the control plane's function
+    return after(call, spent_s)
+
+
+def call_for_router(call: Call, outcome: Result | Error, spent_s: float) -> Call | None:
+    """Return the call to make through a router, because the replicas refuse direct calls.
+
+    Returns None if the outcome of the direct call is final.
+    """
+    if not (isinstance(outcome, Error) and outcome.code == "unauthorized" and outcome.retry_safe):
+        return None
+    return after(call, spent_s)
+
+
+def explained(outcome: Result | Error, first: Result | Error) -> Result | Error:
+    """Return the outcome of a direct call, with the router's error `first` if that explains it."""
+    if not isinstance(outcome, Error) or not isinstance(first, Error) or not outcome.retry_safe:
+        return outcome
+    if outcome.code == "function_not_found":
+        # The router would know the function, so its absence is the problem.
+        return first.replace(
+            message=f"{first.message}; and directly: {outcome.message}",
+            hint="; ".join(filter(None, [first.hint, outcome.hint])),
+        )
+    if outcome.code == "deadline_exceeded":
+        return outcome.replace(message=f"{outcome.message} (called directly: {first.message})")
+    return outcome

@@ -1,0 +1,63 @@
+"""The transports that all threads of a process share.
+
+Each is made on first use, and again in a forked child, because threads and sockets don't survive a
+fork.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from funker.client.caller_settings import max_body, way
+from funker.client.transport.direct import Direct
+from funker.client.transport.fallback import RoutedOrDirect, open_transport
+
+if TYPE_CHECKING:
+    from concurrent.futures import ThreadPoolExecutor
+
+T = TypeVar("T")
+
+_made: dict[tuple[Any, ...], Any] = {}
+_making = threading.Lock()
+
+
+def _forked() -> None:
+    global _making
+    _making = threading.Lock()  # a thread of the parent may have held the old one
+
+
+os.register_at_fork(after_in_child=_forked)
+
+
+def transport(address: str = "") -> RoutedOrDirect | Direct:
+    """Return the transport to one replica, or the one that the environment asks for."""
+    if address:
+        return direct(address)
+    return _kept(("ways", *way(os.environ)), lambda: open_transport(os.environ))
+
+
+def direct(address: str = "") -> Direct:
+    """Return the transport to the replica at `address`, or to those in the network's DNS."""
+    return _kept(("direct", address), lambda: Direct(address=address, max_body=max_body()))
+
+
+def threads() -> ThreadPoolExecutor:
+    """Return the threads for blocking calls of `aio` and `map`."""
+    from concurrent.futures import ThreadPoolExecutor  # takes 8 ms, with logging
+
+    return _kept(
+        ("threads",),
+        lambda: ThreadPoolExecutor(max_workers=128, thread_name_prefix="funker-call"),
+    )
+
+
+def _kept(key: tuple[object, ...], make: Callable[[], T]) -> T:
+    key = (os.getpid(), *key)
+    with _making:
+        if key not in _made:
+            _made[key] = make()
+        found: T = _made[key]
+        return found

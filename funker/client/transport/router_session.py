@@ -1,0 +1,834 @@
+"""A caller and its router, as a pure state machine: events in, actions out.
+
+One session carries all calls of a process. These rules have their reasons in
+docs/internals/protocol.md:
+
+- Calls wait until the router has answered a PING. Each PING echoes the stamp of the last PONG.
+- After a reconnect, and to a router without memory of the session, all open calls are sent again.
+  Each names the replica that accepted it, and the routers that may have it.
+- Another router gets the calls `ELSEWHERE_S` after the last PONG at the earliest. The old router
+  hands nothing out by then, so a call never runs under both.
+- A call that a router may have ends by a router's word, or at its deadline. Other calls end sooner,
+  as safe to make elsewhere or as unauthorized.
+- A call with `keep_ms` outlives its caller. Only a router in `Noted` gets the call, and the caller
+  acknowledges the outcome itself (`Settled`).
+- Acknowledgements within a few milliseconds go together, and are repeated on the next connection.
+- After the first part of a stream, a call has no deadline and can't start again. Lost parts are
+  sent again after the next ACCEPT.
+"""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections import OrderedDict
+from typing import NamedTuple
+
+from funker.client.transport.direct_call import GRACE_S, Tick, patience
+from funker.protocol.defaults import LONGEST_STREAM_S
+from funker.protocol.flow_control import Inflow, Outflow
+from funker.protocol.heartbeat import (
+    PING_S,
+    SILENCE_S,
+    Connected,
+    ConnectionChange,
+    Disconnected,
+    HungUp,
+    Patience,
+    Refused,
+)
+from funker.protocol.messages import (
+    MAX_BODY,
+    Accept,
+    Ack,
+    Busy,
+    Bye,
+    Call,
+    Cancel,
+    Error,
+    Message,
+    More,
+    Part,
+    Ping,
+    Pong,
+    Query,
+    Reply,
+    Result,
+    Served,
+)
+
+#: Seconds for which PINGs continue after the last call, and between these PINGs. The router can
+#: then hand out the next call at once.
+KEEP_S, KEEP_PING_S = 5.0, 0.4
+#: Seconds between a router's last PONG and sending its calls to another router.
+ELSEWHERE_S = 2.0
+#: Seconds after which an echo is too old for the router to hand calls out.
+STALE_S = 1.0
+#: Seconds between acknowledgements while calls are open, and how many one ACK carries at most. The
+#: first goes at once, because a replica with a container for each call waits for it. The last also
+#: goes at once, because the process may exit.
+TOGETHER_S, TOGETHER = 0.005, 32
+#: Seconds for which an acknowledged outcome is remembered, and how many are. The ACK may be lost
+#: with the router.
+ACKED_S, ACKED = 5.0, 1024
+#: How many earlier routers are remembered, in case one comes back.
+VISITED = 16
+#: Seconds to read messages that arrived while this process was too busy.
+READING_S = 0.01
+#: Seconds without a router after which unsent calls end. A call with a short deadline
+#: waits half of its time, to leave some for another way.
+ROUTER_WAIT_S = 3.0
+#: The same for callers without another way, which need the next router.
+TAKEOVER_WAIT_S = 8.0
+#: The shortest wait for a router in seconds, even after a long time without one: the next router
+#: may be a moment away.
+RETURN_S = 1.0
+#: Seconds for the answer to a QUERY, in addition to the wait for news.
+QUERY_S = 5.0
+#: Seconds without a router after which a stream breaks off.
+BROKEN_S = 60.0
+#: How many connections in a row must break off in the handshake before the session blames the keys,
+#: and the seconds between two of them at most. A dying router also breaks off a few.
+HANG_UPS, HANG_UP_S = 3, 2.5
+
+HINT = "is the control plane up? `funker up`; `docker service ls`"
+KEY_HINT = "`funker up` makes the keys; give this process the current funker-client-key"
+
+
+class Submitted(NamedTuple):
+    """A new call. `deadline_ms` counts from now. With `waits`, the call has no way without a
+    router, and waits for one until its deadline."""
+
+    call: Call
+    waits: bool = False
+
+
+class Heard(NamedTuple):
+    message: Message
+
+
+class Unsendable(NamedTuple):
+    """The header of this message is too large."""
+
+    message: Message
+    why: str
+
+
+class CancelAsked(NamedTuple):
+    id: str
+
+
+class BodyRead(NamedTuple):
+    """More of a call's body was read, within the room that `AdmitBody` gave."""
+
+    id: str
+    data: bytes
+    last: bool
+
+
+class AnswerRead(NamedTuple):
+    """The caller takes the answer up to `room` bytes from its beginning."""
+
+    id: str
+    room: int
+
+
+class Settled(NamedTuple):
+    """The outcome of a call with `keep_ms` is stored safely."""
+
+    id: str
+
+
+class Noted(NamedTuple):
+    """The successor of this process will know that the router with this epoch may have all open
+    calls with `keep_ms`."""
+
+    epoch: str
+
+
+class Left(NamedTuple):
+    """Another process takes over this call with `keep_ms`. The call goes on."""
+
+    id: str
+
+
+class Reported(NamedTuple):
+    """Tell the router about the requests of a visit, or to cancel the call of another process
+    with the same key. Lost with the router."""
+
+    served: Served | Cancel
+
+
+class Asked(NamedTuple):
+    """A question. Its number must be new."""
+
+    query: Query
+
+
+Event = (
+    Submitted | BodyRead | AnswerRead | Settled | Noted | Left | Asked | Heard
+    | ConnectionChange | Unsendable | CancelAsked | Reported | Tick
+)  # fmt: skip
+
+
+class SendToRouter(NamedTuple):
+    message: Message
+
+
+class Deliver(NamedTuple):
+    """Give the caller the next part of an answer."""
+
+    part: Part
+
+
+class AdmitBody(NamedTuple):
+    """Read the call's body up to `room` bytes from its beginning."""
+
+    id: str
+    room: int
+
+
+class AskBack(NamedTuple):
+    """End this visit soon."""
+
+    id: str
+
+
+class EndCall(NamedTuple):
+    id: str
+    outcome: Result | Error
+
+
+class EndQuery(NamedTuple):
+    number: int
+    outcome: Reply | Error
+
+
+class Reconnect(NamedTuple):
+    """Drop the connection and look the router's name up again."""
+
+
+Action = SendToRouter | Deliver | AdmitBody | AskBack | EndCall | EndQuery | Reconnect
+
+
+class _PendingCall:
+    __slots__ = (
+        "accepted_by", "answer", "body", "call", "cancelled", "check_at", "deadline", "left",
+        "missing_since", "number", "room", "routers", "sent", "was_late",
+    )  # fmt: skip
+
+    def __init__(self, call: Call, now: float) -> None:
+        self.call = call
+        self.deadline = self.check_at = now + patience(call)
+        # A call of the process before this one may have been sent already.
+        self.sent = call.resend
+        # The number of the last PING before the call.
+        self.number = 0
+        # The routers that may have the call, each with the stamp of an earlier PONG. A router's
+        # word on the call isn't final if another router had the call in between.
+        self.routers: dict[str, int] = dict(call.routers)
+        # The routers that the session left while the call was open. The call may still wait there.
+        self.left: frozenset[str] = frozenset()
+        self.accepted_by = ""
+        # When the call was first sent again without an ACCEPT since, on a clock that stops while
+        # there is no router.
+        self.missing_since: float | None = None
+        self.cancelled = False
+        # Whether the last check came too late, because this process was busy.
+        self.was_late = False
+        # A streamed answer: what has arrived, and how far the caller takes it.
+        self.answer, self.room = Inflow(), call.stream
+        # The body of an upload.
+        self.body = Outflow(Part(id=call.id), 0) if call.upload else None
+
+    @property
+    def is_under_way(self) -> bool:
+        """Whether some of the answer or body has arrived, so that the call can't start again."""
+        return self.answer.seen > 0 or (self.body is not None and self.body.room > 0)
+
+    def is_of_another(self, replica: str) -> bool:
+        """Whether the answer so far came from another replica. Two replicas may run an idempotent
+        call."""
+        return self.answer.seen > 0 and replica not in ("", self.accepted_by)
+
+
+class RouterSession:
+    """All open calls of one process. Times are seconds on a monotonic clock."""
+
+    def __init__(
+        self,
+        now: float,
+        *,
+        router: str = "the router",
+        wait_s: float = ROUTER_WAIT_S,
+        max_answer: int = MAX_BODY,
+    ) -> None:
+        """`max_answer` is in bytes, for calls without a limit of their own."""
+        self._router = router
+        self._max_answer = max_answer
+        # The largest body in bytes, as the router says in a PONG.
+        self._max_body = math.inf
+        self._wait = wait_s
+        self._actions: list[Action] = []
+        self._open: dict[str, _PendingCall] = {}
+        # Questions, and when to give up on each.
+        self._asked: dict[int, tuple[Query, float]] = {}
+        self._acked: OrderedDict[str, float] = OrderedDict()
+        # Whether the router takes one ACK for several calls, and streams. Needed until 0.3, because
+        # routers of 0.1.0 do neither.
+        self._many_acks = False
+        self._parts = False
+        # The ids for the next ACK, and when to send the ACK.
+        self._late_acks: list[str] = []
+        self._acks_by = 0.0
+        # Ended calls with `keep_ms` whose outcomes the caller hasn't settled.
+        self._unsettled: set[str] = set()
+        # The epoch of the router in the last `Noted`.
+        self._noted = ""
+        # When to check which call, in a heap. Entries other than `check_at` are outdated.
+        self._checks: list[tuple[float, str]] = []
+        self._epoch = ""
+        self._visited: list[str] = []
+        # Ended calls, by the epochs of routers without this news. A router gets the news first when
+        # the session returns to the router.
+        self._owed: dict[str, list[str]] = {}
+        self._returned = False
+        # Whether a router has answered on this connection, and the number of its first PING.
+        self._attached = False
+        self._first_ping = 0
+        self._last_ping = 0
+        # Without a router: since when, how many handshakes broke off, and why the last was refused.
+        self._detached_since = now
+        self._hang_ups = 0
+        self._hung_up_at = float("-inf")
+        self._refused = ""
+        # Seconds without a router before that, in total.
+        self._detached_s = 0.0
+        # The stamp and time of the last PONG, and the time of the last echoed PONG.
+        self._stamp = 0
+        self._pong_at = float("-inf")
+        self._echoed_at = float("-inf")
+        self._heard_at = now
+        self._patience = Patience()
+        self._ping_at = float("inf")
+        # Until when PINGs continue without open calls.
+        self._in_touch_until = float("-inf")
+        # When to send calls again that went before a certain PING, and the earliest time for that.
+        self._resend_at = float("inf")
+        self._resend_below = 0
+        self._elsewhere_at = float("-inf")
+
+    @property
+    def is_attached(self) -> bool:
+        return self._attached
+
+    @property
+    def routers(self) -> dict[str, int]:
+        """The current router and its last stamp, in the form of `Call.routers`."""
+        return {self._epoch: self._stamp} if self._epoch else {}
+
+    @property
+    def idle(self) -> bool:
+        return not self._open and not self._asked
+
+    def on(self, event: Event, now: float) -> list[Action]:
+        self._actions = []
+        match event:
+            case Submitted(call, waits):
+                self._on_submitted(call, waits, now)
+            case Asked(query):
+                self._on_asked(query, now)
+            case Heard(message):
+                self._heard_at = now
+                self._on_heard(message, now)
+            case Connected():
+                self._heard_at = now
+                self._detach(now)
+                self._hang_ups, self._refused = 0, ""
+                self._stamp, self._echoed_at = 0, float("-inf")
+                self._ping(now)
+            case Disconnected():
+                self._detach(now)
+            case Refused(why):
+                self._detach(now)
+                self._on_refused(why)
+            case HungUp():
+                self._hang_ups = 1 + (self._hang_ups if now < self._hung_up_at + HANG_UP_S else 0)
+                self._hung_up_at = now
+            case Unsendable(Call(id=id, resend=resend), why) if id in self._open:
+                self._fail(id, "payload_too_large", why, safe=not resend)
+            case Unsendable(Query(number=number), why) if number in self._asked:
+                self._give_up(number, Error(code="payload_too_large", message=why))
+            case CancelAsked(id):
+                self._on_cancel(id, now)
+            case BodyRead(id, data, last) if id in self._open:
+                if (body := self._open[id].body) is not None:
+                    self._actions.append(SendToRouter(body.add(data, last=last)))
+            case AnswerRead(id, room) if id in self._open:
+                self._open[id].room = max(self._open[id].room, room)
+                self._ask_for_more(self._open[id])
+            case Settled(id):
+                self._unsettled.discard(id)
+                self._acknowledge(id, now)
+            case Noted(epoch) if epoch != self._noted:
+                self._noted = epoch
+                if self._attached:
+                    self._resend_at = max(now, self._elsewhere_at)
+                    self._resend_below = self._last_ping + 1
+            case Left(id):
+                if self._open.pop(id, None) is not None:
+                    self._unsettled.add(id)  # the other process acknowledges the outcome
+            case Reported(served):
+                self._actions.append(SendToRouter(served))
+            case Tick():
+                pass
+        self._on_time(now)
+        if self._late_acks and (self.idle or now >= self._acks_by):
+            self._actions.append(SendToRouter(self.last_ack()))
+            self._acks_by = now + TOGETHER_S
+        return self._actions
+
+    def last_ack(self) -> Ack:
+        """Return an ACK for all waiting acknowledgements. There must be at least one."""
+        id, *ids = self._late_acks
+        self._late_acks = []
+        return Ack(id=id, ids=tuple(ids))
+
+    @property
+    def has_late_acks(self) -> bool:
+        return bool(self._late_acks)
+
+    def wakeup(self) -> float:
+        """When to call `on(Tick(), …)` at the latest."""
+        if self.idle:
+            return self._ping_at
+        silent_at = self._heard_at + self._patience.seconds
+        call_at = self._checks[0][0] if self._checks else float("inf")
+        query_at = min((at for _, at in self._asked.values()), default=float("inf"))
+        acks_by = self._acks_by if self._late_acks else float("inf")
+        return min(call_at, query_at, self._ping_at, self._resend_at, silent_at, acks_by)
+
+    def _on_submitted(self, call: Call, waits: bool, now: float) -> None:
+        self._wake_up(now)
+        if not call.max_answer and self._max_answer != MAX_BODY:
+            call = call.replace(max_answer=self._max_answer)
+        pending = self._open[call.id] = _PendingCall(call, now)
+        if self._is_too_large(call):
+            self._refuse_large()
+            return
+        if self._attached:
+            self._check_at(pending, pending.deadline)
+            if now - self._echoed_at > STALE_S:
+                self._ping(now)
+            self._send_call(pending, now)
+        elif waits:
+            self._check_at(pending, pending.deadline)
+        else:
+            half = now + (pending.deadline - now) / 2
+            self._check_at(pending, min(self._give_up_at(now), half))
+
+    def _on_asked(self, query: Query, now: float) -> None:
+        self._wake_up(now)
+        self._asked[query.number] = (query, self._give_up_at(now))
+        if self._attached:
+            self._send_query(query, now)
+
+    def _give_up_at(self, now: float) -> float:
+        return max(self._detached_since + self._wait, now + min(self._wait, RETURN_S))
+
+    def _wake_up(self, now: float) -> None:
+        if self.idle:
+            self._heard_at = now  # a router may be silent while the session is idle
+        if self._attached:
+            self._ping_at = min(self._ping_at, now + PING_S)
+        elif self._refused:
+            # The router exists, and may know the key by now. Start a new wait.
+            self._refused = ""
+            self._detached_since = self._heard_at = now
+            self._actions.append(Reconnect())
+
+    def _send_query(self, query: Query, now: float) -> None:
+        self._asked[query.number] = (query, now + QUERY_S + query.wait_ms / 1000)
+        self._actions.append(SendToRouter(query))
+
+    def _detach(self, since: float) -> None:
+        if self._attached:
+            self._attached, self._detached_since = False, since
+            self._late_acks = []  # repeated by `_attach`
+            for pending in self._open.values():
+                if pending.is_under_way and not pending.cancelled:
+                    self._check_at(pending, since + BROKEN_S)
+            # A question with a long wait for news waits no longer for a router than others.
+            self._asked = {
+                number: (query, min(at, since + QUERY_S))
+                for number, (query, at) in self._asked.items()
+            }
+        self._first_ping = self._last_ping + 1  # a late PONG attaches nothing
+        self._ping_at = self._resend_at = float("inf")
+
+    def _on_refused(self, why: str) -> None:
+        self._refused = why
+        message = f"{self._router} refuses this process: {why}"
+        for id in [id for id, pending in self._open.items() if not pending.sent]:
+            self._fail(id, "unauthorized", message, hint=KEY_HINT, safe=True)
+        for number in list(self._asked):
+            self._give_up(number, Error(code="unauthorized", message=message, hint=KEY_HINT))
+
+    def _give_up(self, number: int, error: Error) -> None:
+        del self._asked[number]
+        self._actions.append(EndQuery(number, error))
+
+    def _check_at(self, pending: _PendingCall, at: float) -> None:
+        pending.check_at = at
+        heapq.heappush(self._checks, (at, pending.call.id))
+        if len(self._checks) > 2 * len(self._open) + 64:  # mostly outdated entries
+            self._checks = [(one.check_at, id) for id, one in self._open.items()]
+            heapq.heapify(self._checks)
+
+    def _on_heard(self, message: Message, now: float) -> None:
+        match message:
+            case Pong():
+                self._on_pong(message, now)
+            case (
+                Accept(id=id, replica=replica)
+                | Part(id=id, replica=replica)
+                | Result(id=id, replica=replica)
+            ) if id in self._open and self._open[id].is_of_another(replica):
+                why = f"{replica} has the call now, and can't continue another replica's answer"
+                self._fail(id, "replica_lost", why)
+                self._acknowledge(id, now)
+            case Accept(id=id, replica=replica) if id in self._open:
+                pending = self._open[id]
+                pending.accepted_by, pending.missing_since = replica, None
+                if pending.answer.seen:  # an earlier MORE may have been lost
+                    self._ask_for_more(pending)
+            case More(id=id) if id in self._open:
+                self._on_more(self._open[id], message, now)
+            case Part(id=id) if id in self._open:
+                self._on_part(self._open[id], message, now)
+            case Bye(session=session) if session == self._epoch:
+                if self._late_acks:  # the router still passes them on
+                    self._actions.append(SendToRouter(self.last_ack()))
+                self._detach(now)
+            case Busy(id=id, session=session) if id in self._open and session == self._epoch:
+                self._open[id].routers = {}
+            case Part(id=id) | More(id=id):
+                # The call has ended here but goes on there, because a CANCEL was lost.
+                if self._attached and id not in self._unsettled and id not in self._acked:
+                    self._actions.append(SendToRouter(Cancel(id=id)))
+            case Result(id=id, end=end) if id in self._open and end > self._open[id].answer.seen:
+                if self._parts:
+                    self._ask_for_lost(self._open[id])
+                else:
+                    why = f"{self._router} is an earlier release, which can't stream answers"
+                    self._fail(id, "router_unavailable", why)
+                    self._acknowledge(id, now)
+            case Result(id=id) | Error(id=id) if id is not None:
+                if (over := self._close(id)) is not None:
+                    if isinstance(message, Result):
+                        message = self._within_limit(message, over.call)
+                    if isinstance(message, Error) and (over.is_under_way or len(over.routers) > 1):
+                        message = message.replace(retry_safe=False)
+                    self._actions.append(EndCall(id, message))
+                    self._in_touch_until = now + KEEP_S
+                    if over.call.keep_ms:
+                        self._unsettled.add(id)
+                # Acknowledge repeated outcomes too, because the replica waits for the ACK.
+                if id not in self._unsettled:
+                    self._acknowledge(id, now)
+            case Cancel(id=id) if id in self._open:
+                self._on_asked_back(id)
+            case Reply(number=number) if number in self._asked:
+                del self._asked[number]
+                self._actions.append(EndQuery(number, message))
+            case _:
+                pass
+
+    def _on_asked_back(self, id: str) -> None:
+        """The replica leaves. A visit that hasn't begun, because the server still starts, say,
+        ends at once, so that the caller can ask for another."""
+        if self._open[id].answer.seen:
+            self._actions.append(AskBack(id))
+            return
+        self._actions.append(SendToRouter(Cancel(id=id)))
+        self._fail(id, "replica_lost", "the replica left before the visit began", safe=True)
+
+    def _on_part(self, pending: _PendingCall, part: Part, now: float) -> None:
+        was_under_way, at = pending.is_under_way, pending.answer.seen
+        if (new := pending.answer.take(part)) is None:
+            self._ask_for_lost(pending)
+        elif new:
+            pending.accepted_by = part.replica or pending.accepted_by  # only the first part says it
+            if not was_under_way:
+                self._note_progress(pending, now)
+            self._actions.append(Deliver(part.replace(at=at, body=new)))
+            if pending.answer.seen >= pending.room:  # the replica may forget what has arrived
+                self._ask_for_more(pending)
+
+    def _on_more(self, pending: _PendingCall, more: More, now: float) -> None:
+        if pending.body is None:
+            return
+        if not pending.is_under_way:
+            self._note_progress(pending, now)
+        if pending.body.more(more.seen, more.room):
+            self._actions.append(AdmitBody(more.id, more.room))
+        if more.again:
+            self._actions += map(SendToRouter, pending.body.again())
+
+    def _note_progress(self, pending: _PendingCall, now: float) -> None:
+        """Lift the deadline of a call whose stream moves."""
+        pending.missing_since = None
+        if pending.call.firm:
+            return
+        pending.deadline = now + LONGEST_STREAM_S
+        if not pending.cancelled:
+            self._check_at(pending, pending.deadline if self._attached else now + BROKEN_S)
+
+    def _ask_for_lost(self, pending: _PendingCall) -> None:
+        """Ask once for the missing part, and for all parts after it."""
+        if pending.answer.is_new_gap():
+            self._ask_for_more(pending, again=True)
+
+    def _ask_for_more(self, pending: _PendingCall, *, again: bool = False) -> None:
+        if self._attached:
+            more = More(
+                id=pending.call.id, seen=pending.answer.seen, room=pending.room, again=again
+            )
+            self._actions.append(SendToRouter(more))
+
+    def _within_limit(self, result: Result, call: Call) -> Result | Error:
+        size, limit = len(result.body or b""), call.max_answer or self._max_answer
+        if size <= limit:
+            return result
+        return Error(
+            id=call.id,
+            code="payload_too_large",
+            message=f"the answer has {size} bytes, the limit is {limit}",
+            hint="return a reference to the data, or raise FUNKER_MAX_BODY here",
+            function=call.function,
+            replica=result.replica,
+        )
+
+    def _is_too_large(self, call: Call) -> bool:
+        return call.body is not None and len(call.body) > self._max_body
+
+    def _refuse_large(self) -> None:
+        for id, pending in list(self._open.items()):
+            if self._is_too_large(pending.call):
+                size = len(pending.call.body or b"")
+                message = f"the body has {size} bytes, and {self._router} takes {self._max_body}"
+                hint = "pass a reference to the data, or raise the router's FUNKER_MAX_BODY"
+                self._fail(id, "payload_too_large", message, hint=hint, safe=not pending.sent)
+
+    def _close(self, id: str) -> _PendingCall | None:
+        """Forget an ended call. Returns None if the call was unknown."""
+        pending = self._open.pop(id, None)
+        for epoch in pending.left if pending is not None else ():
+            self._owed.setdefault(epoch, []).append(id)
+        return pending
+
+    def _acknowledge(self, id: str, now: float) -> None:
+        if self._many_acks and self._attached:
+            self._late_acks.append(id)
+            if len(self._late_acks) == TOGETHER:
+                self._acks_by = now
+        else:
+            self._actions.append(SendToRouter(Ack(id=id)))
+        self._acked[id] = now
+        heard_by = (now if self._attached else self._detached_since) - ACKED_S
+        while len(self._acked) > ACKED or next(iter(self._acked.values())) < heard_by:
+            self._acked.popitem(last=False)
+
+    def _on_pong(self, pong: Pong, now: float) -> None:
+        before, self._pong_at = self._pong_at, now
+        if pong.number < self._first_ping:
+            return  # from an earlier connection
+        self._patience.note_pong()
+        self._parts = pong.parts
+        moved = pong.epoch != self._epoch
+        if moved:
+            self._move(pong.epoch, before, now)
+        if moved or not pong.known or not self._attached:
+            self._resend_at = max(now, self._elsewhere_at)
+            self._resend_below = pong.number
+        self._stamp = pong.stamp
+        if not pong.known:
+            self._many_acks = pong.many_acks
+        if pong.max_body:
+            self._max_body = pong.max_body
+            self._refuse_large()
+        if not self._attached:
+            self._attach(now)
+        if not self.idle and now - self._echoed_at > STALE_S and self._resend_at > now:
+            self._ping(now)
+
+    def _move(self, epoch: str, last_word_at: float, now: float) -> None:
+        if self._epoch:
+            self._elsewhere_at = max(self._elsewhere_at, last_word_at + ELSEWHERE_S)
+        for pending in self._open.values():
+            if pending.sent:
+                pending.left |= {self._epoch}
+        self._epoch, self._many_acks = epoch, False  # only sent to new clients
+        self._returned = epoch in self._visited
+        self._visited = [*(e for e in self._visited if e != epoch), epoch][-VISITED:]
+        for id in self._owed.pop(epoch, ()):
+            self._acknowledge(id, now)
+        self._owed = {epoch: ids for epoch, ids in self._owed.items() if epoch in self._visited}
+
+    def _attach(self, now: float) -> None:
+        self._attached = True
+        self._detached_s += now - self._detached_since
+        for id, at in self._acked.items():
+            if at >= self._detached_since - ACKED_S:
+                self._actions.append(SendToRouter(Ack(id=id)))
+        for pending in list(self._open.values()):
+            if not pending.sent:
+                self._send_call(pending, now)
+        for query, _ in list(self._asked.values()):
+            self._send_query(query, now)
+
+    def _ping(self, now: float) -> None:
+        self._last_ping += 1
+        self._ping_at = now + PING_S
+        withheld = self._returned and self._resend_at < float("inf")
+        echo = 0 if withheld else self._stamp
+        if echo:
+            self._echoed_at = self._pong_at
+        self._actions.append(SendToRouter(Ping(number=self._last_ping, echo=echo)))
+
+    def _send_call(self, pending: _PendingCall, now: float) -> None:
+        if pending.call.keep_ms and self._noted != self._epoch:
+            return  # `Noted` sends the call
+        if pending.is_under_way and not self._parts:
+            message = f"{self._router} is an earlier release, which can't stream answers"
+            self._actions.append(SendToRouter(Cancel(id=pending.call.id)))
+            self._fail(pending.call.id, "router_unavailable", message)
+            return
+        if pending.body is not None and not self._parts:
+            message = f"{self._router} is an earlier release, which can't stream bodies"
+            self._fail(pending.call.id, "payload_too_large", message, safe=not pending.sent)
+            return
+        patience = max(1, round((pending.deadline - now) * 1000))
+        served = now - self._detached_s  # a clock that stops while there is no router
+        if pending.sent and pending.missing_since is None:
+            pending.missing_since = served
+        missing = 0.0 if pending.missing_since is None else served - pending.missing_since
+        self._actions.append(
+            SendToRouter(
+                pending.call.replace(
+                    session=self._epoch,
+                    deadline_ms=patience,
+                    resend=pending.sent,
+                    accepted_by=pending.accepted_by,
+                    missing_ms=max(0, round(missing * 1000)),  # since the silence began
+                    routers=dict(pending.routers),
+                    stream=pending.room if self._parts else 0,
+                    seen=pending.answer.seen or int(pending.is_under_way),
+                )
+            )
+        )
+        pending.sent, pending.number = True, self._last_ping
+        pending.routers.setdefault(self._epoch, self._stamp)
+
+    def _resend(self, now: float) -> None:
+        self._resend_at = float("inf")
+        for id, pending in list(self._open.items()):
+            if pending.number >= self._resend_below or now >= pending.deadline:
+                continue
+            if pending.cancelled:
+                self._actions.append(SendToRouter(Cancel(id=id)))
+            else:
+                self._send_call(pending, now)
+        self._ping(now)
+
+    def _on_cancel(self, id: str, now: float) -> None:
+        pending = self._open.get(id)
+        if pending is None or pending.cancelled:
+            return
+        if pending.sent:
+            pending.cancelled = True
+            self._check_at(pending, min(pending.deadline, now) + GRACE_S)
+            self._actions.append(SendToRouter(Cancel(id=id)))
+        else:
+            self._fail(id, "cancelled", "cancelled by the caller", safe=True)
+
+    def _on_time(self, now: float) -> None:
+        while self._checks and self._checks[0][0] <= now:
+            at, id = heapq.heappop(self._checks)
+            if (pending := self._open.get(id)) is not None and pending.check_at == at:
+                # A busy process reads first: the outcome may have arrived.
+                pending.was_late = now > at + GRACE_S and not pending.was_late
+                if pending.was_late:
+                    self._check_at(pending, now + READING_S)
+                else:
+                    self._check(pending, now)
+        for number in [number for number, (_, at) in self._asked.items() if at <= now]:
+            self._give_up(number, self._no_router(now) if not self._attached else self._no_answer())
+        if self.idle:
+            self._resend_at = float("inf")
+            self._keep_in_touch(now)
+            return
+        if now >= self._resend_at:
+            self._resend(now)
+        if now >= self._heard_at + self._patience.seconds:
+            self._patience.note_silence()
+            self._detach(self._heard_at)
+            self._heard_at = now
+            self._actions.append(Reconnect())
+        elif now >= self._ping_at:
+            self._ping(now)
+
+    def _keep_in_touch(self, now: float) -> None:
+        """Send PINGs for a while after the last call."""
+        if now >= self._in_touch_until:
+            self._ping_at = float("inf")
+        elif now >= self._ping_at:
+            self._ping(now)
+            self._ping_at = now + KEEP_PING_S
+
+    def _check(self, pending: _PendingCall, now: float) -> None:
+        id = pending.call.id
+        if pending.cancelled:
+            self._fail(id, "cancelled", "cancelled by the caller")
+        elif pending.is_under_way and now < pending.deadline:
+            if self._attached:
+                self._check_at(pending, pending.deadline)
+            else:
+                message = f"the stream broke off: no router at {self._router} for {BROKEN_S:g} s"
+                self._fail(id, "router_unavailable", message, hint=HINT)
+        elif pending.sent and now < pending.deadline + GRACE_S:
+            self._check_at(pending, pending.deadline + GRACE_S)
+        elif self._attached and now - self._pong_at < SILENCE_S:
+            message = "the deadline passed, and the router didn't answer the call"
+            self._fail(id, "deadline_exceeded", message)
+        elif pending.sent:
+            message = f"{self._router} had the call, but no router answered before the deadline"
+            self._fail(id, "router_unavailable", message, hint=HINT)
+        else:
+            absent = self._no_router(now)
+            self._fail(id, absent.code, absent.message, hint=absent.hint, safe=True)
+
+    def _no_router(self, now: float) -> Error:
+        if self._hang_ups >= HANG_UPS and now < self._hung_up_at + HANG_UP_S:
+            message = (
+                f"{self._router} breaks off the handshake: it has another key than this process,"
+                " or no router is behind that port"
+            )
+            return Error(code="unauthorized", message=message, hint=KEY_HINT)
+        message = f"no router at {self._router} for {now - self._detached_since:.1f} s"
+        return Error(code="router_unavailable", message=message, hint=HINT)
+
+    def _no_answer(self) -> Error:
+        message = f"{self._router} didn't answer within {QUERY_S:g} s"
+        return Error(code="router_unavailable", message=message, hint=HINT)
+
+    def _fail(
+        self, id: str, code: str, message: str, *, hint: str = "", safe: bool = False
+    ) -> None:
+        pending = self._close(id)
+        assert pending is not None
+        error = Error(
+            id=id, code=code, message=message, hint=hint, function=pending.call.function,
+            retry_safe=safe,
+        )  # fmt: skip
+        self._actions.append(EndCall(id, error))

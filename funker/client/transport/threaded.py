@@ -1,0 +1,227 @@
+"""Calls through the router, for threads. A thread keeps the connection of the whole process."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import os
+import socket
+import threading
+import time
+from collections.abc import Iterable
+
+import zmq
+
+from funker.client.transport.absent_router import call_to_wait
+from funker.client.transport.base import BlockingTransport
+from funker.client.transport.direct_call import Tick
+from funker.client.transport.pending import WaitingRoom
+from funker.client.transport.router_session import (
+    ROUTER_WAIT_S,
+    AdmitBody,
+    AskBack,
+    CancelAsked,
+    Deliver,
+    EndCall,
+    EndQuery,
+    Event,
+    Heard,
+    Reconnect,
+    RouterSession,
+    SendToRouter,
+    Unsendable,
+)
+from funker.client.transport.stream_reader import SIGNAL_S, AnswerReader
+from funker.protocol.connection import Connection
+from funker.protocol.debug_log import step_log
+from funker.protocol.errors import FunkerError, PayloadTooLarge, RouterUnavailable
+from funker.protocol.key_files import Keys
+from funker.protocol.messages import MAX_BODY, Call, Error, Ping, Result
+
+#: Milliseconds to flush messages (ACKs) when the connection is closed.
+LINGER_MS = 1000
+
+
+class SessionConnection:
+    """The session and the connection of a process, for the thread or event loop that runs them.
+
+    The owner waits for `connection`, `wait_s` seconds at most, and passes events to `on`. Answers
+    may have `max_body` bytes. Callers wait in `room`.
+    """
+
+    def __init__(
+        self,
+        address: str,
+        *,
+        keys: Keys | None,
+        max_body: int,
+        wait_s: float,
+        room: WaitingRoom,
+    ) -> None:
+        self.connection = Connection(address, name=b"C" + os.urandom(16), keys=keys)
+        self._session = RouterSession(
+            time.monotonic(), router=address, wait_s=wait_s, max_answer=max_body
+        )
+        self._room = room
+        self._log_step = step_log("funker")
+
+    def wait_s(self) -> float:
+        return self._session.wakeup() - time.monotonic()
+
+    def read(self, sock: zmq.Socket[bytes]) -> list[Event]:
+        """Return everything that arrived on one of the connection's sockets, as events for `on`."""
+        if sock is self.connection.monitor:
+            return [*self.connection.changes()]
+        return [*map(Heard, self.connection.messages())]
+
+    def on(self, events: Iterable[Event]) -> None:
+        """Handle events in their order.
+
+        Raises `zmq.ZMQError` or `FunkerError` if no connection can be made any more.
+        """
+        for event in events:
+            if self._log_step is not None:
+                self._log_step(event)
+            for action in self._session.on(event, time.monotonic()):
+                if self._log_step is not None:
+                    self._log_step(action)
+                match action:
+                    case SendToRouter(message):
+                        # The session sends lost messages again.
+                        try:
+                            self.connection.send(message)
+                        except PayloadTooLarge as error:
+                            self.on([Unsendable(message, error.message)])
+                    case Deliver(part):
+                        self._room.deliver(part)
+                    case AdmitBody(id, room):
+                        self._room.admit(id, room)
+                    case AskBack(id):
+                        self._room.ask_back(id)
+                    case EndCall(key, outcome) | EndQuery(key, outcome):
+                        self._room.finish(key, outcome)
+                    case Reconnect():
+                        self.connection.redial()
+
+    @property
+    def routers(self) -> dict[str, int]:
+        return self._session.routers
+
+    @property
+    def is_attached(self) -> bool:
+        return self._session.is_attached
+
+    def close(self) -> None:
+        """Flush and close. Waits for the flush only if there is a router."""
+        if self._session.has_late_acks:
+            self.connection.send(self._session.last_ack())
+        self.connection.close(linger=LINGER_MS if self._session.is_attached else 0)
+
+
+class Routed(BlockingTransport):
+    """A transport over a router. Thread-safe.
+
+    `address` is "host:port" or a ZeroMQ endpoint. A call waits for a router for `wait_s` seconds,
+    or until its deadline if it has no direct way. Raises `FunkerError` for an invalid address.
+    """
+
+    def __init__(
+        self,
+        address: str,
+        *,
+        keys: Keys | None,
+        max_body: int = MAX_BODY,
+        wait_s: float = ROUTER_WAIT_S,
+    ) -> None:
+        super().__init__()
+        self._address = address
+        # Each `threading.Event` is set once the events before it are on their way.
+        self._inbox: collections.deque[Event | threading.Event] = collections.deque()
+        self._is_closing = False
+        self._session = SessionConnection(
+            address, keys=keys, max_body=max_body, wait_s=wait_s, room=self._room
+        )
+        self._wake, self._waker = socket.socketpair()
+        self._wake.setblocking(False)
+        self._waker.setblocking(False)
+        self._thread = threading.Thread(target=self._live, name="funker-router", daemon=True)
+        self._thread.start()
+
+    def begin(
+        self,
+        call: Call,
+        *,
+        body: Iterable[bytes] | None = None,
+        cancel: threading.Event | None = None,
+        waits: bool = False,
+    ) -> Result | Error | AnswerReader:
+        started = time.monotonic()
+        outcome = super().begin(call, body=body, cancel=cancel, waits=waits)
+        if not isinstance(outcome, Error):
+            return outcome
+        rest = call_to_wait(call, outcome, time.monotonic() - started, router=self._address)
+        if rest is None:
+            return outcome
+        return super().begin(rest, body=body, cancel=cancel, waits=True)
+
+    def close(self) -> None:
+        """Flush and close. Open calls end as `router_unavailable`."""
+        self._is_closing = True
+        self._wake_up()
+        self._thread.join()
+        self._wake.close()
+        self._waker.close()
+
+    def _tell(self, event: Event | Ping) -> None:
+        assert not isinstance(event, Ping)  # only replicas are pinged
+        self._inbox.append(event)
+        if isinstance(event, CancelAsked) and threading.current_thread() is not self._thread:
+            sent = threading.Event()
+            self._inbox.append(sent)
+            self._wake_up()
+            sent.wait(SIGNAL_S)
+        else:
+            self._wake_up()
+
+    def _wake_up(self) -> None:
+        with contextlib.suppress(OSError):  # full: the thread wakes up anyway; closed: it has ended
+            self._waker.send(b"x")
+
+    # In the connection's thread
+
+    def _live(self) -> None:
+        why = "the connection was closed"
+        try:
+            self._serve()
+        except (OSError, zmq.ZMQError, FunkerError) as error:  # too many open files, for example
+            why = f"the connection to {self._address} can't be kept: {error}"
+        finally:
+            self._room.close(Error(**RouterUnavailable(why).fields()))
+            self._session.close()
+
+    def _serve(self) -> None:
+        session, connection = self._session, self._session.connection
+        poller = zmq.Poller()
+        poller.register(self._wake, zmq.POLLIN)
+        connection.watch(poller)
+        while True:
+            wait = session.wait_s()
+            ready = dict(poller.poll(None if wait > 3600 else int(max(wait, 0) * 1000) + 1))
+            events: list[Event] = []
+            sent: list[threading.Event] = []
+            # News of a router come first, so that a new call finds the router.
+            for sock in (connection.monitor, connection.dealer):
+                if sock in ready:
+                    events += session.read(sock)
+            if self._wake.fileno() in ready:
+                self._wake.recv(4096)
+                while self._inbox:
+                    if isinstance(event := self._inbox.popleft(), threading.Event):
+                        sent.append(event)
+                    else:
+                        events.append(event)
+            session.on(events or [Tick()])
+            for each in sent:
+                each.set()
+            if self._is_closing and not self._inbox:
+                return

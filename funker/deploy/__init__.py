@@ -1,0 +1,1 @@
+"""Deploys functions and projects, for the CLI and for `funker.fleet`."""

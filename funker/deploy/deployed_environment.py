@@ -1,0 +1,103 @@
+"""An environment as it runs: its functions, its addresses, and its removal."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Collection, Iterable, Mapping
+
+from funker.backends.base import Backend
+from funker.client.call_encoding import invoke, request
+from funker.deploy import pending_deploys
+from funker.protocol.errors import FunctionNotFound, FunkerError
+from funker.protocol.key_permissions import JOBS
+from funker.spec import FunctionSpec
+from funker.spec.environments import PROJECT_LABEL, is_preview, read
+from funker.spec.function_url import urls_of
+
+#: Seconds for the call of `cleanup`, with the function's start, and for cancelling jobs.
+CLEANUP_S, _CANCEL_S = 60.0, 10.0
+
+Functions = Mapping[str, FunctionSpec]
+
+
+def functions_of(whole_name: str, deployed: Functions) -> dict[str, FunctionSpec]:
+    """Return the functions of an environment with a suffix, like `shop/preview/42`."""
+    return {
+        name: spec
+        for name, spec in sorted(deployed.items())
+        if spec.labels.get(PROJECT_LABEL) == whole_name and read(spec.labels)
+    }
+
+
+def urls(backend: Backend, whole_name: str) -> list[str]:
+    """Return where a browser finds the environment's functions with a host name."""
+    gateway, https = backend.gateway(), backend.https()
+    found = [
+        urls_of(name, spec.address, gateway, https=https)
+        for name, spec in functions_of(whole_name, backend.deployed()).items()
+        if spec.address
+    ]
+    return sorted({each[0] for each in found if each})
+
+
+def clean_up(backend: Backend, functions: Functions) -> list[str]:
+    """Call the `cleanup` function of an environment that is about to go. Return warnings.
+
+    The environment goes in any case, because it could stay for ever otherwise.
+    """
+    for name, spec in functions.items():
+        if (own := read(spec.labels)) and own.cleanup and name == own.cleanup + own.suffix:
+            try:
+                with backend.transport(name) as transport:
+                    invoke(transport, name, b"{}", deadline=CLEANUP_S)
+            except FunkerError as error:
+                return [f"{name} couldn't clean up: {error.message}"]
+    return []
+
+
+def contents_of(backend: Backend, functions: Functions) -> set[str]:
+    """Return the secrets and configs of all versions of these functions."""
+    kept = [version.spec for name in functions for version in backend.versions(name)]
+    specs = [*functions.values(), *filter(None, kept)]
+    return {each.source for spec in specs for each in (*spec.secrets, *spec.configs)}
+
+
+def cancel_jobs(backend: Backend, functions: Functions) -> None:
+    """Cancel the waiting jobs of previews, which would run in a later one with the same name."""
+    names = [name for name, spec in functions.items() if is_preview(spec.labels)]
+    if not names:
+        return
+    body = json.dumps({"do": "cancel_waiting", "functions": names}).encode()
+    with contextlib.suppress(FunkerError), backend.controller() as controller:
+        controller.run(request(JOBS, body, deadline=_CANCEL_S))
+
+
+def remove(backend: Backend, functions: Functions, *, keep: Collection[str] = ()) -> list[str]:
+    """Remove an environment, or only the functions that aren't in `keep`. Return warnings.
+
+    Running calls go on after this returns.
+    """
+    leaving = {name: spec for name, spec in functions.items() if name not in keep}
+    contents = contents_of(backend, leaving)
+    warnings = [] if keep else clean_up(backend, leaving)
+    for name in leaving:
+        with contextlib.suppress(FunctionNotFound):  # somebody else was quicker
+            backend.remove(name, wait=False)
+    pending_deploys.forget(backend, {name: spec.labels for name, spec in leaving.items()})
+    cancel_jobs(backend, leaving)
+    if contents:
+        backend.clear_contents(contents)
+    return warnings
+
+
+def expired(functions: Iterable[tuple[str, Mapping[str, str]]], now: float) -> list[list[str]]:
+    """Return the functions of each environment whose time is over, from their names and labels.
+
+    An environment goes as a whole, at the time of its latest deploy.
+    """
+    found: dict[tuple[str, str], dict[str, int]] = {}
+    for name, labels in functions:
+        if own := read(labels):
+            found.setdefault((own.whole_name, own.suffix), {})[name] = own.expires
+    return [[*ends] for ends in found.values() if all(0 < end <= now for end in ends.values())]

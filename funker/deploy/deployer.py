@@ -1,0 +1,465 @@
+"""Deploys functions: builds images, compares with what runs, updates the backend."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import threading
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Literal, NamedTuple, TypeVar
+
+from funker.backends.base import (
+    Backend,
+    DeployedFunction,
+    Deployment,
+    Outcome,
+    Permit,
+    Seen,
+)
+from funker.backends.errors import NameTaken, Unsupported
+from funker.backends.route_conflicts import require_free
+from funker.deploy import pending_deploys
+from funker.deploy.ownership import command_by_name, owner_of, require_replaceable
+from funker.deploy.pipeline import open_source, prepared, warnings_of
+from funker.deploy.smoke_tests import require_readable
+from funker.images.source.reader import Source
+from funker.names.lookup import canary_of, function_of_canary
+from funker.progress_log import announce, steps_of
+from funker.project import last_applied
+from funker.project.contents import ContentCache, with_contents
+from funker.project.reader import Project, Wanted
+from funker.protocol.errors import FunctionNotFound, FunkerError
+from funker.protocol.status import RouterStatus
+from funker.spec import Config, FunctionConfig, FunctionSpec, Secret, SpecError, previews
+from funker.spec.canary import as_canary, is_canary
+from funker.spec.environments import LABEL as OWN_NAMES
+from funker.spec.environments import PROJECT_LABEL, is_preview
+from funker.spec.export import Difference, differences, written
+from funker.spec.function import FunctionSettings
+from funker.spec.labels import is_own
+from funker.spec.reserved_names import check_function_name
+from funker.spec.signature import LABEL as SIGNATURE
+from funker.spec.versions import NOTHING_SAID, About, find_given_up, is_same
+
+F = TypeVar("F", Secret, Config)
+
+Check = Callable[[Backend, str, str, Sequence[str]], None]
+
+
+class Change(NamedTuple):
+    """What a deploy would change about a function."""
+
+    name: str
+    kind: Literal["create", "update", "unchanged", "remove", "keep"]
+    differences: tuple[Difference, ...] = ()
+    #: Why a deploy would keep the old version.
+    reason: str = ""
+    #: What the deploy would warn of, such as a takeover from another environment.
+    warnings: tuple[str, ...] = ()
+
+
+class Plan(NamedTuple):
+    """A function whose image is built, and whose settings are validated."""
+
+    wanted: Wanted
+    spec: FunctionSpec
+    about: About
+    warnings: tuple[str, ...]
+    #: Whether applying the plan creates or updates the function.
+    is_change: bool
+
+    @property
+    def name(self) -> str:
+        return self.spec.name
+
+
+class TakenBack(FunkerError):
+    """Raised instead of deploying a version that was given up. Callers match the name across
+    releases."""
+
+
+@dataclass
+class Deployer:
+    """Deploys functions of a project, or single ones. Threads may share a deployer."""
+
+    backend: Backend
+    about: About = NOTHING_SAID
+    #: Whether to fetch the newest commits of git sources.
+    update: bool = False
+    #: Whether the user named the functions, which also brings back versions that were given up.
+    is_named: bool = False
+    #: Whether to keep functions that another deploy has changed meanwhile.
+    is_guarded: bool = True
+    #: Functions that are deployed or removed together, so that one can take over another's address.
+    together: Collection[str] = ()
+    permit: Permit = contextlib.nullcontext
+    #: The share of the calls for a new version at first. 0: no canary.
+    share: float = 0.0
+    #: Makes the calls that a new version must answer.
+    check: Check = field(default=lambda *_: None)
+    #: By function with a canary, the number of the version before.
+    canaries: dict[str, int] = field(default_factory=dict)
+    before: dict[str, FunctionSpec] = field(init=False)
+    _serving: Mapping[str, DeployedFunction] | None = None
+    _serving_lock: threading.Lock = field(default_factory=threading.Lock)
+    _contents: ContentCache = field(init=False)
+    #: Functions with the mark of an unfinished deploy.
+    _pending: set[str] = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.backend.ready()
+        self.before = self.backend.deployed()
+        self._contents = ContentCache(self.backend.keep_content)
+        self._pending = {*self.backend.pending_deploys()}
+
+    def start_listing(self) -> None:
+        """Start listing the running functions while images are still being built."""
+        threading.Thread(target=self._list_serving, name="look-ahead", daemon=True).start()
+
+    def _list_serving(self) -> Mapping[str, DeployedFunction]:
+        with self._serving_lock:
+            if self._serving is None:
+                self._serving = _serving(self.backend)
+            return self._serving
+
+    def deploy(self, wanted: Wanted, opened: Source | None = None) -> Deployment:
+        """Deploy a function, from `opened` if its source is open already. Raises `TakenBack`, or as
+        a deploy."""
+        with self._open(wanted.config, opened) as source:
+            spec, about = self.spec_for(wanted, source), about_of(source, self.about)
+            done = self.deploy_spec(spec, wanted.config.checks, about)
+            return replace(done, warnings=(*done.warnings, *warnings_of(wanted.config, source)))
+
+    def plan(self, wanted: Wanted) -> Plan:
+        """Build the image and validate the function, without changing any function or secret.
+
+        Raises `FunkerError`.
+        """
+        with self._open(wanted.config) as source:
+            spec, new_contents = self._spec(wanted, source, make=False)
+            about, warnings = about_of(source, self.about), warnings_of(wanted.config, source)
+            with located(wanted):
+                is_change = self.validate(spec, wanted.config.checks, new_contents)
+        return Plan(wanted, spec, about, warnings, is_change)
+
+    def validate(
+        self, spec: FunctionSpec, checks: Sequence[str], new_contents: Collection[str] = ()
+    ) -> bool:
+        """Raise the errors of a deploy that are known beforehand. Return whether it is a change.
+
+        `new_contents` are secrets and configs that the deploy stores first.
+        """
+        before = self.before.get(spec.name)
+        self._require_names(spec, checks)
+        if before is not None and spec.labels == before.labels and is_same(spec, before):
+            return False
+        try:
+            self._check(spec, Seen(before))
+        except TakenBack:
+            return False
+        require_readable(checks)
+        self.backend.preview(_without(spec, new_contents))
+        return True
+
+    def begin(
+        self, specs: Sequence[FunctionSpec], changing: Collection[str], left_out: Collection[str]
+    ) -> None:
+        """Mark the functions that a project deploy will change. See `pending_deploys.begin`."""
+        if len(specs) == 1:  # one function can't be deployed halfway: keep only an earlier mark
+            changing, left_out = (), {*left_out, *changing}
+        if specs and (changing or self._pending):
+            owner = owner_of(specs[0].labels)
+            pending_deploys.begin(self.backend, owner, changing, left_out=left_out)
+            self._pending.update(changing)
+
+    def apply(self, plan: Plan) -> Deployment:
+        """Deploy a planned function. Raises as `deploy`."""
+        with steps_of(plan.name):
+            spec = plan.spec.changed(
+                secrets=[self._contents.stored("secret", file) for file in plan.spec.secrets],
+                configs=[self._contents.stored("config", file) for file in plan.spec.configs],
+            )
+            done = self.deploy_spec(spec, plan.wanted.config.checks, plan.about)
+        return replace(done, warnings=(*done.warnings, *plan.warnings))
+
+    def spec_for(self, wanted: Wanted, source: Source | None) -> FunctionSpec:
+        """Build the image and return the spec."""
+        spec, _ = self._spec(wanted, source)
+        return spec
+
+    def deploy_spec(
+        self, spec: FunctionSpec, checks: Sequence[str] = (), about: About | None = None
+    ) -> Deployment:
+        """Deploy a spec. Raises as `deploy`."""
+        seen = Seen(self.before.get(spec.name), self.is_guarded)
+        warnings = self._require_names(spec, checks)
+        done = self._unchanged(spec, seen.spec) if seen.spec else None
+        if done is None:
+            self._check(spec, seen)
+            done = self._carry_out(spec, seen, checks, about or self.about)
+        if spec.name in self._pending:
+            self.backend.clear_pending_deploy(spec.name)
+        return replace(done, warnings=(*warnings, *done.warnings))
+
+    def _carry_out(
+        self, spec: FunctionSpec, seen: Seen, checks: Sequence[str], about: About
+    ) -> Deployment:
+        """Replace the function, after any checks, or give a canary a share of the calls."""
+        tried = canary_of(spec.name)
+        gets_share = bool(self.share) and seen.spec is not None
+        if is_tried := bool(checks) or gets_share:
+            self.backend.deploy(as_canary(spec, 0.0))
+        try:
+            if checks:
+                announce(f"calling the new version: {'; '.join(checks)}")
+                self.check(self.backend, spec.name, tried, checks)
+            if gets_share:
+                return self._give_share(spec, about)
+            done = self.backend.deploy(spec, about=about, seen=seen, permit=self.permit)
+        except BaseException:
+            if is_tried:
+                with contextlib.suppress(FunctionNotFound):
+                    self.backend.remove(tried, wait=False)
+            raise
+        if checks or self._is_canary(tried):  # the canary has become the function
+            self.backend.remove(tried, wait=False)
+        return done
+
+    def _give_share(self, spec: FunctionSpec, about: About) -> Deployment:
+        """Return when the canary has all its replicas, or when the controller has decided."""
+        before = self._newest(spec.name)
+        try:
+            self.backend.deploy(as_canary(spec, self.share, about))
+        except FunkerError:
+            if self._newest(spec.name) == before:
+                raise
+        self.canaries[spec.name] = before
+        return self._result(spec, "updated", spec.replicas)
+
+    def _newest(self, name: str) -> int:
+        return max((version.number for version in self.backend.versions(name)), default=0)
+
+    def _unchanged(self, spec: FunctionSpec, before: FunctionSpec) -> Deployment | None:
+        """Return the result for a function that is already up to date.
+
+        `_list_serving` lists all functions once; deploying each would ask the engine many times.
+        """
+        is_free = "@" in spec.image and "@" not in before.image  # now every node can pull the image
+        if spec.labels != before.labels or not is_same(spec, before) or is_free:
+            return None
+        function = self._list_serving().get(spec.name)
+        if function is None:
+            return None
+        self.backend.renew_login(spec)
+        return self._result(spec, "unchanged", function.wanted)
+
+    def _result(self, spec: FunctionSpec, outcome: Outcome, replicas: int) -> Deployment:
+        return Deployment(
+            name=spec.name,
+            outcome=outcome,
+            image=spec.image_name or spec.image,
+            replicas=replicas,
+            network=self.backend.network,
+            restarted=False,
+        )
+
+    def preview(self, wanted: Wanted) -> Change:
+        """Return what `deploy` would change. The image is built, but not pushed. Raises as
+        `deploy`."""
+        with self._open(wanted.config) as source:
+            config = wanted.config.changed(registry="")
+            spec, new = self._spec(wanted._replace(config=config), source, make=False)
+        name = spec.name
+        # The backend can't look up contents that don't exist yet.
+        with located(wanted):
+            before, after = self.backend.preview(_without(spec, new))
+        after = after.changed(
+            secrets=_with_new(after.secrets, spec.secrets, new),
+            configs=_with_new(after.configs, spec.configs, new),
+        )
+        warnings = self._require_names(spec, wanted.config.checks)
+        if before is None:
+            return Change(name, "create", compared(None, after))
+        found = compared(before, after)
+        if not found:
+            return Change(name, "unchanged", warnings=warnings)
+        try:
+            self._check(spec, Seen(before))
+        except TakenBack as error:
+            return Change(name, "keep", found, reason=f"{error.message}. {error.hint}")
+        return Change(name, "update", found, warnings=warnings)
+
+    def with_image(self, wanted: Wanted) -> FunctionConfig:
+        """Return the function with an image instead of a source, for stack files."""
+        with self._open(wanted.config) as source:
+            return of_image(self.spec_for(wanted, source))
+
+    def orphans(self, project: Project) -> list[str]:
+        """Return the deployed functions that the project no longer has."""
+        wanted = {function.name for function in project.functions}
+        wanted |= {canary_of(name) for name in wanted if self._is_canary(canary_of(name))}
+        return [
+            name
+            for name, spec in sorted(self.before.items())
+            if project.has_deployed(spec) and name not in wanted
+        ]
+
+    def _is_canary(self, name: str) -> bool:
+        return name in self.before and is_canary(self.before[name].labels)
+
+    def _require_names(self, spec: FunctionSpec, checks: Sequence[str]) -> tuple[str, ...]:
+        """Raise `NameTaken` or `SpecError` unless the function may have its name, its address,
+        and the name of its canary if it needs one. Return warnings."""
+        if self._is_canary(spec.name):
+            function = function_of_canary(spec.name)
+            raise NameTaken(
+                f"{spec.name} is the canary of {function}",
+                hint=f"Wait until it is released, or withdraw it: `funker rm {spec.name}`.",
+            )
+        before = self.before.get(spec.name)
+        warnings = check_function_name(spec.name, exists=before is not None)
+        warnings += require_replaceable(before, spec, is_named=self.is_named)
+        self._require_address(spec)
+        if checks or (self.share and before):
+            canary = as_canary(spec, 0.0).name  # raises if the name is too long
+            if (canary in self.before or canary in self.together) and not self._is_canary(canary):
+                raise NameTaken(
+                    f"checks and canaries of {spec.name} need the name {canary}, "
+                    "which another function has",
+                    hint=f"Rename {canary}, or deploy without `checks` and `--canary`.",
+                )
+        return warnings
+
+    def _require_address(self, spec: FunctionSpec) -> None:
+        """Raises `NameTaken` if the host name and path belong to a function or the dashboard."""
+        if address := spec.address:
+            if address.host == self.backend.page_host():
+                raise NameTaken(
+                    f"{spec.name} can't have the host name {address.host}: the dashboard has it",
+                    hint="Choose another `--http-host`.",
+                )
+            leaving = {*self.together} - {spec.name}
+            require_free(spec, self._deployed_functions, leaving=leaving)
+
+    @functools.cached_property
+    def _deployed_functions(self) -> list[DeployedFunction]:
+        """Listed once, since deploying each would ask the engine many times."""
+        return self.backend.functions()
+
+    def _check(self, spec: FunctionSpec, seen: Seen) -> None:
+        if self.is_named or seen.spec is None or is_same(seen.spec, spec):
+            return
+        if version := find_given_up(self.backend.versions(spec.name), spec):
+            reason = f"this is its version {version.number}, which was given up"
+            hint = f"Change it, or deploy it by name: `{command_by_name(spec)}`."
+            raise TakenBack(f"{spec.name} stays as it is: {reason}", hint=hint)
+
+    def _spec(
+        self, wanted: Wanted, source: Source | None, *, make: bool = True
+    ) -> tuple[FunctionSpec, set[str]]:
+        """Return the spec, and the names of missing contents.
+
+        With `make`, missing contents are created.
+        """
+        labels = wanted.config.labels | last_applied.label(wanted.settings)
+        if wanted.project:
+            labels[PROJECT_LABEL] = wanted.project
+        config = wanted.config.changed(labels=labels)
+        if config.address and is_preview(labels):
+            config = config.changed(**previews.at(config.address, self.backend.preview_host()))
+        config, new = with_contents(
+            config,
+            wanted.contents,
+            self._contents.keep,
+            source,
+            make=make,
+        )
+        return prepared(config, source, self.backend), new
+
+    @contextlib.contextmanager
+    def _open(
+        self, config: FunctionConfig, opened: Source | None = None
+    ) -> Iterator[Source | None]:
+        """Yield the source, or None for an image. Steps have the function's name until the end."""
+        with steps_of(config.name):
+            if opened or config.source is None:
+                yield opened
+            else:
+                yield open_source(config, update=self.update)
+
+
+@contextlib.contextmanager
+def located(wanted: Wanted) -> Iterator[None]:
+    """Report a setting that the backend rejects at its place in the project's file."""
+    try:
+        yield
+    except Unsupported as error:
+        problem = f"the {error.backend} backend has no such thing"
+        option = error.option.replace("_", "-")
+        raise wanted.locate(SpecError(option, problem, hint=error.hint)) from None
+    except SpecError as error:
+        raise wanted.locate(error) from None
+
+
+def about_of(source: Source | None, about: About) -> About:
+    """Return what to store with a version. A source from a git address has its own commit."""
+    return replace(about, commit=source.commit) if source and source.commit else about
+
+
+def of_image(spec: FunctionSpec) -> FunctionConfig:
+    """Return the config with which others can deploy the same function."""
+    settings = {name: getattr(spec, name) for name in FunctionSettings.model_fields}
+    labels = {
+        name: text
+        for name, text in spec.labels.items()
+        if not is_own(name) or name in (OWN_NAMES, SIGNATURE)
+    }
+    # Only this engine knows an image's ID.
+    image = spec.image if "@" in spec.image else spec.image_name
+    return FunctionConfig(**settings | {"labels": labels, "image": image})
+
+
+def _without(spec: FunctionSpec, names: Collection[str]) -> FunctionSpec:
+    return spec.changed(
+        secrets=[each for each in spec.secrets if each.source not in names],
+        configs=[each for each in spec.configs if each.source not in names],
+    )
+
+
+def _with_new(found: Sequence[F], wanted: Sequence[F], new: set[str]) -> list[F]:
+    """Return the files of `found`, with the new ones of `wanted`, in order."""
+    more: list[F] = [each for each in wanted if each.source in new]
+    if not more:
+        return list(found)
+    more.extend(found)
+    return sorted(more, key=lambda file: file.target)
+
+
+def _serving(backend: Backend) -> dict[str, DeployedFunction]:
+    """Return the functions whose replicas answer calls, or that need none.
+
+    Pinned functions are left out. Without a controller the result is empty: only the router knows.
+    """
+    try:
+        with backend.controller() as controller:
+            status = RouterStatus.from_json(controller.query("status")).functions
+    except FunkerError:
+        return {}
+    return {
+        function.name: function
+        for function in backend.functions()
+        if (live := status.get(function.name)) is not None
+        and (live.free or live.busy or not function.wanted)
+        and not (live.failing or function.pinned or function.updating)
+    }
+
+
+def compared(before: FunctionSpec | None, after: FunctionSpec) -> tuple[Difference, ...]:
+    """Return the differences between two versions, in the words of people."""
+    return tuple(differences(_shown(before) if before else {}, _shown(after)))
+
+
+def _shown(spec: FunctionSpec) -> dict[str, object]:
+    settings = {name: value for name, value in written(spec).items() if name != "image"}
+    return {"image": spec.image_name or spec.image, **settings}

@@ -1,0 +1,208 @@
+"""Creates, replaces and removes keys for people and for programs outside of functions.
+
+Only the creator sees the secret half and the HTTP token. Funker stores neither.
+"""
+
+from __future__ import annotations
+
+import difflib
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from funker.backends.base import Backend
+from funker.backends.errors import ControllerFailed, MissingResource, NameTaken, NoController
+from funker.client.call_encoding import answer
+from funker.client.jobs import question
+from funker.protocol.http_tokens import credential, http_token
+from funker.protocol.key_files import make_client_key, parse
+from funker.protocol.key_permissions import Key
+from funker.spec.parse.values import SpecError, check_name, parse_patterns
+
+#: Begins the names of the controller's own keys.
+OWN = "funker"
+#: Seconds for the reconciler to tell the router about a change, and between two questions.
+_PATIENCE_S, _POLL_S = 10.0, 0.05
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NewKey:
+    """A key with its secrets."""
+
+    key: Key
+    #: The key file for FUNKER_KEY_FILE.
+    file: str
+    #: For `Authorization: Bearer TOKEN`.
+    token: str
+
+
+#: Hands a new key's secrets to the user. If it raises, the key is taken back.
+Deliver = Callable[[NewKey], None]
+
+
+def create_key(
+    backend: Backend,
+    name: str,
+    *,
+    call: Sequence[str],
+    serve: Sequence[str],
+    lasts: float = 0.0,
+    deliver: Deliver = lambda _: None,
+) -> NewKey:
+    """Create a key for these functions, and return when the router knows it.
+
+    The key expires after `lasts` seconds, or never with 0. Raises `SpecError`, `NameTaken`,
+    `NoController` or another `BackendError`.
+    """
+    made = _new_key(backend, name, call, serve, expires=time.time() + lasts if lasts else 0.0)
+    if _stored(backend, name) is not None:
+        raise NameTaken(
+            f"a key {name} already exists",
+            hint=f"Choose another name, or replace it: `funker keys create {name} --replace`.",
+        )
+    backend.add_key(made.key)
+    try:
+        _wait(backend, made.key, is_known=True)
+        deliver(made)
+    except BaseException:  # its secret is lost
+        backend.remove_key(name)
+        raise
+    return made
+
+
+def replace_key(
+    backend: Backend,
+    name: str,
+    *,
+    call: Sequence[str] | None = None,
+    serve: Sequence[str] | None = None,
+    lasts: float | None = None,
+    deliver: Deliver = lambda _: None,
+) -> NewKey:
+    """Create a key in place of the one with this name, and return when the router refuses that.
+
+    Jobs hold the name, so they go on with the new key. None keeps the old key's rights or expiry
+    date. A missing key is created. Raises like `create_key`; the old key then stays valid.
+    """
+    if (old := _stored(backend, name)) is None:
+        return create_key(
+            backend, name, call=call or (), serve=serve or (), lasts=lasts or 0.0, deliver=deliver
+        )
+    if lasts is not None:
+        expires = time.time() + lasts if lasts else 0.0
+    elif old.is_expired(time.time()):
+        hint = "Say how long the new key lasts: `--expires 90d`, or `--expires 0` for ever."
+        raise SpecError("expires", f"the key {name} has expired", hint=hint)
+    else:
+        expires = old.expires
+    call, serve = old.call if call is None else call, old.serve if serve is None else serve
+    made = _new_key(backend, name, call, serve, expires=expires)
+    with backend.controller():  # raises before anything changes
+        pass
+    try:
+        backend.replace_key(made.key)
+        _wait(backend, made.key, is_known=True)
+        _wait(backend, old, is_known=False)
+        deliver(made)
+    except BaseException:  # the new secret is lost
+        if _stored(backend, name) == made.key:  # and wasn't removed or replaced meanwhile
+            backend.replace_key(old)
+        raise
+    return made
+
+
+def _stored(backend: Backend, name: str) -> Key | None:
+    known = backend.keys()
+    return next((key for key in known if key.name == name), None)
+
+
+def _new_key(
+    backend: Backend, name: str, call: Sequence[str], serve: Sequence[str], *, expires: float
+) -> NewKey:
+    """Generate a key without storing it. Raises `SpecError`, `NoController`."""
+    _check_ours(name)
+    may_call, may_serve = parse_patterns(call, field="call"), parse_patterns(serve, field="serve")
+    if not may_call and not may_serve:
+        raise SpecError(
+            "call",
+            f"the key {name} would have no rights",
+            hint="Add `--call 'shop_*'` or `--serve add`.",
+        )
+    shared = parse(backend.client_key())
+    file = make_client_key(
+        shared["ROUTER_PUBLIC"],
+        address=shared.get("ROUTER_ADDRESS", ""),
+        serves=bool(may_serve),
+    )
+    fields = parse(file)
+    token = http_token(fields["CLIENT_SECRET"])
+    key = Key(
+        name,
+        fields["CLIENT_PUBLIC"],
+        call=may_call,
+        serve=may_serve,
+        token=credential(token),
+        expires=expires,
+    )
+    return NewKey(key=key, file=file, token=token)
+
+
+def remove_key(backend: Backend, name: str) -> None:
+    """Remove a key, and return when the router refuses it.
+
+    Raises `MissingResource` with a suggestion, or another `BackendError`.
+    """
+    _check_ours(name)
+    known = backend.keys()
+    key = next((key for key in known if key.name == name), None)
+    if key is None:
+        near = difflib.get_close_matches(name, [key.name for key in known], n=1)
+        hint = f"Did you mean {near[0]}?" if near else "`funker keys ls` lists all keys."
+        raise MissingResource(f"there is no key {name}", hint=hint)
+    backend.remove_key(name)
+    try:
+        _wait(backend, key, is_known=False)
+    except NoController:
+        return  # without a router, the key is useless
+
+
+def dependent_jobs(backend: Backend, name: str) -> tuple[int, list[dict[str, Any]]]:
+    """Return how many jobs need a key to finish, and the oldest of them. Raises `FunkerError`."""
+    if problem := backend.jobs_problem():
+        raise problem
+    call = question({"do": "dependents", "key": name}, deadline=_PATIENCE_S)
+    with backend.controller() as controller:  # FUNKER_KEY_FILE may name the key in question
+        found = answer(controller.run(call))
+    return found["count"], found["jobs"]
+
+
+def rotate_key(backend: Backend, name: str) -> None:
+    """Give a function a new key, and return when the router refuses the old one.
+
+    Replicas are replaced as in a deploy: no call is lost. Raises like `Backend.rotate_key`.
+    """
+    old = backend.rotate_key(name)
+    _wait(backend, Key(name, old), is_known=False)
+
+
+def _check_ours(name: str) -> None:
+    check_name(name)
+    if name.startswith(OWN):
+        raise SpecError(
+            "name",
+            f"{name} is reserved for the controller's own keys",
+            hint=f"Choose a name that doesn't begin with {OWN}.",
+        )
+
+
+def _wait(backend: Backend, key: Key, *, is_known: bool) -> None:
+    give_up = time.monotonic() + _PATIENCE_S
+    with backend.controller() as controller:
+        while bool(controller.query("key", id=key.public)) != is_known:
+            if time.monotonic() > give_up:
+                raise ControllerFailed(
+                    f"the router doesn't know about the change to the key {key.name}",
+                    hint="The reconciler may be down: `funker up` restarts it.",
+                )
+            time.sleep(_POLL_S)

@@ -1,0 +1,114 @@
+"""Decides whether a deploy may replace an existing function. Pure.
+
+A function's owner is the project and environment that deployed it, as recorded in its labels.
+A deploy replaces another owner's function only if the user names the function. A preview never
+does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from funker.backends.errors import NameTaken
+from funker.spec import FunctionSpec, environments
+from funker.spec.export import written
+
+
+class Owner(NamedTuple):
+    """The project and environment that deployed a function."""
+
+    #: Empty: the project has no name.
+    project: str
+    #: Empty: deployed without `--environment`.
+    environment: str
+    #: Empty: the environment has none, or an earlier release didn't record it.
+    suffix: str
+
+    def __str__(self) -> str:
+        project = f"the project {self.project}" if self.project else "a project without a name"
+        if not self.environment:
+            return project
+        suffix = f" (suffix {self.suffix})" if self.suffix else ""
+        return f"the environment {self.environment}{suffix} of {project}"
+
+    def is_continued_by(self, other: Owner) -> bool:
+        """Whether both are the same owner. A project may gain a name, and a label a suffix."""
+        return (
+            self.project in ("", other.project)
+            and self.environment == other.environment
+            and self.suffix in ("", other.suffix)
+        )
+
+
+NOBODY = Owner("", "", "")
+
+
+def owner_of(labels: Mapping[str, str]) -> Owner:
+    """Return the owner in a function's labels. All fields are empty if there is none."""
+    project, _, environment = labels.get(environments.PROJECT_LABEL, "").partition("/")
+    if names := environments.read(labels):
+        return Owner(project or names.project, environment or names.environment, names.suffix)
+    return Owner(project, environment, "")
+
+
+def require_replaceable(
+    current: FunctionSpec | None, new: FunctionSpec, *, is_named: bool
+) -> tuple[str, ...]:
+    """Raise `NameTaken` unless `new` may replace `current`. Return warnings about a takeover."""
+    if current is None:
+        return ()
+    owner, claimant = owner_of(current.labels), owner_of(new.labels)
+    is_same_owner = owner != NOBODY and owner.is_continued_by(claimant)
+    if environments.is_preview(new.labels) and not (is_same_owner and owner.project):
+        whose = current.labels.get(environments.PROJECT_LABEL, "no project")
+        hint = "Name previews by the numbers of their requests, which never collide."
+        raise NameTaken(f"{new.name} belongs to {whose}", hint=hint)
+    if is_same_owner or (owner == NOBODY and _may_adopt(current, new, claimant)):
+        return ()
+    if not is_named:
+        raise _refusal(new, owner, claimant)
+    if NOBODY in (owner, claimant):
+        return ()
+    return (f"{new.name} belonged to {owner}, and now belongs to {claimant}",)
+
+
+def command_by_name(spec: FunctionSpec) -> str:
+    """Return the command that deploys the function by its name."""
+    environment = owner_of(spec.labels).environment
+    return f"funker deploy {spec.name}" + (f" --environment {environment}" if environment else "")
+
+
+def _may_adopt(current: FunctionSpec, new: FunctionSpec, claimant: Owner) -> bool:
+    """Whether a project may adopt a function without an owner.
+
+    An environment without a suffix uses production's names, so the function may be production's.
+    It counts as the environment's own only if it already has the environment's settings.
+    """
+    if not claimant.environment or claimant.suffix:
+        return True
+    return _settings(current) == _settings(new)
+
+
+def _settings(spec: FunctionSpec) -> dict[str, Any]:
+    return {name: value for name, value in written(spec).items() if name != "image"}
+
+
+def _refusal(new: FunctionSpec, owner: Owner, claimant: Owner) -> NameTaken:
+    if owner == NOBODY:
+        problem = (
+            f"{new.name} exists with other settings, and {claimant.environment} didn't deploy it"
+        )
+    else:
+        problem = f"{new.name} belongs to {owner}"
+    if owner.project not in ("", claimant.project):
+        remedy = "Choose another name"
+    elif owner.environment and not claimant.environment:
+        remedy = f"Add `--environment {owner.environment}`"
+    elif owner.suffix or claimant.suffix:
+        remedy = "Choose another name or another `suffix`"
+    else:
+        remedy = f"Give the environment {claimant.environment} a `suffix` or a `context`"
+    return NameTaken(
+        problem, hint=f"{remedy}, or take the function over: `{command_by_name(new)}`."
+    )

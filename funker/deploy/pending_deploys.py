@@ -1,0 +1,74 @@
+"""Tracks the functions that a project deploy has yet to change.
+
+A deploy marks these functions before it changes the first one, and clears each mark when that
+function is deployed. So the remaining marks show an incomplete environment, even if the deploy was
+killed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Collection, Iterable, Mapping
+
+from funker.backends.base import Backend
+from funker.deploy.ownership import NOBODY, Owner, owner_of
+
+
+def read(backend: Backend) -> dict[str, Owner]:
+    """Return the owner of the unfinished deploy, by function."""
+    owners = {}
+    for name, text in backend.pending_deploys().items():
+        with contextlib.suppress(ValueError, TypeError):  # edited by hand
+            owners[name] = Owner(*map(str, json.loads(text)))
+    return owners
+
+
+def begin(
+    backend: Backend, owner: Owner, changing: Collection[str], *, left_out: Collection[str]
+) -> None:
+    """Mark the functions that a deploy is about to change, and clear the owner's obsolete marks.
+
+    `left_out` are the project's functions that this deploy doesn't cover. Their marks stay.
+    """
+    marks = read(backend)
+    for name, marked_by in marks.items():
+        is_obsolete = name not in changing and name not in left_out
+        if is_obsolete and marked_by.is_continued_by(owner):
+            backend.clear_pending_deploy(name)
+    for name in changing:
+        if marks.get(name) != owner:
+            backend.mark_pending_deploy(name, json.dumps(owner))
+
+
+def forget(backend: Backend, removed: Mapping[str, Mapping[str, str]]) -> None:
+    """Clear the marks of removed functions, and of environments that have no function left.
+
+    `removed` has the labels of each removed function.
+    """
+    if not (marks := read(backend)):
+        return
+    remaining = [spec for name, spec in backend.deployed().items() if name not in removed]
+    emptied = {*map(owner_of, removed.values())} - {owner_of(spec.labels) for spec in remaining}
+    for name, owner in marks.items():
+        if name in removed or owner in emptied:
+            backend.clear_pending_deploy(name)
+
+
+def incomplete(
+    marks: Mapping[str, Owner], functions: Iterable[tuple[str, Mapping[str, str]]]
+) -> dict[str, tuple[Owner, list[str]]]:
+    """For each function of an incomplete environment, return its owner and what isn't deployed.
+
+    `functions` are the names and labels of the deployed functions.
+    """
+    pending: dict[Owner, list[str]] = {}
+    for name, owner in sorted(marks.items()):
+        pending.setdefault(owner, []).append(name)
+    affected = {}
+    for name, labels in functions:
+        owner = marks.get(name) or owner_of(labels)
+        # Functions without an owner may be unrelated to each other.
+        if owner in pending and (name in marks or owner != NOBODY):
+            affected[name] = (owner, pending[owner])
+    return affected

@@ -1,0 +1,101 @@
+"""From a source to a running function. `funker deploy`, `run` and `dev` all work this way.
+
+FunctionConfig -> Source -> image -> FunctionSpec -> replicas -> Deployment
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from funker.backends.base import Backend, Deployment, Prepared
+from funker.images.errors import SourceError
+from funker.images.source import git
+from funker.images.source.handler_arguments import missing_without_a_body, signature_of
+from funker.images.source.reader import Source
+from funker.progress_log import announce
+from funker.spec import FunctionConfig, FunctionSpec, startup_hints
+
+
+def open_source(config: FunctionConfig, *, update: bool = False) -> Source:
+    """Return the function's source, whose files stay in place.
+
+    `update` fetches the newest commit of a repository. Raises `SourceError`, or another
+    `FunkerError` if fetching fails.
+    """
+    assert config.source is not None
+    source = git.open_source(
+        config.source,
+        update=update,
+        name=config.name or None,
+        handler=config.handler or None,
+        runtime=config.runtime,
+        command=config.command,
+    )
+    if config.port is None:
+        return source
+    if source.runtime != "exec" and not source.own_dockerfile:
+        raise SourceError(
+            f"{source.location}: a handler has no port",
+            hint="Name the command that starts the web server: `--command 'python3 app.py'`.",
+        )
+    return replace(source, port=config.port)
+
+
+def deploy_function(config: FunctionConfig, source: Source | None, backend: Backend) -> Deployment:
+    """Deploy a function, and return when its replicas are up.
+
+    Without `source`, the config names an existing image. Raises `FunkerError`; the previous version
+    stays.
+    """
+    backend.ready()
+    return backend.deploy(prepared(config, source, backend))
+
+
+def prepared(config: FunctionConfig, source: Source | None, backend: Backend) -> FunctionSpec:
+    """Build the image, and return the spec to deploy. Raises like `deploy_function`.
+
+    This may take minutes, so call `backend.ready()` first. If the config's registry is None, images
+    go to the backend's registry, or stay local if the push fails. An empty registry means none.
+    """
+    name = config.name or (source.name if source else "")
+    if source is not None:
+        config = config.changed(triggers=config.triggers.subscribed(source.subscriptions()))
+    config = config.changed(labels=config.labels | signature_of(source, config).label())
+    made = _made(config, source, backend)
+    untried = [each for each in made.remedies if not (config.user and each.startswith("--user"))]
+    return config.changed(labels=config.labels | startup_hints.label(untried)).with_image(
+        made.image, name=name, image_name=made.image_name, platform=made.platform
+    )
+
+
+def warnings_of(config: FunctionConfig, source: Source | None) -> tuple[str, ...]:
+    """Return warnings about a function that can be deployed, but won't work."""
+    if source is None or not config.triggers.schedule:
+        return ()
+    if not (missing := missing_without_a_body(source)):
+        return ()
+    name, arguments = config.name or source.name, " and ".join(missing)
+    problem = f"{name} needs {arguments}, and its schedule calls it without arguments"
+    return (f"{problem}: each run will fail. Give {arguments} a default",)
+
+
+def _made(config: FunctionConfig, source: Source | None, backend: Backend) -> Prepared:
+    def make(registry: str | None) -> Prepared:
+        how = {"base": config.base, "registry": registry}
+        if source is not None:
+            return backend.prepare(source, **how)
+        assert config.image is not None
+        return backend.adopt(config.image, config.name, port=config.port, **how)
+
+    if config.registry is not None or not backend.registry:
+        return make(config.registry or None)
+    made = None if source else make(None)
+    if made is not None and "@" in made.image:  # already in a registry
+        return made
+    from funker.images.registry import PushError  # imports the docker library
+
+    try:
+        return make(backend.registry)
+    except PushError as error:  # the registry may need a login that only the operator has
+        announce(f"the image stays on this node: {error.message}")
+        return made or make(None)

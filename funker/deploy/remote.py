@@ -1,0 +1,152 @@
+"""Deploys without the swarm's engine, with a key that may call `funker.fleet:deploy` or `:preview`.
+
+Any other engine can build the images. A registry passes them on to the swarm.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from funker.backends.base import Backend, Deployment
+from funker.backends.errors import DeployFailed
+from funker.client.call_encoding import answer, request
+from funker.client.transport.fallback import open_transport
+from funker.deploy.deployer import TakenBack, about_of, of_image
+from funker.deploy.pipeline import open_source, prepared, warnings_of
+from funker.images.source.reader import Source
+from funker.progress_log import announce, steps_of
+from funker.project.reader import Wanted
+from funker.protocol.errors import FunctionError, FunctionNotFound, FunkerError, Unauthorized
+from funker.protocol.key_files import keys_in
+from funker.protocol.key_permissions import DEPLOY, PREVIEW
+from funker.spec import FunctionConfig, SpecError
+from funker.spec.environments import is_preview
+from funker.spec.versions import NOTHING_SAID, About
+
+#: Seconds for a deploy. Nodes may have to pull an image.
+_PATIENCE_S = 600.0
+
+
+class KeyPlan(NamedTuple):
+    """A function whose image is built and pushed."""
+
+    #: The part of `funker.fleet` to call.
+    part: str
+    #: The fields of its request `deploy`.
+    fields: dict[str, Any]
+    warnings: tuple[str, ...]
+
+
+class KeyDeployer:
+    """Deploys functions through the controller, which decides like a `Deployer`."""
+
+    def __init__(
+        self,
+        key_file: str,
+        *,
+        workshop: Callable[[], Backend],
+        environ: Mapping[str, str],
+        about: About = NOTHING_SAID,
+        is_named: bool = False,
+        update: bool = False,
+    ) -> None:
+        """`workshop` opens the backend that builds. Raises `FunkerError` for an invalid key
+        file."""
+        try:
+            keys_in(key_file)  # otherwise the router would report the missing file
+        except Unauthorized as error:
+            error.hint = f"Create it with `funker keys create ci --call {DEPLOY} > {key_file}`."
+            raise
+        self._router = open_transport({**environ, "FUNKER_KEY_FILE": key_file})
+        self._workshop = workshop
+        self._about = about
+        self._is_named = is_named
+        self._update = update
+
+    def plan(self, wanted: Wanted) -> KeyPlan:
+        """Build and push the function's image. Raises `FunkerError`."""
+        used = {("secret", each.source) for each in wanted.config.secrets}
+        used |= {("config", each.source) for each in wanted.config.configs}
+        if own := used & {*wanted.contents}:
+            kind, name = min(own)
+            hint = (
+                "Write `external: true` here. An operator creates it and deploys the function once."
+            )
+            raise SpecError(kind, f"the content of {name} can't be deployed with a key", hint=hint)
+        with steps_of(wanted.name):
+            source = (
+                open_source(wanted.config, update=self._update) if wanted.config.source else None
+            )
+            config, image_name = self._of_image(wanted.config, source)
+        warnings = warnings_of(wanted.config, source)
+        fields = {
+            "config": config.model_dump(mode="json", exclude_defaults=True),
+            "image_name": image_name,
+            "project": wanted.project,
+            "said": wanted.settings,
+            "named": self._is_named,
+            "message": self._about.message,
+            "commit": about_of(source, self._about).commit,
+        }
+        return KeyPlan(PREVIEW if is_preview(config.labels) else DEPLOY, fields, warnings)
+
+    def begin(
+        self, plans: Sequence[KeyPlan], left_out: Collection[str], *, warn: Callable[[str], object]
+    ) -> dict[str, FunkerError]:
+        """Let the controller validate all functions of a deploy. Return the errors by function.
+
+        `left_out` are the project's other functions. Raises `FunkerError`.
+        """
+        fields = {"deploys": [plan.fields for plan in plans], "left_out": [*left_out]}
+        try:
+            errors = self._ask(plans[0].part, {"do": "begin", **fields})["errors"]
+        except DeployFailed as error:
+            if "'begin' isn't one of" not in error.message:
+                raise
+            warn("the controller is too old to validate all functions first: run `funker up` there")
+            return {}
+        return {
+            name: DeployFailed(error["message"], hint=error["hint"])
+            for name, error in errors.items()
+        }
+
+    def apply(self, plan: KeyPlan) -> Deployment:
+        """Deploy a planned function. Raises `TakenBack`, or another `FunkerError`."""
+        announce(f"{plan.fields['config']['name']}: the controller deploys it")
+        done = self._ask(plan.part, {"do": "deploy", **plan.fields, "wait": True})
+        return Deployment(**{**done, "warnings": (*done["warnings"], *plan.warnings)})
+
+    def remove_preview(self, whole_name: str, keep: Sequence[str] = ()) -> dict[str, list[str]]:
+        """Return the answer of `RmPreview`. Raises `FunkerError`."""
+        return self._ask(PREVIEW, {"do": "rm", "environment": whole_name, "keep": keep})
+
+    def _ask(self, part: str, fields: Mapping[str, Any]) -> dict[str, Any]:
+        call = request(part, json.dumps(fields, default=str).encode(), timeout=_PATIENCE_S)
+        try:
+            return dict(answer(self._router.run(call)))
+        except FunctionError as error:
+            is_kept = error.exception_type == TakenBack.__name__
+            raised = TakenBack if is_kept else DeployFailed
+            raise raised(error.message, hint=error.hint) from None
+        except FunctionNotFound as error:
+            error.hint = "The controller may be older than this command: run `funker up` there."
+            raise
+
+    def close(self) -> None:
+        self._router.close()
+
+    def _of_image(
+        self, config: FunctionConfig, source: Source | None
+    ) -> tuple[FunctionConfig, str]:
+        """Build the image. Return the function with it, and the image's name for people."""
+        if source is None:
+            return config.changed(base=None, registry=None), config.image or ""
+        if not config.registry:
+            hint = "Add a registry that accepts your images: `--registry ghcr.io/me`."
+            raise SpecError(
+                "registry", "the swarm needs a registry to get the image from", hint=hint
+            )
+        spec = prepared(config, source, self._workshop())
+        return of_image(spec).changed(checks=config.checks), spec.image_name

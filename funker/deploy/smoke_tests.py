@@ -1,0 +1,84 @@
+"""Calls that a new version must answer before it serves.
+
+x=1 y=2 => 3      arguments as for `funker call`, and the answer: JSON if it parses
+name=Ada          any answer will do
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from funker.backends.base import Backend
+from funker.backends.deployment import old_version_note
+from funker.backends.errors import DeployFailed
+from funker.client.call_encoding import decode_value, invoke
+from funker.protocol import arguments
+from funker.protocol.errors import CallError
+from funker.spec import SpecError
+
+#: Turns a call's arguments into a JSON object.
+Read = Callable[[Sequence[str]], bytes]
+
+#: Seconds for each call.
+_PATIENCE_S = 60.0
+
+
+def check(
+    backend: Backend, function: str, served_as: str, calls: Sequence[str], *, read: Read
+) -> None:
+    """Make each call to `served_as`, the name of the version's replicas.
+
+    Raises `DeployFailed` for the first wrong answer.
+    """
+    hint = old_version_note(function, backend.versions) if function in backend.deployed() else ""
+    parsed = [(text, *_parsed(text, read)) for text in calls]
+    with backend.transport(served_as) as transport:
+        for text, body, expected in parsed:
+            try:
+                result = invoke(transport, served_as, body, deadline=_PATIENCE_S)
+            except CallError as error:
+                raise DeployFailed(
+                    f"{function}: the check `{text}` failed: {error.message}",
+                    hint=hint,
+                    traceback=getattr(error, "traceback", ""),
+                ) from None
+            answer = decode_value(result.content_type, result.body or b"")
+            if expected and answer != expected[0]:
+                raise DeployFailed(
+                    f"{function}: the check `{text}` got {json.dumps(answer, default=str)}",
+                    hint=hint,
+                )
+
+
+def require_readable(calls: Sequence[str]) -> None:
+    """Raise `SpecError` for a check with unbalanced quotes."""
+    for text in calls:
+        _parsed(text, lambda _: b"")
+
+
+def without_files(words: Sequence[str]) -> bytes:
+    """Turn arguments into JSON where the caller's files can't be read. Raises `SpecError`."""
+    found = {}
+    for word in words:
+        name, equals, text = word.partition("=")
+        if not equals or text.startswith("@"):
+            raise SpecError("checks", f"{word} isn't NAME=VALUE", hint="Files can't be read here.")
+        found[name] = arguments.value(text)
+    return json.dumps(found).encode()
+
+
+def _parsed(text: str, read: Read) -> tuple[bytes, list[Any]]:
+    """Return the body, and the answer if the text has one. Raises `SpecError`, or like `read`."""
+    words, sign, answer = text.partition("=>")
+    try:
+        split = shlex.split(words)
+    except ValueError as error:
+        raise SpecError("checks", f"can't read {text!r}: {error}") from None
+    body = read(split)
+    try:
+        return body, [json.loads(answer)] if sign else []
+    except ValueError:
+        return body, [answer.strip()]

@@ -1,0 +1,64 @@
+"""Requests that become calls of the controller's own functions, `funker.fleet` and `funker.jobs`.
+
+`/system/` and `/events/` share this code. Each call uses the request's token.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from starlette.requests import Request
+
+from funker.client.call_encoding import answer, request
+from funker.client.caller_settings import max_body
+from funker.gateway.request.headers import credential_of
+from funker.gateway.response.from_outcome import STATUS
+from funker.protocol.errors import CallError, PayloadTooLarge
+
+#: Seconds to wait for an answer.
+ANSWER_S = 30.0
+#: Seconds for requests that take longer. A new secret value has a trial in each function.
+_SLOW_REQUESTS = {"secret_set": 900.0}
+#: Requests that are repeated if their process dies. Events are deduplicated by their ids.
+_IDEMPOTENT_REQUESTS = frozenset({"publish"})
+
+
+def credential(http: Request) -> str:
+    """Return the hash of a request's token, by which the router knows the key."""
+    return credential_of(http.headers.get("authorization", ""))
+
+
+def refusal_of(http: Request) -> str:
+    """Return why a request is refused, whatever its token, or ""."""
+    is_foreign = http.headers.get("sec-fetch-site") == "cross-site"
+    return "pages of other sites may not use this" if is_foreign else ""
+
+
+async def body_of(http: Request) -> bytes:
+    """Read a request's whole body. Raises `PayloadTooLarge`."""
+    body = bytearray()
+    async for part in http.stream():
+        body += part
+        if len(body) > max_body():
+            raise PayloadTooLarge(f"the body has more than {max_body()} bytes")
+    return bytes(body)
+
+
+async def ask(http: Request, function: str, do: str, **fields: object) -> Any:
+    """Call a function with `{"do": …}` and return its answer. Raises `CallError`."""
+    body = json.dumps({"do": do, **fields}).encode()
+    deadline = _SLOW_REQUESTS.get(do, ANSWER_S)
+    call = request(function, body, deadline=deadline, idempotent=do in _IDEMPOTENT_REQUESTS)
+    router = http.app.state.router
+    return answer(await router.run_routed(call.replace(credential=credential(http))))
+
+
+def status_of(error: CallError) -> int:
+    """Return the HTTP status of a failed call.
+
+    An error that the function raised on purpose is the client's mistake. A traceback shows a
+    failure of the function itself.
+    """
+    is_clients = error.code == "function_error" and not error.traceback
+    return 400 if is_clients else STATUS.get(error.code, 500)

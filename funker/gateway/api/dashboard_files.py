@@ -1,0 +1,101 @@
+"""Serves the files of the page, which shows how functions are.
+
+The page is at `/` of loopback names and of the host in FUNKER_PAGE_HOST, and of no host that a
+function has: the function's scripts could read the visitor's key. Its data are calls of
+`funker.page` and other functions, with the visitor's key.
+"""
+
+from __future__ import annotations
+
+import base64
+import gzip
+import hashlib
+import re
+from collections.abc import Mapping
+from functools import cache
+from pathlib import Path
+from typing import NamedTuple
+
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from funker.gateway.request.routes import host_of
+
+FILES = Path(__file__).parents[2] / "dashboard"
+INDEX = "index.html"
+_TYPES = {
+    ".css": "text/css; charset=utf-8",
+    ".html": "text/html; charset=utf-8",
+    ".js": "text/javascript; charset=utf-8",
+    ".mjs": "text/javascript; charset=utf-8",
+    ".svg": "image/svg+xml",
+}
+#: Browsers ask each time whether a file has changed, so an upgrade shows at once.
+_ALWAYS = {
+    "cache-control": "no-cache",
+    "cross-origin-opener-policy": "same-origin",
+    "referrer-policy": "no-referrer",
+    "x-content-type-options": "nosniff",
+}
+_import_map = re.compile(r'<script type="importmap">(.*?)</script>', re.DOTALL)
+
+
+class _File(NamedTuple):
+    content: bytes
+    packed: bytes
+    kind: str
+    tag: str
+
+
+@cache
+def _files() -> Mapping[str, _File]:
+    found = {}
+    for path in sorted(FILES.rglob("*")):
+        if kind := _TYPES.get(path.suffix):
+            content = path.read_bytes()
+            packed = gzip.compress(content, mtime=0)
+            tag = f'"{hashlib.sha256(content).hexdigest()[:16]}"'
+            found[path.relative_to(FILES).as_posix()] = _File(content, packed, kind, tag)
+    return found
+
+
+def policy(host: str) -> str:
+    """Return the Content-Security-Policy for a `Host` header.
+
+    Scripts may only come from below /page/. For most addresses in numbers a policy can't say this,
+    so there scripts may come from anywhere at the host.
+    """
+    map_text = _import_map.search(_files()[INDEX].content.decode())
+    assert map_text is not None
+    digest = base64.b64encode(hashlib.sha256(map_text[1].encode()).digest()).decode()
+    name = host.rpartition(":")[0] or host
+    is_name = name == "127.0.0.1" or re.fullmatch(r"(?=.*[a-z])[a-z0-9.-]+", name.lower())
+    own = f"{host}/page/" if is_name else "'self'"
+    return (
+        f"default-src 'none'; script-src {own} 'sha256-{digest}'; style-src {own}; "
+        f"img-src {own}; connect-src 'self'; base-uri 'none'; form-action 'none'; "
+        "frame-ancestors 'none'"
+    )
+
+
+async def page_file(request: Request) -> Response:
+    """Return the page, or one of its files."""
+    hosts = request.app.state.functions.directory.hosts
+    name = request.path_params.get("file", INDEX)
+    file = _files().get(name)
+    if file is None or not hosts.is_page(host_of(request.scope["headers"])):
+        raise HTTPException(404)
+    headers = {**_ALWAYS, "etag": file.tag, "vary": "accept-encoding"}
+    if name == INDEX:
+        headers["content-security-policy"] = policy(request.headers.get("host", ""))
+    if request.headers.get("if-none-match") == file.tag:
+        return Response(status_code=304, headers=headers)
+    if "gzip" in request.headers.get("accept-encoding", ""):
+        headers["content-encoding"] = "gzip"
+        return Response(file.packed, headers=headers, media_type=file.kind)
+    return Response(file.content, headers=headers, media_type=file.kind)
+
+
+ROUTES = [Route("/", page_file), Route("/page/{file:path}", page_file)]

@@ -1,0 +1,102 @@
+"""Publishes events over HTTP, in the format of CloudEvents, at `/events/`.
+
+`POST /events/` accepts an event with its attributes as headers (binary mode) or in JSON (structured
+mode), or several events (batch mode). `POST /events/TYPE` accepts any body as an event's data.
+docs/guides/events.md has the rules for users.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import hashlib
+import json
+import re
+import secrets
+from collections.abc import Mapping
+from typing import Any
+from urllib.parse import unquote
+
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import Route
+
+from funker.gateway.api.builtin_calls import ask, body_of, refusal_of, status_of
+from funker.protocol.errors import CallError
+from funker.protocol.messages import BYTES, media_type
+
+
+def read_events(headers: Mapping[str, str], body: bytes, *, type: str = "") -> list[dict[str, Any]]:
+    """Return a request's events in the JSON format of CloudEvents.
+
+    `headers` have lower-case names. With a `type`, which is the path's, the body is the data of one
+    event of this type, whatever the headers say. Raises `ValueError`.
+    """
+    kind = media_type(headers.get("content-type", ""))
+    if not type and kind.startswith("application/cloudevents"):
+        if not kind.endswith("+json"):
+            raise ValueError(f"{kind}: only JSON is supported")
+        found = json.loads(body)
+        events = found if kind.startswith("application/cloudevents-batch") else [found]
+        if not isinstance(events, list) or not all(isinstance(each, dict) for each in events):
+            raise ValueError(f"the body is not {kind}")
+        return events
+    event: dict[str, Any] = {}
+    for name, value in headers.items():
+        if name.startswith("ce-"):
+            event[name.removeprefix("ce-")] = _attribute(value)
+    if type:
+        event["type"] = type
+    if "type" not in event:
+        raise ValueError("not an event: neither a ce-type header nor the content type of events")
+    if body:
+        event["datacontenttype"] = headers.get("content-type", BYTES)
+        event["data_base64"] = base64.b64encode(body).decode()
+    return [event]
+
+
+def _id_for(key: str, event: Mapping[str, Any], place: int) -> str:
+    """Return an id that the same event gets again if its request is repeated with the same key."""
+    said = {name: value for name, value in event.items() if name != "time"}
+    return hashlib.sha256(json.dumps([key, place, said], sort_keys=True).encode()).hexdigest()[:32]
+
+
+def _attribute(header: str) -> str:
+    """Decode a header: quoted or not, with either kind of escapes, or as UTF-8."""
+    if len(header) > 1 and header[0] == header[-1] == '"':
+        header = re.sub(r"\\(.)", r"\1", header[1:-1])
+    with contextlib.suppress(UnicodeError):
+        header = header.encode("latin-1").decode()
+    return unquote(header)
+
+
+async def publish(request: Request) -> Response:
+    """Store events for their subscribers."""
+    if why := refusal_of(request):
+        return _refused(403, "unauthorized", why)
+    try:
+        body, type = await body_of(request), request.path_params.get("type", "")
+        events = read_events(request.headers, body, type=type)
+        if key := request.headers.get("idempotency-key"):
+            events = [{"id": _id_for(key, each, at), **each} for at, each in enumerate(events)]
+        for event in events:
+            if event.get("id") is None:  # the call to `funker.jobs` may be repeated
+                event["id"] = secrets.token_hex(16)
+        environment = request.query_params.get("environment")
+        options = {"environment": environment} if environment else {}
+        answer = await ask(request, "funker.jobs", "publish", events=events, **options)
+        return JSONResponse(answer, 202)
+    except ValueError as error:
+        return _refused(400, "bad_event", str(error))
+    except CallError as error:
+        return _refused(status_of(error), error.code, error.message, error.hint)
+
+
+def _refused(status: int, error: str, message: str, hint: str = "") -> Response:
+    return JSONResponse({"error": error, "message": message, "hint": hint}, status)
+
+
+ROUTES = [
+    Route("/events/", publish, methods=["POST"]),
+    Route("/events/{type}", publish, methods=["POST"]),
+]

@@ -1,0 +1,195 @@
+"""`/mcp`: the functions that a token may call are tools for language models."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import itertools
+import json
+import secrets
+from collections.abc import Mapping
+from typing import Any
+
+from funker.client.call_encoding import request
+from funker.client.caller_settings import max_body
+from funker.client.transport.async_stream_reader import LoopAnswerReader
+from funker.client.transport.event_loop import LoopTransport
+from funker.gateway.api.tool_list import ToolList
+from funker.gateway.http.cycle import Conversation
+from funker.gateway.http.response import text
+from funker.gateway.request.function_cache import Directory
+from funker.gateway.request.headers import Header, credential_of
+from funker.gateway.request.routes import host_of
+from funker.mcp import messages, tool_calls
+from funker.mcp.messages import Message, Refused
+from funker.mcp.tool_schema import mistakes
+from funker.protocol.errors import CallError, PayloadTooLarge, Unauthorized
+from funker.protocol.flow_control import WINDOW
+from funker.protocol.framing import PartReader
+from funker.protocol.messages import JSON, Call, Cancel, Error, Result
+
+#: Seconds between two signs of life of a call. Clients give up after 60 s without one.
+ALIVE_S = 5.0
+#: Mistakes in arguments to name at once.
+_MISTAKES = 10
+_SESSION = b"mcp-session-id"
+_EVENTS = [
+    (b"content-type", b"text/event-stream"),
+    (b"cache-control", b"no-cache"),
+    (b"x-accel-buffering", b"no"),
+]
+_NO_TOKEN = "This needs a valid token. `funker mcp` prints a line with one."  # noqa: S105
+
+
+class Mcp:
+    """`patience` is how long a call may wait for its answer to begin, in seconds."""
+
+    def __init__(self, router: LoopTransport, directory: Directory, patience: float) -> None:
+        self._router, self._directory, self._patience = router, directory, patience
+        self.tools = ToolList(router)
+
+    async def __call__(self, conversation: Conversation) -> None:
+        """Answer one message of a client."""
+        sent, message, status = dict(conversation.head.headers), Message(), 200
+        headers: list[Header] = []
+        try:
+            self._check(conversation.head.method, sent)
+            message = messages.read(await _body(conversation))
+            credential = credential_of(sent.get(b"authorization", b"").decode("latin-1"))
+            if message.id is None or not message.method:
+                if message.method == "notifications/cancelled":  # the call may be another process's
+                    id = _call_id(credential, sent, message.params.get("requestId"))
+                    self._router.report(Cancel(id=id))
+                await conversation.answer(202, [(b"content-length", b"0")], b"")
+                return
+            messages.check_version(message, sent)
+            if (result := await self._result(message, credential, conversation)) is None:
+                return
+            said = message.result(result)
+            if message.method == "initialize":  # only says whose request a client cancels later
+                headers.append((_SESSION, secrets.token_hex(16).encode()))
+        except Refused as refused:
+            status, said = refused.status, message.answer(error=refused.error)
+            headers += [(b"allow", b"POST")] * (status == 405)
+        except CallError as error:
+            status, words = error.status, f"{error.message}. {error.hint}"
+            if isinstance(error, Unauthorized):  # without `resource_metadata`: there is no OAuth
+                status, words = 401, _NO_TOKEN
+                headers.append((b"www-authenticate", b'Bearer realm="funker"'))
+            said = message.answer(error={"code": messages.INTERNAL, "message": words})
+        await conversation.answer(*text(status, json.dumps(said), headers, kind=JSON))
+
+    def _check(self, method: str, sent: Mapping[bytes, bytes]) -> None:
+        if method != "POST":  # before the token's check, or clients would look for OAuth
+            raise Refused(messages.INVALID, "messages are sent with POST", 405)
+        if (origin := sent.get(b"origin")) is not None:
+            host = host_of([(b"host", origin.partition(b"://")[2])])
+            if not self._directory.hosts.is_page(host):
+                raise Refused(messages.INVALID, "pages of other sites may not use this", 403)
+
+    async def _result(
+        self, message: Message, credential: str, conversation: Conversation
+    ) -> dict[str, Any] | None:
+        """Return the result of a request. None: it was sent as a stream."""
+        tools = await self.tools.of(credential, is_new=message.method == "tools/list")
+        if message.method == "tools/list":
+            return {"tools": [each.described for each in tools.values()], **messages.CACHED}
+        if message.method != "tools/call":
+            return messages.about(message)
+        name, arguments = str(message.params.get("name")), message.params.get("arguments") or {}
+        tool = tools.get(name)
+        if tool is None or any(mistakes(arguments, tool.described["inputSchema"])):
+            tool = (await self.tools.of(credential, is_new=True)).get(name)  # after a deploy
+            if tool is None:
+                raise Refused(messages.WRONG_PARAMS, f"Unknown tool: {name}")
+            found = mistakes(arguments, tool.described["inputSchema"])
+            if wrong := [*itertools.islice(found, _MISTAKES)]:
+                return tool_calls.failure(*wrong, "Nothing was done. Correct the arguments.")
+        try:
+            kind, body = tool_calls.body_for(arguments, tool.signature)
+        except ValueError as error:
+            return tool_calls.failure(f"a text or data URL can't be read: {error}")
+        sent = dict(conversation.head.headers)
+        call = request(tool.function, body, kind, deadline=self._patience).replace(
+            id=_call_id(credential, sent, message.id),
+            credential=credential,
+            source="mcp",
+            stream=WINDOW,
+            traceparent=sent.get(b"traceparent", b"").decode("latin-1"),
+        )
+        return await _Running(message, conversation).result(self._router, call)
+
+
+class _Running:
+    """A call of a tool. If the call has progress to show or takes long, its answer is a stream."""
+
+    def __init__(self, message: Message, conversation: Conversation) -> None:
+        self._message, self._conversation = message, conversation
+        self._token = message.meta.get("progressToken")
+        self._signs = 0
+
+    async def result(self, router: LoopTransport, call: Call) -> dict[str, Any] | None:
+        alive = asyncio.create_task(self._show_life(call.function))
+        try:
+            outcome = await router.begin_routed(call)
+            if isinstance(outcome, LoopAnswerReader):
+                outcome = await self._whole(outcome)
+        except CallError as error:
+            outcome = Error(**error.fields())
+        finally:
+            alive.cancel()
+        result = tool_calls.tool_result(outcome)
+        if not self._signs:
+            return result
+        await self._conversation.end(_event(self._message.result(result)))
+        return None
+
+    async def _whole(self, reader: LoopAnswerReader) -> Result:
+        """Return a streamed answer as one. Its parts are the progress."""
+        frames, parts, size = PartReader(), [], 0
+        try:
+            async for data in reader:
+                if (size := size + len(data)) > max_body():
+                    raise PayloadTooLarge(f"the answer has more than {max_body()} bytes")
+                for part in frames.parts(data):
+                    parts.append(part)
+                    if self._token is not None:
+                        await self._sign(part[:1000].decode(errors="replace"))
+        finally:
+            reader.close()
+        head = reader.head
+        body = b"[%b]" % b",".join(parts) if head.items else b"".join(parts)
+        return Result(id=head.id, content_type=head.content_type, http=head.http, body=body)
+
+    async def _show_life(self, function: str) -> None:
+        while True:
+            await asyncio.sleep(ALIVE_S)
+            await self._sign(f"{function} is running")
+
+    async def _sign(self, words: str) -> None:
+        self._signs += 1
+        progress = {"progressToken": self._token, "progress": self._signs, "message": words}
+        if self._signs == 1:
+            await self._conversation.begin(200, _EVENTS)
+        told = {"jsonrpc": "2.0", "method": "notifications/progress", "params": progress}
+        await self._conversation.write(b":\n\n" if self._token is None else _event(told))
+
+
+def _event(message: Mapping[str, Any]) -> bytes:
+    return f"event: message\ndata: {json.dumps(message)}\n\n".encode()
+
+
+def _call_id(credential: str, sent: Mapping[bytes, bytes], request_id: object) -> str:
+    """Return an id that every gateway finds again for this request of this session, if any."""
+    session = sent.get(_SESSION) or secrets.token_bytes(16)
+    return hashlib.sha256(repr((credential, session, request_id)).encode()).hexdigest()[:32]
+
+
+async def _body(conversation: Conversation) -> bytes:
+    body, has_more = bytearray(), True
+    while has_more:
+        data, has_more = await conversation.read()
+        body += data
+        if len(body) > max_body():
+            raise PayloadTooLarge(f"the message has more than {max_body()} bytes")
+    return bytes(body)

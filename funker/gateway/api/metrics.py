@@ -1,0 +1,200 @@
+"""Metrics for Prometheus at `/metrics`, for the functions that a token may call.
+
+The page asks here, too, what is wrong with the controller.
+
+docs/guides/monitoring.md lists them. FUNKER_OPENFAAS_METRICS=1 adds four metrics for OpenFaaS's
+dashboards.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import accumulate
+from typing import Any
+
+from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client.core import (
+    CounterMetricFamily,
+    GaugeMetricFamily,
+    HistogramMetricFamily,
+    Metric,
+)
+from prometheus_client.exposition import CONTENT_TYPE_LATEST
+from prometheus_client.registry import Collector
+from starlette.requests import Request
+from starlette.responses import JSONResponse, PlainTextResponse, Response
+from starlette.routing import Route
+
+from funker.gateway.request.headers import credential_of
+from funker.gateway.response.from_outcome import STATUS
+from funker.protocol.errors import CallError, RouterUnavailable
+from funker.protocol.status import BUCKETS_S, RouterStatus
+from funker.telemetry.controller_conditions import problems, silent_router
+from funker.telemetry.function_conditions import STOPPED, troubles
+
+#: One function in the router's answer to `metrics`.
+Figures = Mapping[str, Any]
+
+_HISTOGRAMS = {
+    "funker_call_seconds": ("runs", "From handing a call to a replica to its outcome"),
+    "funker_queue_seconds": ("queued", "Time that a call waits for a replica"),
+    "funker_recycle_seconds": ("recycled", "From a replica's outcome to its successor's start"),
+}
+_STATES = ("free", "busy", "leaving", "starting")
+
+
+class RouterCollector(Collector):
+    """Translates the router's figures into metrics."""
+
+    def __init__(
+        self, status: RouterStatus, figures: Mapping[str, Figures], *, openfaas: bool = False
+    ) -> None:
+        self._status = status
+        self._figures = figures
+        self._openfaas = openfaas
+
+    def collect(self) -> Iterator[Metric]:
+        calls = CounterMetricFamily(
+            "funker_calls", "Finished calls", labels=["function", "outcome"]
+        )
+        for function, figures in self._figures.items():
+            for outcome, number in figures["outcomes"].items():
+                calls.add_metric([function, outcome], number)
+        yield calls
+        for name, (what, about) in _HISTOGRAMS.items():
+            times = HistogramMetricFamily(name, about, labels=["function"])
+            for function, figures in self._figures.items():
+                _add_histogram(
+                    times,
+                    [function],
+                    [*figures[what].values()] if what == "runs" else [figures[what]],
+                )
+            yield times
+        replicas = GaugeMetricFamily(
+            "funker_replicas", "Replicas by state", labels=["function", "state"]
+        )
+        queued = GaugeMetricFamily(
+            "funker_queue_length", "Calls waiting for a replica", labels=["function"]
+        )
+        crashes = CounterMetricFamily(
+            "funker_crashes", "Crashes that no call has caused", labels=["function"]
+        )
+        for function, status in self._status.functions.items():
+            crashes.add_metric([function], status.crashes)
+            for state in _STATES:
+                replicas.add_metric([function, state], getattr(status, state))
+            queued.add_metric([function], status.queued)
+        yield replicas
+        yield queued
+        yield crashes
+        yield from self._controllers()
+        if self._openfaas:
+            yield from self._openfaas_metrics()
+
+    def _controllers(self) -> Iterator[Metric]:
+        status = self._status
+        yield self._problems()
+        yield GaugeMetricFamily(
+            "funker_router_uptime_seconds", "Time since the router started", value=status.uptime_s
+        )
+        yield CounterMetricFamily(
+            "funker_refused",
+            "Messages and connections refused because of their key",
+            value=status.refused,
+        )
+        if status.snapshot_age_s is not None:
+            yield GaugeMetricFamily(
+                "funker_catalogue_age_seconds",
+                "Time since the reconciler last listed the functions",
+                value=status.snapshot_age_s,
+            )
+
+    def _problems(self) -> GaugeMetricFamily:
+        """What has stopped. The sentences have no times, which would make new series."""
+        found = GaugeMetricFamily(
+            "funker_problem",
+            "1 for each part of the controller and each function that has stopped",
+            labels=["kind", "function", "says"],
+        )
+        for each in problems(self._status):
+            found.add_metric([each.kind, "", each.says], 1)
+        for function, its in troubles(self._status.functions, facts=self._status.facts).items():
+            for trouble in its:
+                if trouble.kind in STOPPED:
+                    found.add_metric([trouble.kind, function, trouble.says], 1)
+        return found
+
+    def _openfaas_metrics(self) -> Iterator[Metric]:
+        ended = CounterMetricFamily(
+            "gateway_function_invocation", "Finished calls", labels=["function_name", "code"]
+        )
+        # A counter would get a suffix unknown to the dashboards.
+        started = Metric("gateway_function_invocation_started", "Received calls", "unknown")
+        times = HistogramMetricFamily(
+            "gateway_functions_seconds", "Duration of calls", labels=["function_name", "code"]
+        )
+        count = GaugeMetricFamily(
+            "gateway_service_count", "Replicas of a function", labels=["function_name"]
+        )
+        for function, figures in self._figures.items():
+            name = f"{function}.openfaas-fn"
+            codes: Counter[int] = Counter()
+            for outcome, number in figures["outcomes"].items():
+                codes[_http_status(outcome)] += number
+            for code, number in codes.items():
+                ended.add_metric([name, str(code)], number)
+            started.add_sample(started.name, {"function_name": name}, codes.total())
+            for code in codes:
+                runs = [run for each, run in figures["runs"].items() if _http_status(each) == code]
+                _add_histogram(times, [name, str(code)], runs)
+        for function, status in self._status.functions.items():
+            count.add_metric([f"{function}.openfaas-fn"], status.wanted or 0)
+        yield from (ended, started, times, count)
+
+
+def _add_histogram(
+    family: HistogramMetricFamily, labels: Sequence[str], times: Sequence[Figures]
+) -> None:
+    bounds = [*(f"{bound:g}" for bound in BUCKETS_S), "+Inf"]
+    counts = [sum(each["counts"][place] for each in times) for place in range(len(bounds))]
+    buckets = list(zip(bounds, accumulate(counts), strict=True))
+    family.add_metric(labels, buckets, sum(each["sum"] for each in times))
+
+
+def _http_status(outcome: str) -> int:
+    return 200 if outcome == "ok" else STATUS.get(outcome, 500)
+
+
+async def metrics(request: Request) -> Response:
+    credential = credential_of(request.headers.get("authorization", ""))
+    if not credential:
+        headers = {"www-authenticate": 'Basic realm="funker"'}
+        return PlainTextResponse("Send a token: Authorization: Bearer TOKEN\n", 401, headers)
+    router = request.app.state.router
+    try:
+        status = RouterStatus.from_json(await router.query("status", credential=credential))
+        figures = await router.query("metrics", credential=credential)
+    except CallError as error:
+        return PlainTextResponse(f"Metrics are unavailable: {error.message}\n", 503)
+    registry = CollectorRegistry()
+    openfaas = os.environ.get("FUNKER_OPENFAAS_METRICS") == "1"
+    registry.register(RouterCollector(status, figures, openfaas=openfaas))
+    return Response(generate_latest(registry), media_type=CONTENT_TYPE_LATEST)
+
+
+async def controller(request: Request) -> Response:
+    """Say what is wrong with the controller, for the page, even if the jobs' process is silent."""
+    credential = credential_of(request.headers.get("authorization", ""))
+    if not credential:
+        return JSONResponse([], 401)
+    try:
+        answer = await request.app.state.router.query("controller", credential=credential)
+        found = problems(RouterStatus.from_json(answer))
+    except RouterUnavailable as error:
+        found = [silent_router(error.message)]
+    return JSONResponse([each.to_json() for each in found])
+
+
+ROUTES = [Route("/metrics", metrics), Route("/page/controller", controller)]

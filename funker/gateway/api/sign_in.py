@@ -1,0 +1,69 @@
+"""Signs people in to an app that isn't public, and out, below `/.funker/` at its host name.
+
+`visitor_pages` has the page, which is also the answer to whatever a browser may not open.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+
+from funker.client.call_encoding import answer, request
+from funker.client.transport.event_loop import LoopTransport
+from funker.gateway.http.response import Response, refusal
+from funker.gateway.request.routes import host_of
+from funker.gateway.request.sessions import SIGNED_OUT, Sessions
+from funker.gateway.request.to_call import Request
+from funker.gateway.response import html_pages
+from funker.gateway.response.from_outcome import STATUS
+from funker.protocol.errors import CallError, Unauthorized, call_error
+from funker.protocol.http_tokens import FOR_APP, TOKEN_PREFIX, credential
+from funker.protocol.key_permissions import SIGN_IN
+
+#: Seconds for the controller to read a code.
+CODE_S = 10.0
+#: Has the token or the code. Pages of other sites can't send such a header with cookies.
+_OFFER = b"funker-sign-in"
+
+
+async def answer_for(visitor: Request, router: LoopTransport, sessions: Sessions) -> Response:
+    """Answer a request for which `is_at_door`."""
+    if visitor.target.path.endswith("/sign-out"):
+        page = html_pages.sign_in(visitor, 200, "You are signed out.")
+        return page._replace(headers=[*page.headers, SIGNED_OUT])
+    if (offered := visitor.sent.get(_OFFER)) is None:
+        return html_pages.sign_in(visitor, 200, "Sign in to open this app.")
+    try:
+        whose = await _credential(offered.decode("latin-1"), visitor, router)
+        found = await router.query("function", function=visitor.target.function, credential=whose)
+        if found.get("code") == Unauthorized.code:
+            raise Unauthorized("This token or link doesn't open this app.")
+        if "function" not in found:
+            raise call_error(**found)
+    except CallError as error:
+        fields = {"error": error.code, "message": error.message}
+        return refusal(STATUS.get(error.code, 500), fields)
+    headers = [(b"cache-control", b"no-store")]
+    if offered:
+        headers.append(sessions.cookie(whose, host_of(visitor.sent.items()), time.time()))
+    return Response(204, headers, b"")
+
+
+async def _credential(text: str, visitor: Request, router: LoopTransport) -> str:
+    """Return the credential of a typed token, or of the code in a link. Raises `CallError`.
+
+    Without either, the page asks whether the browser has kept the cookie.
+    """
+    if text.startswith(TOKEN_PREFIX):
+        return credential(text)
+    if not text:
+        if not visitor.has_session:
+            raise Unauthorized("This browser doesn't keep the cookie. Allow cookies for this site.")
+        return visitor.credential
+    body = json.dumps({"do": "sign_in", "code": text[:100]}).encode()
+    found = str(
+        answer(await router.run_routed(request(SIGN_IN, body, deadline=CODE_S))).get("token")
+    )
+    if not found.startswith(FOR_APP):
+        raise Unauthorized("This link has been used, or is too old. Ask for a new one.")
+    return found.removeprefix(FOR_APP)

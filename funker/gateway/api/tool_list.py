@@ -1,0 +1,48 @@
+"""The functions that a token may call, as tools. The router checks each call again."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import Any, NamedTuple
+
+from funker.client.call_encoding import answer, request
+from funker.client.transport.event_loop import LoopTransport
+from funker.gateway.api.builtin_calls import ANSWER_S
+from funker.mcp import tool_schema
+from funker.protocol.key_permissions import PAGE
+from funker.spec import signature as parameters
+
+#: Seconds for which a list is used again, and the most lists to keep.
+KEPT_S, MOST = 5.0, 256
+
+
+class Tool(NamedTuple):
+    function: str
+    signature: parameters.Signature
+    described: dict[str, Any]
+
+
+class ToolList:
+    def __init__(self, router: LoopTransport) -> None:
+        self._router = router
+        self._kept: dict[str, tuple[float, dict[str, Tool]]] = {}
+
+    async def of(self, credential: str, *, is_new: bool = False) -> dict[str, Tool]:
+        """Return the tools by name. Raises `CallError`, also for an unknown token."""
+        at, found = self._kept.get(credential, (-KEPT_S, {}))
+        if is_new or time.monotonic() > at + KEPT_S:
+            body = json.dumps({"do": "tools", "new": is_new}).encode()
+            call = request(PAGE, body, deadline=ANSWER_S).replace(credential=credential)
+            listed = [_tool(**each) for each in answer(await self._router.run_routed(call))]
+            found = {each.described["name"]: each for each in listed}
+            self._kept = self._kept if len(self._kept) < MOST else {}
+            self._kept[credential] = time.monotonic(), found
+        return found
+
+
+def _tool(name: str, label: str, is_idempotent: bool, **_: object) -> Tool:
+    signature = parameters.read({parameters.LABEL: label})
+    return Tool(
+        name, signature, tool_schema.described(name, signature, is_idempotent=is_idempotent)
+    )

@@ -1,0 +1,169 @@
+"""A request to a function or to the gateway itself, as the coroutine that answers sees it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from urllib.parse import unquote
+
+from starlette.types import ASGIApp, Message
+
+from funker.gateway.http.connection import Answerer, Received
+from funker.gateway.http.response import text
+from funker.gateway.request.headers import Header
+
+log = logging.getLogger(__name__)
+
+#: Bytes of an answer to write to the connection at a time.
+PART = 256 * 1024
+
+
+class Conversation(Answerer):
+    """Reads the body and writes the answer: `begin`, any number of `write`s, `end`.
+
+    `handle` is cancelled if the client disconnects, or if the gateway can't wait any longer.
+    """
+
+    def __init__(self, received: Received, handle: Handle) -> None:
+        self.head = received.head
+        #: Headers that no answer may have.
+        self.dropped: frozenset[bytes] = frozenset()
+        #: Whether nobody waits for the answer any more.
+        self.is_over = False
+        self._received, self._framing = received, received.framing
+        self._handle = handle
+        self._news, self._is_writable = asyncio.Event(), asyncio.Event()
+        if not received.connection.is_slow:
+            self._is_writable.set()
+        self._task: asyncio.Task[None] | None = None
+
+    # For the connection
+
+    def start(self) -> None:
+        self._task = asyncio.get_running_loop().create_task(self._run())
+
+    def on_body(self) -> None:
+        self._news.set()
+
+    def on_disconnect(self) -> None:
+        self.is_over = True
+        self.stop()
+
+    def pause_answer(self) -> None:
+        self._is_writable.clear()
+
+    def resume_answer(self) -> None:
+        self._is_writable.set()
+
+    def stop(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _run(self) -> None:
+        try:
+            await self._handle(self)
+        except asyncio.CancelledError:
+            pass
+        except Exception:
+            log.exception("%s %s failed", self.head.method, self.head.path.decode("latin-1"))
+            if not (self.is_over or self._framing.is_begun):
+                await self.answer(*text(500, "The gateway has failed. Its log says why."))
+        if not self.is_over:
+            self.break_off()
+
+    # For the coroutine
+
+    async def read(self) -> tuple[bytes, bool]:
+        """Return what has come of the body since the last call, and whether more follows."""
+        received = self._received
+        if not (received.size or received.is_whole) and received.awaits_continue:
+            self._received.write(self._framing.interim(100, b"Continue", []))
+        while not (received.held or received.is_whole):
+            self._news.clear()
+            await self._news.wait()
+        return received.take(), not received.is_whole
+
+    async def answer(self, status: int, headers: Sequence[Header], body: bytes) -> None:
+        """Send a whole answer."""
+        first = self._begin(status, headers)
+        if len(body) <= PART:
+            self._end(first + self._framing.part(body))
+            return
+        self._received.write(first)
+        for at in range(0, len(body), PART):
+            await self.write(body[at : at + PART])
+        self._end(b"")
+
+    async def begin(self, status: int, headers: Sequence[Header]) -> None:
+        self._received.write(self._begin(status, headers))
+
+    async def write(self, data: bytes) -> None:
+        """Wait for a slow client, and send more of the body."""
+        await self._is_writable.wait()
+        self._received.write(self._framing.part(data))
+
+    async def end(self, data: bytes = b"") -> None:
+        self._end(self._framing.part(data))
+
+    def break_off(self) -> None:
+        """End the connection, so that the client can't take the answer for complete."""
+        self.is_over = True
+        self._received.connection.break_off(self._received)
+
+    def pass_on(self) -> bool:
+        """Let a web server answer instead, if the function has one. Nothing was read yet."""
+        connection = self._received.connection
+        if (exchange := connection.front.exchange(self._received)) is None:
+            return False
+        self.is_over = True
+        connection.answer_with(exchange)
+        return True
+
+    def _begin(self, status: int, headers: Sequence[Header]) -> bytes:
+        kept = [pair for pair in headers if pair[0] not in self.dropped]
+        return self._received.begin(status, kept)
+
+    def _end(self, last: bytes) -> None:
+        self.is_over = True
+        self._received.end(last)
+
+
+#: Answers a request.
+Handle = Callable[[Conversation], Awaitable[None]]
+
+
+async def run_asgi(application: ASGIApp, conversation: Conversation) -> None:
+    """Let an ASGI application answer."""
+    head, has_more = conversation.head, True
+    path = head.path.decode("latin-1")
+
+    async def receive() -> Message:
+        nonlocal has_more
+        if not has_more:
+            await asyncio.Event().wait()  # a disconnect cancels the application
+        data, has_more = await conversation.read()
+        return {"type": "http.request", "body": data, "more_body": has_more}
+
+    async def send(message: Message) -> None:
+        if message["type"] == "http.response.start":
+            await conversation.begin(message["status"], message["headers"])
+        elif message.get("more_body"):
+            await conversation.write(message["body"])
+        else:
+            await conversation.end(message.get("body", b""))
+
+    scope = {
+        "type": "http",
+        "asgi": {"version": "3.0", "spec_version": "2.3"},
+        "http_version": head.version,
+        "method": head.method,
+        "scheme": "http",
+        "path": unquote(path),
+        "raw_path": head.path,
+        "query_string": head.query,
+        "headers": list(head.headers),
+        "client": (head.client, 0),
+        "server": None,
+    }
+    await application(scope, receive, send)

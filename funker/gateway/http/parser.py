@@ -1,0 +1,245 @@
+"""Reads requests from the bytes of a connection, by the rules of RFC 9112. Pure.
+
+The same bytes give the same requests, however the network divides them.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Sequence
+from string import printable
+from typing import NamedTuple, Protocol
+from urllib.parse import quote
+
+import httptools
+
+from funker.gateway.request.headers import Header
+
+#: Seconds for a request's headers to arrive, and for every `PROGRESS` bytes of its body.
+REQUEST_S = 30.0
+PROGRESS = 16 * 1024
+#: Bytes of a request's headers, and of what comes between and after the chunks of a body.
+MAX_HEAD = 64 * 1024
+
+#: A host name or an address, and perhaps a port.
+_is_host = re.compile(rb"(?:[\w.~%!$&'()*+,;=-]*|\[[\da-fA-F:.]+\])(?::\d*)?").fullmatch
+#: A URL with its scheme and host: the host, and the rest.
+_absolute = re.compile(rb"https?://([^/?#]*)(.*)", re.IGNORECASE | re.DOTALL).fullmatch
+
+
+class Head(NamedTuple):
+    """A request without its body. Names of headers are in lower case."""
+
+    method: str
+    path: bytes = b"/"
+    query: bytes = b""
+    headers: Sequence[Header] = ()
+    #: The address of the connection.
+    client: str = ""
+    version: str = "1.1"
+    #: Whether the client may send another request over the connection.
+    keeps_alive: bool = True
+    #: The protocol that the client wants to change to, if web servers may: b"websocket".
+    upgrade: bytes = b""
+
+
+class Refusal(Exception):
+    """Raised if a request can't be read. No further one can be read either."""
+
+    def __init__(self, status: int, words: str) -> None:
+        super().__init__(words)
+        self.status = status
+
+
+class Taker(Protocol):
+    """Gets the requests, piece by piece."""
+
+    def on_head(self, head: Head) -> None: ...
+    def on_body(self, data: bytes) -> None:
+        """More of the body has come, or more after a request to change the protocol."""
+
+    def on_whole(self) -> None: ...
+
+
+class RequestReader:
+    """Reads the requests of one connection. Times are in seconds."""
+
+    def __init__(self, taker: Taker, client: str, now: float) -> None:
+        self._taker, self._client = taker, client
+        self._parser = httptools.HttpRequestParser(self)
+        #: Whether the client can't send another request.
+        self.is_over = False
+        # Whether the client may have left HTTP, and whether it offers a protocol that no function
+        # speaks.
+        self._is_raw = self._is_offer = False
+        self._keeps_alive = True
+        # Whether a request has begun, and whether its first line is incomplete.
+        self._has_begun = self._in_line = False
+        self._url = b""
+        self._headers: list[Header] = []
+        # The headers that decide how to read the request.
+        self._decisive: list[Header] = []
+        # The bytes since the last byte of a body, and the bytes of the body since `_due` was set.
+        self._head_size = self._body_size = 0
+        # When more of the request must have come.
+        self._now, self._due = now, now + REQUEST_S
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no request has begun since the last one."""
+        return self._due == math.inf
+
+    def feed(self, data: bytes, now: float) -> None:
+        """Read the next bytes. Raises `Refusal`."""
+        if self._is_raw:
+            self._taker.on_body(data)
+        if self._is_raw or self.is_over:
+            return
+        self._now = now
+        if self.is_idle:
+            self._due = now + REQUEST_S
+        self._head_size += len(data)
+        self._parse(self._with_escaped_url(data))
+        if self._head_size > 2 * MAX_HEAD:  # `on_headers_complete` counts exactly
+            raise self._too_large()
+
+    def look(self, now: float, *, is_reading: bool) -> None:
+        """Raise `Refusal` if the client is too slow. Time without reading doesn't count."""
+        if self.is_idle or self._is_raw:
+            return
+        if not is_reading:
+            self._due = now + REQUEST_S
+        elif now > self._due:
+            words = f"The request has stalled: hardly any of it came in {REQUEST_S:.0f} s."
+            raise Refusal(408, words)
+
+    def _parse(self, data: bytes) -> None:
+        try:
+            self._parser.feed_data(data)
+        except httptools.HttpParserUpgrade as upgrade:
+            rest = data[upgrade.args[0] :]
+            if self._is_offer:
+                self._decline_offer(rest)
+            elif rest:
+                self._taker.on_body(rest)
+        except httptools.HttpParserCallbackError as error:
+            raise (error.__context__ or error) from None
+        except httptools.HttpParserInvalidMethodError:
+            words = "The request begins with no known method. Use http://, not https://, here."
+            raise Refusal(501, words) from None
+        except httptools.HttpParserError as error:
+            if self.is_over:  # these bytes follow the last request
+                return
+            raise Refusal(400, f"The request is no valid HTTP: {error}.") from None
+
+    def _decline_offer(self, rest: bytes) -> None:
+        """Read a request again without its offer to change to another protocol.
+
+        The parser takes all that follows for the other protocol, also the request's body.
+        """
+        self._is_offer = False
+        kept = [pair for pair in self._headers if pair[0] != b"upgrade"]
+        version = self._parser.get_http_version().encode()
+        lines = [b"%b %b HTTP/%b" % (self._parser.get_method(), self._url, version)]
+        lines += [b"%b: %b" % pair for pair in kept]
+        self._parser = httptools.HttpRequestParser(self)
+        self._parse(b"\r\n".join([*lines, b"", rest]))
+
+    def _with_escaped_url(self, data: bytes) -> bytes:
+        """Escape the URL in a request's first line.
+
+        `curl` sends a URL as typed, but the parser accepts only ASCII.
+        """
+        if self._has_begun and not self._in_line:
+            return data
+        length = data.find(b"\n") + 1
+        self._in_line = not length
+        line = data[: length or None]
+        return data if line.isascii() else quote(line, printable).encode() + data[len(line) :]
+
+    # From the parser
+
+    def on_message_begin(self) -> None:
+        self._has_begun = True
+        self._url, self._headers, self._decisive = b"", [], []
+
+    def on_url(self, url: bytes) -> None:
+        self._url += url
+        if len(self._url) > MAX_HEAD:
+            raise Refusal(414, f"The URL has more than {MAX_HEAD} bytes.")
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        """Note a header. Trailers of a body come here, too, and nobody reads them."""
+        name, value = name.lower(), value.rstrip(b" \t")
+        self._headers.append((name, value))
+        if name in (b"host", b"transfer-encoding", b"upgrade"):
+            self._decisive.append((name, value))
+
+    def on_headers_complete(self) -> None:
+        method, version = self._parser.get_method(), self._parser.get_http_version()
+        path, headers = self._url, self._headers
+        if self._head_size > MAX_HEAD and sum([len(n) + len(v) for n, v in headers]) > MAX_HEAD:
+            raise self._too_large()
+        self._check(version)
+        upgrade = b""
+        if self._parser.should_upgrade():
+            if method == b"CONNECT":
+                words = "CONNECT is for proxies that lead anywhere, and Funker is none."
+                raise Refusal(400, words)
+            wanted = next((value for name, value in headers if name == b"upgrade"), b"")
+            # `h2c` would carry requests past the gateway's checks.
+            if method != b"GET" or wanted.lower() != b"websocket":
+                self._is_offer = True
+                return
+            upgrade, self._is_raw = wanted, True
+        if not path.startswith(b"/") and path != b"*":
+            if not ((found := _absolute(path)) and _is_host(found[1])):
+                raise Refusal(400, "The URL is neither a path, nor http:// with a host name.")
+            headers = [(b"host", found[1]), *(pair for pair in headers if pair[0] != b"host")]
+            path = found[2]
+        path, _, query = path.partition(b"#")[0].partition(b"?")
+        self._headers, self._head_size, self._body_size = [], 0, 0
+        self._due = self._now + REQUEST_S
+        self._keeps_alive = version != "1.0" and self._parser.should_keep_alive() and not upgrade
+        self._taker.on_head(
+            Head(
+                *(method.decode(), path.lstrip(b"*") or b"/", query, headers),
+                *(self._client, version, self._keeps_alive, upgrade),
+            )
+        )
+
+    def on_body(self, data: bytes) -> None:
+        self._head_size = 0
+        self._body_size += len(data)
+        if self._body_size >= PROGRESS:
+            self._body_size, self._due = 0, self._now + REQUEST_S
+        self._taker.on_body(data)
+
+    def on_message_complete(self) -> None:
+        if self._is_offer:
+            return
+        self._head_size, self._due, self._has_begun = 0, math.inf, False
+        self.is_over = not self._keeps_alive
+        self._taker.on_whole()
+
+    def _check(self, version: str) -> None:
+        """Raise `Refusal` if the headers leave open for whom the request is, or where it ends."""
+        hosts = [value for name, value in self._decisive if name == b"host"]
+        if version not in ("1.0", "1.1"):
+            raise Refusal(505, "Use HTTP/1.1.")
+        if len(hosts) > 1 or (not hosts and version == "1.1"):
+            words = f"The request has {len(hosts)} Host headers instead of one."
+            raise Refusal(400, words)
+        if hosts and not _is_host(hosts[0]):
+            raise Refusal(400, "The Host header is no host name.")
+        for name, value in self._decisive:
+            if name == b"transfer-encoding" and value.lower() != b"chunked":
+                words = "A body may be sent in chunks, but in no other Transfer-Encoding."
+                raise Refusal(501, words)
+            if name == b"transfer-encoding" and version == "1.0":
+                raise Refusal(400, "HTTP/1.0 has no Transfer-Encoding.")
+
+    def _too_large(self) -> Refusal:
+        words = f"The headers have more than {MAX_HEAD} bytes."
+        return Refusal(431, words)

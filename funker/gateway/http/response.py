@@ -1,0 +1,36 @@
+"""A whole answer, and the plain ones that the gateway writes itself. Pure."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from funker.gateway.request.headers import Header
+from funker.protocol.messages import JSON, TEXT
+
+
+class Response(NamedTuple):
+    status: int
+    headers: list[Header]
+    body: bytes
+
+
+def text(status: int, words: str, headers: Sequence[Header] = (), *, kind: str = TEXT) -> Response:
+    """Create a response whose body has these words, and the end of a line."""
+    body = f"{words}\n".encode(errors="replace")
+    described = [(b"content-type", kind.encode()), (b"content-length", b"%d" % len(body))]
+    return Response(status, [*headers, *described], body)
+
+
+def refusal(
+    status: int,
+    fields: Mapping[str, str],
+    headers: Sequence[Header] = (),
+    *,
+    is_plain: bool = False,
+) -> Response:
+    """Create an error response, as JSON or as text."""
+    if is_plain:
+        return text(status, "\n".join(filter(None, (fields["message"], fields["hint"]))), headers)
+    return text(status, json.dumps(fields), headers, kind=JSON)

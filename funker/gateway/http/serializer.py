@@ -1,0 +1,93 @@
+"""Turns an answer into bytes that its client can read, by the rules of RFC 9112. Pure."""
+
+from __future__ import annotations
+
+import functools
+from http import HTTPStatus
+
+from funker.gateway.http.parser import Head
+from funker.gateway.request.headers import Header
+from funker.telemetry.proxy_stats import SWITCHING
+
+#: The beginning of every answer.
+VERSION = b"HTTP/1.1 "
+
+
+class AnswerFraming:
+    """The answer to one request: `begin`, any number of `part`s, `end`.
+
+    Names of headers are in lower case. No header belongs to another connection.
+    """
+
+    __slots__ = (
+        *("_begins_with", "_has_body", "_head", "_is_chunked"),
+        *("ends_with_connection", "is_begun", "keeps_alive"),
+    )
+
+    def __init__(self, head: Head) -> None:
+        self._head = head
+        #: Whether the connection can carry another request after the answer.
+        self.keeps_alive = head.keeps_alive
+        #: Whether nothing but the end of the connection ends the answer.
+        self.ends_with_connection = self.is_begun = self._is_chunked = False
+        self._has_body, self._begins_with = True, VERSION
+
+    def interim(self, status: int, reason: bytes, headers: list[Header]) -> bytes:
+        """Return an answer before the answer, such as 103 Early Hints."""
+        if self._head.version == "1.0":
+            return b""
+        return self._first(status, reason, headers) + b"\r\n"
+
+    def begin(
+        self, status: int, headers: list[Header], *, date: bytes, reason: bytes = b""
+    ) -> bytes:
+        """Return the answer's first line and headers. `date` is for answers without one."""
+        self.is_begun = True
+        names = [name for name, _ in headers]
+        if status == 204:  # RFC 9110, 8.6
+            headers = [pair for pair in headers if pair[0] != b"content-length"]
+        if b"date" not in names:
+            headers = [(b"date", date), *headers]
+        lines = self._first(status, reason, headers)
+        if status == SWITCHING:
+            return lines + b"connection: upgrade\r\nupgrade: " + self._head.upgrade + b"\r\n\r\n"
+        self._has_body = status not in (204, 304) and self._head.method != "HEAD"
+        if self._has_body and b"content-length" not in names:
+            self._is_chunked = self._head.version != "1.0"
+            self.ends_with_connection = not self._is_chunked
+            if self._is_chunked:
+                lines += b"transfer-encoding: chunked\r\n"
+        return lines + (b"\r\n" if self.keeps_alive else b"connection: close\r\n\r\n")
+
+    def part(self, data: bytes) -> bytes:
+        """Return a part of the body, or of what follows a change of the protocol."""
+        if not self._has_body or not data:
+            return b""
+        return b"%x\r\n%b\r\n" % (len(data), data) if self._is_chunked else data
+
+    def end(self) -> bytes:
+        return b"0\r\n\r\n" if self._is_chunked else b""
+
+    def probe(self) -> bytes:
+        """Return bytes that any further bytes of the answer may follow.
+
+        They show whether the client still listens. A chunk's size may begin with zeros.
+        """
+        if not self.is_begun:
+            probe, self._begins_with = self._begins_with, b""
+            return probe
+        return b"0" if self._is_chunked else b""
+
+    def _first(self, status: int, reason: bytes, headers: list[Header]) -> bytes:
+        begin, self._begins_with = self._begins_with, VERSION
+        lines = [b"%b%d %b" % (begin, status, reason or _reason(status))]
+        lines += [name + b": " + value for name, value in headers]
+        return b"\r\n".join(lines) + b"\r\n"
+
+
+@functools.cache
+def _reason(status: int) -> bytes:
+    try:
+        return HTTPStatus(status).phrase.encode()
+    except ValueError:
+        return b""

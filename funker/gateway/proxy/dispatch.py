@@ -1,0 +1,57 @@
+"""Finds the requests that go straight to functions' web servers."""
+
+from __future__ import annotations
+
+import time
+
+from funker.gateway.http.connection import Received
+from funker.gateway.proxy.leases import Visits
+from funker.gateway.proxy.proxy_request import Exchange
+from funker.gateway.request.forwarded import ClientAddresses
+from funker.gateway.request.function_cache import Directory
+from funker.gateway.request.sessions import Sessions
+from funker.gateway.request.to_call import Request
+from funker.gateway.request.tracing import RequestTrace, Tracer
+from funker.gateway.response.intercepts import own_answer
+
+
+class WebRequests:
+    def __init__(
+        self,
+        visits: Visits,
+        directory: Directory,
+        clients: ClientAddresses,
+        sessions: Sessions,
+        tracer: Tracer | None = None,
+    ) -> None:
+        self._sessions = sessions
+        self._visits = visits
+        self._tracer = tracer
+        self._directory = directory
+        self._clients = clients
+
+    def exchange(self, received: Received) -> Exchange | None:
+        """Return the way of a request to a web server. None: the function has none, or takes only
+        calls, or the gateway itself answers."""
+        head = received.head
+        path = head.path.decode("latin-1")
+        target = self._directory.target(head.headers, path)
+        if target is None or not target.is_certain:
+            return None
+        known = self._directory.known(target)
+        if not (known.is_visited or (head.upgrade and known.may_be_visited)):
+            return None
+        if self._directory.hosts.is_page_call(head.headers, path):
+            return None
+        request = Request(
+            head,
+            target,
+            time.time_ns(),
+            clients=self._clients,
+            known=known,
+            sessions=self._sessions,
+        )
+        if request.is_at_door or own_answer(request) is not None:
+            return None
+        trace = RequestTrace(self._tracer, request) if self._tracer is not None else None
+        return Exchange(received, request, self._visits, self._directory, trace)

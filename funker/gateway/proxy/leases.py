@@ -1,0 +1,351 @@
+"""Visits to web servers: calls during which the gateway sends requests to a replica itself.
+
+The router gives each visit a slot of a replica. The gateway uses the slot for request after
+request, and returns the slot when no request needs it, when the replica leaves, or after `AGE_S`,
+so that other gateways and new replicas get their share. So a request that finds a free visit never
+passes the router, and all others wait there like any call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import time
+from collections import deque
+from typing import Protocol
+
+from funker.client.call_encoding import request
+from funker.client.transport.async_stream_reader import LoopAnswerReader
+from funker.client.transport.event_loop import LoopTransport, empty_until
+from funker.gateway.proxy.upstream import ServerAddress, ServerConnection, connect
+from funker.protocol.defaults import HELD_UP_S
+from funker.protocol.errors import (
+    CallError,
+    FunctionCrashed,
+    ProtocolError,
+    ReplicaLost,
+    Unauthorized,
+)
+from funker.protocol.flow_control import WINDOW
+from funker.protocol.framing import PartReader
+from funker.protocol.messages import Call, Error, Served
+from funker.telemetry.proxy_stats import Receipt, ServedRequests
+
+#: Seconds for which a visit waits for the next request.
+KEPT_S = 0.25
+#: The same while no router answers.
+ROUTERLESS_KEPT_S = 30.0
+#: Seconds after which a visit ends with its present request.
+AGE_S = 3.0
+#: Visits of a function for which the gateway asks at a time. Other requests wait here.
+ASKED = 256
+#: Receipts of a visit between two reports. Other requests are only counted.
+RECEIPTS = 20
+#: Seconds between two remedies for a server that may be held up by another connection.
+REMEDY_S = 0.05
+#: Milliseconds of waiting for a visit that must not count as the app's own time.
+DELAYED_MS = 250
+#: Errors of a replica that ended while a visit began, and the seconds until the gateway asks for
+#: another visit. No request was sent.
+LOST, AGAIN_S = (FunctionCrashed.code, ReplicaLost.code), 0.05
+#: Seconds for the replicas to hear that this gateway ends.
+GOODBYE_S = 0.5
+
+
+class Visitor(Protocol):
+    """A request that needs a visit."""
+
+    is_waiting: bool
+
+    def admit(self, visit: Visit) -> None: ...
+    def refuse(self, error: Error) -> None: ...
+
+
+class Server:
+    """What this gateway knows of a web server: the requests without an answer, oldest first."""
+
+    def __init__(self) -> None:
+        self.unanswered: dict[Visit, float] = {}
+        self._remedy_at = 0.0
+
+    def is_held_up(self, now: float) -> bool:
+        """Return whether to close a connection, because the server may be waiting there."""
+        oldest = next(iter(self.unanswered.values()), now)
+        if now < max(oldest + HELD_UP_S, self._remedy_at):
+            return False
+        self._remedy_at = now + REMEDY_S
+        return True
+
+
+class Visit:
+    """One slot of a replica's web server."""
+
+    def __init__(self, call: Call, function: FunctionVisits) -> None:
+        self.call = call
+        self._function = function
+        self.address = ServerAddress("", 0, b"")
+        self.server = Server()
+        #: Seconds until the server's answer begins, and for each pause of the answer.
+        self.begin_s = self.pause_s = 0.0
+        #: The name of the key whose owner sends the requests. Empty: anybody.
+        self.caller = b""
+        #: The open connection to the server, if any.
+        self.connection: ServerConnection | None = None
+        #: When the visit began, and when its last request ended.
+        self.begun_at = self.unused_since = 0.0
+        self.is_over = False
+        self.task: asyncio.Task[None] | None = None
+        self._answer: LoopAnswerReader | None = None
+        self._end = asyncio.Event()
+        self._served = ServedRequests()
+        self._slowest_ms = 0
+
+    @property
+    def is_asked_back(self) -> bool:
+        return self._answer is not None and self._answer.is_asked_back
+
+    async def run(self, router: LoopTransport) -> None:
+        """Begin the visit, and return after its end. Raises `CallError`."""
+        outcome = await router.begin_routed(self.call, body=empty_until(self._end))
+        if isinstance(outcome, Error):
+            raise outcome.exception()
+        if not isinstance(outcome, LoopAnswerReader):
+            raise ProtocolError("the replica gave no address of its web server")
+        self._answer, parts = outcome, PartReader()
+        async for data in outcome:
+            for terms in parts.parts(data):
+                self._begin(**json.loads(terms))
+
+    def _begin(
+        self, host: str, port: int, key: str, timeout: float, max_stream: float, **more: object
+    ) -> None:
+        self.caller = str(more.get("caller") or "").encode()
+        self.address = ServerAddress(host, port, key.encode())
+        self.begin_s, self.pause_s = timeout, max_stream
+        self.begun_at = time.monotonic()
+        self._function.on_begun(self)
+
+    def end(self) -> None:
+        """Return the slot."""
+        self.is_over = True
+        self.drop_connection()
+        self.report()
+        self._end.set()
+
+    def cancel(self) -> None:
+        """End the visit because the server doesn't answer, so that the replica looks after it."""
+        self.drop_connection(is_idle=False)
+        self.end()
+        if self._answer is not None:
+            self._answer.close()
+
+    async def leave_lost_server(self) -> None:
+        """Close the connection if the server can't be reached any more.
+
+        The router has ended the visit. The server may go on nevertheless, with a WebSocket, say, if
+        only its router was lost. But a lost node never closes a connection.
+        """
+        if self.connection is None:
+            return
+        try:
+            (await connect(self.address)).transport.close()
+        except (OSError, TimeoutError):
+            if self.connection is not None:
+                self.connection.transport.abort()
+
+    def drop_connection(self, *, is_idle: bool = True) -> None:
+        """Close the connection to the server, at once unless the server waits there."""
+        if self.connection is not None:
+            self.connection.owner = None
+            transport = self.connection.transport
+            transport.close() if is_idle else transport.abort()
+            self.connection = None
+
+    def note(self, served: Receipt) -> None:
+        """Count a request. The first, the slowest, failed and delayed ones get a receipt."""
+        is_notable = served.code or served.status >= 500 or served.took_ms > self._slowest_ms
+        if (is_notable or served.waited_ms >= DELAYED_MS) and len(self._served.receipts) < RECEIPTS:
+            self._slowest_ms = max(served.took_ms, self._slowest_ms)
+            self._served.receipts.append(served)
+        else:
+            self._served.count(served.status, served.took_ms)
+
+    def report(self) -> None:
+        """Tell the router about the requests since the last report."""
+        if self._served:
+            body = self._served.to_json()
+            self._served = ServedRequests()
+            self._function.visits.router.report(Served(id=self.call.id, body=body))
+
+
+class FunctionVisits:
+    """The visits to one function for the owner of one token."""
+
+    def __init__(self, visits: Visits, name: str, credential: str) -> None:
+        self.visits = visits
+        self._name, self._credential = name, credential
+        self._free: list[Visit] = []
+        self._waiting: deque[Visitor] = deque()
+        #: The visits that haven't begun, in order.
+        self._asked: dict[Visit, None] = {}
+        self.open: set[Visit] = set()
+        self._checking: asyncio.Task[None] | None = None
+
+    def take(self, visitor: Visitor) -> Visit | None:
+        """Return a free visit. None: `visitor` hears later."""
+        while self._free:
+            visit = self._free.pop()
+            if not (visit.is_over or visit.is_asked_back):
+                return visit
+            visit.end()
+        self._waiting.append(visitor)
+        self._ask()
+        return None
+
+    def leave(self) -> None:
+        """A visitor doesn't wait any more."""
+        self._waiting = deque(each for each in self._waiting if each.is_waiting)
+        while len(self._asked) > len(self._waiting):
+            visit, _ = self._asked.popitem()
+            assert visit.task is not None
+            visit.task.cancel()
+
+    def give_back(self, visit: Visit, now: float) -> None:
+        """The request of this visit is over."""
+        is_old = now > visit.begun_at + AGE_S and self.visits.router.is_attached
+        if is_old or visit.is_over or visit.is_asked_back:
+            visit.end()
+            self._ask()
+        else:
+            self._offer(visit, now)
+
+    def on_begun(self, visit: Visit) -> None:
+        self._asked.pop(visit, None)
+        self.open.add(visit)
+        visit.server = self.visits.server(visit.address)
+        self._offer(visit, visit.begun_at)
+
+    def _offer(self, visit: Visit, now: float) -> None:
+        while self._waiting:
+            visitor = self._waiting.popleft()
+            if visitor.is_waiting:
+                visitor.admit(visit)
+                return
+        visit.unused_since = now
+        self._free.append(visit)
+
+    def _ask(self) -> None:
+        while len(self._asked) < min(len(self._waiting), ASKED):
+            call = request(self._name, b"", deadline=self.visits.patience)
+            call = call.replace(visit=True, upload=True, stream=WINDOW, credential=self._credential)
+            visit = Visit(call, self)
+            self._asked[visit] = None
+            visit.task = asyncio.create_task(self._run(visit))
+
+    async def _run(self, visit: Visit) -> None:
+        error: CallError | None = None
+        try:
+            await visit.run(self.visits.router)
+        except CallError as failed:
+            error = failed
+        except (ValueError, TypeError) as failed:
+            error = ProtocolError(f"the replica's answer to a visit can't be read: {failed!r}")
+        finally:
+            visit.is_over = True
+            self.open.discard(visit)
+            has_begun = visit not in self._asked
+            self._asked.pop(visit, None)
+        if error is None:
+            return
+        if has_begun:
+            await visit.leave_lost_server()
+            return
+        if error.code in LOST:
+            await asyncio.sleep(AGAIN_S)
+            self._ask()
+        else:
+            self._refuse(Error(**error.fields()))
+
+    def _refuse(self, error: Error) -> None:
+        while self._waiting:
+            visitor = self._waiting.popleft()
+            if visitor.is_waiting:
+                visitor.refuse(error)
+                break
+        self._ask()
+
+    def look(self, now: float) -> bool:
+        """End visits that no request needs. Return whether the function has others."""
+        # Without a router no other visit can begin, so these serve until the next router is there.
+        kept_s = KEPT_S if self.visits.router.is_attached else ROUTERLESS_KEPT_S
+        kept = [visit for visit in self._free if now < visit.unused_since + kept_s]
+        for visit in self._free:
+            if now >= visit.unused_since + kept_s:
+                visit.end()
+        self._free = kept
+        is_old = any([now > visit.begun_at + AGE_S for visit in self.open])  # noqa: C419
+        if is_old and self._credential and (self._checking is None or self._checking.done()):
+            self._checking = asyncio.create_task(self._check_key())
+        return bool(kept or self._waiting or self._asked or self.open)
+
+    async def _check_key(self) -> None:
+        """End requests that last, like WebSockets, if their key is gone."""
+        with contextlib.suppress(CallError):
+            router = self.visits.router
+            found = await router.query("function", function=self._name, credential=self._credential)
+            if found.get("code") == Unauthorized.code:
+                for visit in [*self.open]:
+                    if visit.connection is not None:
+                        visit.connection.transport.abort()
+        await asyncio.sleep(AGE_S)
+
+
+class Visits:
+    """All visits of this gateway. `patience` is how long a request waits for a slot, in seconds."""
+
+    def __init__(self, router: LoopTransport, *, patience: float) -> None:
+        self.router = router
+        self.patience = patience
+        self._functions: dict[tuple[str, str], FunctionVisits] = {}
+        self._servers: dict[ServerAddress, Server] = {}
+        self._is_looking = False
+
+    def of(self, function: str, credential: str) -> FunctionVisits:
+        """Return the visits to a function. Keep the result only while a request needs it."""
+        key = function, credential
+        if (found := self._functions.get(key)) is None:
+            found = self._functions[key] = FunctionVisits(self, function, credential)
+            if not self._is_looking:
+                self._is_looking = True
+                asyncio.get_running_loop().call_later(KEPT_S, self._look)
+        return found
+
+    def server(self, address: ServerAddress) -> Server:
+        return self._servers.setdefault(address._replace(key=b""), Server())
+
+    def report(self) -> None:
+        """Tell the router about the requests of all open visits."""
+        for visit in self._open():
+            visit.report()
+
+    async def close(self) -> None:
+        """Return all slots."""
+        for visit in self._open():
+            visit.end()
+        if tasks := [visit.task for visit in self._open() if visit.task is not None]:
+            await asyncio.wait(tasks, timeout=GOODBYE_S)
+
+    def _open(self) -> list[Visit]:
+        return [visit for function in self._functions.values() for visit in function.open]
+
+    def _look(self) -> None:
+        now = time.monotonic()
+        self._functions = {
+            key: function for key, function in self._functions.items() if function.look(now)
+        }
+        if self._functions:
+            asyncio.get_running_loop().call_later(KEPT_S, self._look)
+        else:
+            self._is_looking = False
+            self._servers.clear()

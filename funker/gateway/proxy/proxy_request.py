@@ -1,0 +1,368 @@
+"""One request on its way to a function's web server, and the answer on its way back.
+
+    client ── ClientConnection ── Exchange ── ServerConnection ── the server in a replica
+
+An exchange waits for a visit (`visits`), and then passes bytes in both directions, never more than
+the slower side takes.
+
+- A request is sent to one server, once. Only if the server refuses the connection does the request
+  go elsewhere.
+- The length of each body comes from the parser, so no header of a client or server can make bytes
+  of one message look like another message.
+- WebSockets pass as bytes once the server has answered with status 101, and have no time limit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import time
+from typing import TYPE_CHECKING
+
+from funker.gateway.http.connection import AHEAD, Answerer, Received
+from funker.gateway.proxy.cold_start_page import PAGE_S, WakingPage
+from funker.gateway.proxy.upstream import ServerConnection, connect
+from funker.gateway.request.headers import Header, hop_by_hop
+from funker.gateway.response.from_outcome import for_client, respond
+from funker.gateway.response.prefix_rewrite import kept_below_prefix
+from funker.protocol.errors import DeadlineExceeded, FunctionTimeout, ReplicaLost, RouterUnavailable
+from funker.protocol.messages import Error
+from funker.telemetry.proxy_stats import NO_VISITS, SWITCHING, Receipt
+
+if TYPE_CHECKING:
+    from funker.gateway.proxy.leases import Visit, Visits
+    from funker.gateway.request.function_cache import Directory
+    from funker.gateway.request.to_call import Request
+    from funker.gateway.request.tracing import RequestTrace
+
+#: The code in the receipt of a request whose client has disconnected.
+CANCELLED = "cancelled"
+_STARTING = (
+    "Try again in a moment. With `--min 1` the app never sleeps, and FUNKER_HTTP_TIMEOUT of "
+    "`funker up` lets requests wait longer."
+)
+#: Random names for requests. Asking the kernel for each would take 2 µs.
+_labels: list[str] = []
+
+
+def _new_label() -> str:
+    if not _labels:
+        _labels.extend(os.urandom(16 * 128).hex(" ", 16).split())
+    return _labels.pop()
+
+
+class Exchange(Answerer):
+    def __init__(
+        self,
+        received: Received,
+        request: Request,
+        visits: Visits,
+        directory: Directory,
+        trace: RequestTrace | None,
+    ) -> None:
+        self.is_waiting = True
+        self._received, self._framing, self._request = received, received.framing, request
+        self._connection, self._directory, self._trace = received.connection, directory, trace
+        self._began = self._admitted = time.monotonic()
+        # When the server must have answered, or sent more of the answer.
+        timeout = request.client_timeout()
+        self._due = self._began + (visits.patience if timeout is None else timeout)
+        self._latest = self._due if timeout is not None else math.inf
+        self._is_chunked = b"transfer-encoding" in request.sent
+        self._answer_size = self._status = 0
+        # Whether the server has the whole request, and whether the answer has ended.
+        self._is_sent = self._is_over = False
+        # What to write to the client next.
+        self._out: list[bytes] = []
+        self._server: ServerConnection | None = None
+        self._visit: Visit | None = None
+        self._connecting: asyncio.Task[None] | None = None
+        request.label = request.label or _new_label()
+        self._function = visits.of(request.target.function, request.credential)
+
+    def start(self) -> None:
+        if (visit := self._function.take(self)) is not None:
+            self.admit(visit)
+
+    # The visit
+
+    def admit(self, visit: Visit) -> None:
+        """Use this visit for the request."""
+        self.is_waiting, self._admitted = False, time.monotonic()
+        self._visit = visit
+        connection = visit.connection
+        if connection is not None and connection.is_reusable and not connection.has_news():
+            self._send(connection)
+            return
+        visit.drop_connection()
+        self._connecting = asyncio.create_task(self._connect(visit))
+
+    def refuse(self, error: Error) -> None:
+        """There is no visit for the request."""
+        self.is_waiting = False
+        if error.code == NO_VISITS:
+            self._connection.answer_with(self._connection.front.conversation(self._received))
+            return
+        self._request.label = error.id or self._request.label
+        if error.code == DeadlineExceeded.code and self._is_starting():
+            error = error.replace(message=f"the app is starting: {error.message}", hint=_STARTING)
+        self._answer_error(error)
+
+    def _is_starting(self) -> bool:
+        """Whether the app has no replica at all, rather than busy ones."""
+        known = self._directory.known(self._request.target)
+        return known.is_app and not known.status.replicas
+
+    def _show_page(self) -> bool:
+        """Let a page wait in this request's place, if a person waits for a start."""
+        request = self._request
+        if not (request.is_page_view and self._is_starting()):
+            return False
+        start_s = self._directory.known(request.target).status.start_s
+        self.is_waiting = False
+        self._connection.answer_with(WakingPage(self._received, request, self._function, start_s))
+        self._function.leave()  # only now, or nobody would wait for a moment
+        if self._trace is not None:
+            self._trace.end(503, 0, "", "")
+        return True
+
+    async def _connect(self, visit: Visit) -> None:
+        try:
+            visit.connection = await connect(visit.address)
+        except (OSError, TimeoutError):
+            visit.cancel()
+        self._connecting = None
+        if self._is_over:
+            self._return_visit()
+        elif visit.connection is not None:
+            self._send(visit.connection)
+        else:
+            # No byte of the request was sent, so another replica can have the request.
+            self._visit, self.is_waiting = None, True
+            if (other := self._function.take(self)) is not None:
+                self.admit(other)
+
+    # The request
+
+    def _send(self, server: ServerConnection) -> None:
+        assert self._visit is not None
+        self._server = server
+        self._extend()
+        self._visit.server.unanswered[self._visit] = time.monotonic()
+        server.begin(
+            self, self._head() + self._more(), may_switch=bool(self._received.head.upgrade)
+        )
+        if self._connection.is_slow:  # because of the answer before this one
+            self.pause_answer()
+
+    def _head(self) -> bytes:
+        request, upgrade = self._request, self._received.head.upgrade
+        path = request.target.path.encode("latin-1") or b"/"
+        if request.query:
+            path += b"?" + request.query
+        lines = [b"%b %b HTTP/1.1" % (request.method.encode(), path)]
+        lines += [name + b": " + value for name, value in request.function_headers()]
+        if self._visit is not None and self._visit.caller:
+            lines.append(b"x-forwarded-user: " + self._visit.caller)
+        if b"host" not in request.sent:  # HTTP/1.0 needs none
+            lines.append(b"host: localhost")
+        if self._is_chunked:
+            lines.append(b"transfer-encoding: chunked")
+        if upgrade:
+            lines += [b"connection: upgrade", b"upgrade: " + upgrade]
+        return b"\r\n".join([*lines, b"\r\n"])
+
+    def _more(self) -> bytes:
+        """Return what the server doesn't have yet of the request's body."""
+        received = self._received
+        if received.head.upgrade and not self.is_tunnel:
+            self._is_sent = True  # what follows is no HTTP, and not for a server that stays with it
+            return b""
+        data = received.take()
+        if self._is_chunked and data:
+            data = b"%x\r\n%b\r\n" % (len(data), data)
+        if received.is_whole and not self._is_sent:
+            self._is_sent = True
+            data += b"0\r\n\r\n" * self._is_chunked
+        return data
+
+    def on_body(self) -> None:
+        server, received = self._server, self._received
+        if server is None or server.is_slow or not (received.held or not self._is_sent):
+            return
+        # A server may refuse a large body and close the connection. Then writing would fail, and
+        # the answer would be lost. So read the answer first.
+        if received.size > AHEAD and not self._framing.is_begun and server.is_readable():
+            return
+        if more := self._more():
+            server.transport.write(more)
+            self._extend()
+
+    # The answer
+
+    def on_head(self, status: int, reason: bytes, headers: list[Header]) -> None:
+        dropped = hop_by_hop(dict(headers).get(b"connection", b""))
+        passed = [pair for pair in headers if pair[0] not in dropped]
+        if status < 200 and status != SWITCHING:  # the answer follows
+            passed = kept_below_prefix(passed, self._request)
+            self._out.append(self._framing.interim(status, reason, passed))
+            return
+        assert self._visit is not None
+        assert self._server is not None
+        self._status = status
+        self._visit.server.unanswered.pop(self._visit, None)
+        passed = for_client(passed, self._request, time.time_ns())
+        self._out.append(self._received.begin(status, passed, reason))
+        self._extend()
+        if status == SWITCHING:
+            self.is_tunnel = True
+            self._server.transport.write(self._received.take())
+        elif self._request.is_head:
+            self.on_end()
+
+    def on_part(self, data: bytes) -> None:
+        self._answer_size += len(data)
+        self._extend()
+        self._out.append(self._framing.part(data))
+
+    def on_end(self) -> None:
+        if self._framing.is_begun and not self.is_tunnel and not self._is_over:
+            self._out.append(self._framing.end())
+            self._finish()
+
+    def flush(self) -> None:
+        """Pass on what has come from the server."""
+        if self._out:
+            data = b"".join(self._out) if len(self._out) > 1 else self._out[0]
+            self._out.clear()
+            self._received.write(data)
+        if not self._is_over:
+            self.on_body()
+
+    def on_lost(self, *, is_whole: bool, problem: str) -> None:
+        """The server has closed the connection, or has sent no HTTP because of a `problem`."""
+        if self.is_tunnel:
+            self._finish()
+        elif not self._framing.is_begun:
+            why = "the server closed the connection without an answer"
+            if problem:
+                why = f"the server's answer is no valid HTTP: {problem}"
+            self._fail(ReplicaLost.code, f"{why}; the request may have run")
+        elif is_whole:
+            self.on_end()
+        else:
+            self._break_off(ReplicaLost.code, problem or "the server broke off its answer")
+
+    # Flow control: the slower side decides
+
+    def pause_answer(self) -> None:
+        if self._server is not None:
+            self._server.transport.pause_reading()
+
+    def resume_answer(self) -> None:
+        if self._server is not None:
+            self._server.transport.resume_reading()
+
+    # The end
+
+    def look(self, now: float) -> None:
+        """Stop the exchange if the server takes too long."""
+        if self._connection.is_slow:
+            self._extend()  # the client is the slow one
+        if self.is_waiting and now > self._began + PAGE_S and self._show_page():
+            return
+        if now < self._due or self.is_tunnel or self._connecting is not None:
+            return
+        if self._visit is None:
+            waited = f"waited {now - self._began:.3g} s for a replica"
+            self._stop_waiting()
+            self.refuse(Error(code=DeadlineExceeded.code, message=waited))
+            return
+        visit, is_deadline = self._visit, self._due == self._latest
+        code = DeadlineExceeded.code if is_deadline else FunctionTimeout.code
+        visit.cancel()
+        if self._framing.is_begun:
+            self._break_off(code, f"the server paused its answer for {visit.pause_s:g} s")
+        else:
+            self._fail(code, f"the server gave no answer within {visit.begin_s:g} s")
+
+    def on_disconnect(self) -> None:
+        self._is_over = True
+        if self.is_waiting:
+            self._stop_waiting()
+        elif self.is_tunnel:
+            self._return_visit()
+        elif self._server is not None:
+            self._return_visit(CANCELLED, "the client disconnected")
+
+    def stop(self) -> None:
+        code, why = RouterUnavailable.code, "the gateway is shutting down"
+        if self.is_waiting:
+            self._stop_waiting()
+            self._answer_error(Error(code=code, message=why))
+        elif self._framing.is_begun:
+            self._break_off(code, why)
+        elif self._server is not None:
+            self._fail(code, why)
+
+    def _extend(self) -> None:
+        """Count the server's time from now on, because bytes have passed."""
+        if self._visit is not None:
+            limit = self._visit.pause_s if self._framing.is_begun else self._visit.begin_s
+            self._due = min(time.monotonic() + limit, self._latest)
+
+    def _stop_waiting(self) -> None:
+        self.is_waiting = False
+        self._function.leave()
+
+    def _finish(self) -> None:
+        """The answer is complete."""
+        self._is_over = True
+        self.flush()
+        self._return_visit()
+        self._connection.on_answered(self._received)
+
+    def _break_off(self, code: str, message: str) -> None:
+        self._is_over = True
+        self.flush()
+        self._return_visit(code, message)
+        self._connection.break_off(self._received)
+
+    def _fail(self, code: str, message: str) -> None:
+        self._return_visit(code, message)
+        self._answer_error(Error(code=code, message=message))
+
+    def _answer_error(self, error: Error) -> None:
+        status, headers, body = respond(self._request, error, time.time_ns())
+        if self._trace is not None:
+            self._trace.end(status, 0, error.code, error.message)
+        self._is_over = True
+        self._received.end(self._received.begin(status, headers) + self._framing.part(body))
+
+    def _return_visit(self, code: str = "", message: str = "") -> None:
+        """Note the request, and let the next one have the visit."""
+        visit, server, now = self._visit, self._server, time.monotonic()
+        assert visit is not None
+        self._visit = self._server = None
+        visit.server.unanswered.pop(visit, None)
+        if server is not None:
+            server.owner = None
+            server.transport.resume_reading()  # this client may have been slow, the next isn't
+            took_ms = round((now - self._began) * 1000)
+            sizes = self._received.size, self._answer_size
+            waited_ms = round((self._admitted - self._began) * 1000)
+            if self._trace is not None and (self._status or code == CANCELLED):
+                self._trace.end(self._status, took_ms, code, message)
+            label = self._request.label
+            visit.note(Receipt(label, self._status, took_ms, code, message, *sizes, waited_ms))
+            server.unused_since = now
+            is_clean = self._is_sent and self._framing.is_begun and not code
+            if (
+                not (is_clean and server.is_reusable)
+                or self._request.is_head
+                or self.is_tunnel
+                or visit.server.is_held_up(now)
+            ):
+                visit.drop_connection(is_idle=is_clean)
+        self._function.give_back(visit, now)

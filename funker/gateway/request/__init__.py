@@ -1,0 +1,1 @@
+"""Routes a request to a function, and decides which of its headers the function gets."""

@@ -1,0 +1,242 @@
+"""Tells functions who their client is. Pure.
+
+Clients can write anything into `X-Forwarded-For` and similar headers. So the gateway drops these
+headers and writes its own. Only a trusted proxy can speak for a client: the gateway's own Caddy,
+which sends a secret, and proxies at addresses that the operator trusts. Functions share a network
+with the gateway, so an address on that network proves nothing.
+"""
+
+from __future__ import annotations
+
+import functools
+import hmac
+import re
+from collections.abc import Callable, Mapping, Sequence
+from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address
+from typing import NamedTuple
+
+from funker.service.caddy_secret import HEADER
+from funker.spec.parse.values import parse_networks
+
+#: The header with the secret of the gateway's own Caddy.
+SECRET_HEADER = HEADER.encode()
+#: Matches names of headers that functions get from the gateway only. Programs that read headers
+#: from variables can't tell `X_Forwarded_For` from `X-Forwarded-For`.
+IS_OURS = re.compile(rb"x[-_]forwarded[-_]|forwarded\Z|x[-_]real[-_]ip\Z|funker[-_]proxy\Z").match
+
+_FOR = b"x-forwarded-for"
+_HOST = b"x-forwarded-host"
+_PORT = b"x-forwarded-port"
+_PREFIX = b"x-forwarded-prefix"
+_PROTO = b"x-forwarded-proto"
+_REAL_IP = b"x-real-ip"
+_STANDARD = b"forwarded"
+_READ = frozenset((_FOR, _HOST, _PORT, _PREFIX, _PROTO, _REAL_IP, _STANDARD))
+_RELEVANT = _READ | {b"host", SECRET_HEADER}
+
+#: Addresses to read of a proxy's `X-Forwarded-For`, from the right. Clients can invent the others.
+_MOST = 32
+#: Addresses to warn of. Each new container of a function has another one.
+_WARNED = 10
+#: Characters of an address: IPv6 with a zone, in brackets, with a port.
+_LONGEST = 80
+_SCHEMES = {b"http": b"http", b"https": b"https", b"ws": b"http", b"wss": b"https"}
+_DEFAULT_PORTS = {b"http": b"80", b"https": b"443"}
+
+_host_and_port = re.compile(rb"([\w.~%-]{1,255}|\[[\da-fA-F:.]{2,45}\])(?::(\d{1,5}))?").fullmatch
+_is_port = re.compile(rb"\d{1,5}").fullmatch
+_is_prefix = re.compile(rb"/(?!/)[\w.~%!$&'()*+=:@/-]{0,1023}").fullmatch
+_address_and_port = re.compile(r"(?:\[([^]]+)\]|([\d.]+))(?::\d{1,5})?", re.ASCII).fullmatch
+#: A pair in `Forwarded`, and the separator after the pair.
+_pair = re.compile(
+    rb"""[\s,;]*([\w!#$%&'*+.^`|~-]+)=(?:"([^"\\]*)"|([^\s",;\\]+))\s*(?:[,;]|\Z)"""
+).match
+
+
+class _Address(NamedTuple):
+    text: bytes
+    #: The address as written in `Forwarded`.
+    node: bytes
+    is_trusted: bool
+
+
+_UNKNOWN = _Address(b"unknown", b"unknown", is_trusted=False)
+
+
+def trusted_proxies(text: str) -> list[IPv4Network | IPv6Network]:
+    """Return this machine's own addresses, and those in the text of FUNKER_TRUSTED_PROXIES.
+
+    Raises `SpecError`.
+    """
+    loopback = parse_networks("127.0.0.0/8,::1", field="")
+    return [*loopback, *parse_networks(text, field="FUNKER_TRUSTED_PROXIES")]
+
+
+class ClientAddresses:
+    """Writes the headers about clients.
+
+    `secret` is what the gateway's own Caddy sends, or empty if there is no such Caddy. `warn` hears
+    of the first few addresses that look like an operator's proxy, but aren't trusted.
+    """
+
+    def __init__(
+        self,
+        trusted: Sequence[IPv4Network | IPv6Network],
+        secret: bytes,
+        warn: Callable[[str], object] = str,
+    ) -> None:
+        self._warn, self._warned_of = warn, set[bytes]()
+        self._trusted = tuple(trusted)
+        self._secret = secret
+        self._address = functools.lru_cache(4096)(self._read_address)
+        # At most 16 MiB: the headers of a request have up to 64 KiB.
+        self._cached = functools.lru_cache(256)(self._without_prefix)
+
+    def forwarded(
+        self, peer: str, headers: Sequence[tuple[bytes, bytes]], *, prefix: bytes = b""
+    ) -> list[tuple[bytes, bytes]]:
+        """Return the headers that tell a function about its client; names in lower case.
+
+        `peer` is the address of the connection, or "" if unknown. `headers` are those of the
+        request, with names in lower case. `prefix` is the part of the path that the function
+        doesn't see.
+
+        `X-Forwarded-For` ends with the address of the connection, and `X-Real-IP` is the last
+        address that isn't a trusted proxy's. The gateway's own Caddy counts as a part of the
+        gateway: the connection is the one to Caddy.
+        """
+        relevant = tuple([each for each in headers if each[0] in _RELEVANT])
+        written, outer_prefix = self._cached(peer, relevant)
+        if outer_prefix or prefix:
+            return [*written, (_PREFIX, outer_prefix + prefix)]
+        return list(written)
+
+    def _without_prefix(
+        self, peer: str, headers: Sequence[tuple[bytes, bytes]]
+    ) -> tuple[list[tuple[bytes, bytes]], bytes]:
+        """Return the headers, and the part of the path that a trusted proxy has removed."""
+        sent = dict(headers)
+        said: dict[bytes, bytes] = {}
+        if self._is_secret(sent.get(SECRET_HEADER, b"")):
+            # Caddy has appended its client's address, and accepts only HTTPS.
+            before, _, last = sent.get(_FOR, b"").rpartition(b",")
+            peer = last.decode("latin-1").strip()
+            headers = [*(each for each in headers if each[0] != _FOR), (_FOR, before)]
+            said = {_PROTO: b"https"}
+        address = self._address(peer)
+        chain = [address]
+        if address.is_trusted:
+            addresses, by_proxy = _read_proxy(headers)
+            chain = [*(self._address(each.decode("latin-1")) for each in addresses), address]
+            said |= by_proxy
+        elif not said and (sent.get(_FOR) or _PROTO in sent):
+            self._distrust(address)
+        prefix = said.get(_PREFIX, b"")
+        written = _write(chain, said, sent.get(b"host", b""))
+        return written, prefix.rstrip(b"/") if _is_prefix(prefix) else b""
+
+    def _distrust(self, address: _Address) -> None:
+        if (
+            address is _UNKNOWN
+            or address.text in self._warned_of
+            or len(self._warned_of) >= _WARNED
+        ):
+            return
+        if ip_address(text := address.text.decode()).is_private:
+            self._warned_of.add(address.text)
+            self._warn(
+                f"ignoring the X-Forwarded-* headers from {text}, so apps see this address. "
+                f"If it is your proxy, run: FUNKER_TRUSTED_PROXIES={text} funker up"
+            )
+
+    def _is_secret(self, value: bytes) -> bool:
+        return bool(self._secret) and hmac.compare_digest(value, self._secret)
+
+    def _read_address(self, text: str) -> _Address:
+        """Read an address, without its port and zone."""
+        if len(text) > _LONGEST:
+            return _UNKNOWN
+        if found := _address_and_port(text):
+            text = found[1] or found[2]
+        try:
+            address = ip_address(text)
+        except ValueError:
+            return _UNKNOWN
+        if isinstance(address, IPv6Address):
+            address = address.ipv4_mapped or IPv6Address(int(address))
+        plain = str(address).encode()
+        return _Address(
+            plain,
+            b'"[%b]"' % plain if b":" in plain else plain,
+            is_trusted=any(address in network for network in self._trusted),
+        )
+
+
+def _read_proxy(headers: Sequence[tuple[bytes, bytes]]) -> tuple[list[bytes], dict[bytes, bytes]]:
+    """Return the addresses that a proxy names, and the last value of each header.
+
+    The nearest proxy wrote the last value. `X-Forwarded-*` win, because proxies that don't know
+    `Forwarded` pass on what a client wrote there.
+    """
+    values: dict[bytes, list[bytes]] = {name: [] for name in _READ}
+    for name, value in headers:
+        if name in _READ:
+            values[name] += [each for part in value.split(b",") if (each := part.strip())]
+    if not values[_FOR]:
+        text = b",".join(value for name, value in headers if name == _STANDARD)
+        for name, value in _read_standard(text):
+            values.setdefault(b"x-forwarded-" + name.lower(), []).append(value)
+    addresses = values[_FOR] or values[_REAL_IP]
+    return addresses[-_MOST:], {name: all_[-1] for name, all_ in values.items() if all_}
+
+
+def _read_standard(text: bytes) -> list[tuple[bytes, bytes]]:
+    """Return the pairs in `Forwarded`, or none if any part can't be read.
+
+    Otherwise a client's open quote could turn a proxy's text inside out.
+    """
+    pairs, start = [], 0
+    while start < len(text):
+        found = _pair(text, start)
+        if not found:
+            return []
+        pairs.append((found[1], found[2] or found[3] or b""))
+        start = found.end()
+    return pairs
+
+
+def _write(
+    chain: Sequence[_Address], said: Mapping[bytes, bytes], asked: bytes
+) -> list[tuple[bytes, bytes]]:
+    """Write the headers for a chain of addresses, the client first.
+
+    `said` has the headers of a trusted proxy, and `asked` is the request's own host.
+    """
+    client = _client(chain)
+    scheme = _SCHEMES.get(said.get(_PROTO, b"").lower(), b"http")
+    host = _host_and_port(said.get(_HOST, b"")) or _host_and_port(asked)
+    details = b";proto=" + scheme
+    headers = [(_PROTO, scheme)]
+    if host:
+        port = _is_port(said.get(_PORT, b""))
+        headers.append((_HOST, host[0]))
+        headers.append((_PORT, port[0] if port else host[2] or _DEFAULT_PORTS[scheme]))
+        details = (b';host="%b"' if b":" in host[0] else b";host=%b") % host[0] + details
+    if client is not _UNKNOWN:
+        headers.append((_FOR, b", ".join([each.text for each in chain])))
+        headers.append((_REAL_IP, client.text))
+    nodes = [b"for=" + each.node + (details if each is client else b"") for each in chain]
+    headers.append((_STANDARD, b", ".join(nodes)))
+    return headers
+
+
+def _client(chain: Sequence[_Address]) -> _Address:
+    """Return the last address that isn't a trusted proxy's, or else the first known address."""
+    client = chain[-1]
+    for address in reversed(chain):
+        if address is _UNKNOWN:
+            break
+        client = address
+        if not address.is_trusted:
+            break
+    return client

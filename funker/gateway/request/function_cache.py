@@ -1,0 +1,87 @@
+"""What the gateway knows of the functions, from the router's list. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from funker.gateway.request.headers import Header
+from funker.gateway.request.routes import HostNames, Target, target_of
+from funker.names.lookup import FunctionNames
+from funker.protocol.key_permissions import ASYNC
+from funker.protocol.status import FunctionStatus
+
+
+class Known(NamedTuple):
+    """What the gateway needs to pass a request on."""
+
+    #: Whether anyone may call the function. Then `Authorization` is for the function.
+    is_public: bool = False
+    #: Whether requests go straight to the function's web server.
+    is_visited: bool = False
+    #: Whether a WebSocket may find a web server there, as far as the gateway knows.
+    may_be_visited: bool = True
+    #: Whether the function was deployed with `--port`, so that people may open it in a browser.
+    is_app: bool = False
+    #: The sites whose pages may call the function.
+    origins: Sequence[str] = ()
+    status: FunctionStatus = FunctionStatus()
+
+
+UNKNOWN = Known()
+
+
+class KnownFunctions:
+    """Finds functions by the names in URLs."""
+
+    def __init__(self, functions: Mapping[str, FunctionStatus]) -> None:
+        self._functions = functions
+        self._names = FunctionNames({name: each.names or () for name, each in functions.items()})
+        self._known: dict[str, Known] = {}
+
+    def find(self, name: str) -> Known:
+        if (known := self._known.get(name)) is None:
+            if len(meant := self._names.meant_by(name)) != 1:
+                return UNKNOWN
+            known = self._known[name] = _known(self._functions[meant[0]])
+        return known
+
+
+def _known(status: FunctionStatus) -> Known:
+    http, policy = status.http or {}, status.policy
+    # Only the router can run a call again.
+    is_retried = policy is not None and bool(policy.retries or policy.idempotent)
+    # Only replicas know for certain whether they take visits.
+    has_server = status.visits or (not status.replicas and bool(http.get("port")))
+    return Known(
+        is_public=bool(http.get("public")),
+        is_visited=has_server and not is_retried,
+        may_be_visited=not is_retried,
+        is_app=bool(http.get("port")),
+        origins=http.get("origins") or (),
+        status=status,
+    )
+
+
+class Directory:
+    """Finds the function of a request."""
+
+    def __init__(self, page_host: str = "") -> None:
+        """`page_host` is the host name of the page, beside those of this machine."""
+        self.page_host = page_host
+        self.learn({})
+
+    def learn(self, functions: Mapping[str, FunctionStatus]) -> None:
+        self.hosts = HostNames(functions, self.page_host)
+        self._known = KnownFunctions(functions)
+
+    def target(self, headers: Sequence[Header], path: str) -> Target | None:
+        """Return the function that the host name or the path names. None: the gateway's own."""
+        if target := self.hosts.target(headers, path):
+            return target
+        return target_of(path) if path.startswith("/function/") else None
+
+    def known(self, target: Target) -> Known:
+        if target.function == ASYNC:  # the path begins with the job's function
+            return Known(origins=self._known.find(target_of(target.path[1:]).function).origins)
+        return self._known.find(target.function)

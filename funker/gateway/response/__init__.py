@@ -1,0 +1,1 @@
+"""Builds the response that the client gets."""

@@ -1,0 +1,149 @@
+"""Turns a call's outcome into the response to its request. Pure.
+
+docs/guides/http.md has the rules for users.
+"""
+
+from __future__ import annotations
+
+import re
+
+from funker import __version__
+from funker.gateway.http.response import Response, refusal, text
+from funker.gateway.request.headers import HOP_BY_HOP, Header
+from funker.gateway.request.to_call import HeadersTooLarge, Request
+from funker.gateway.response import cors, html_pages
+from funker.gateway.response.prefix_rewrite import kept_below_prefix
+from funker.protocol.errors import CODES, ProtocolError
+from funker.protocol.key_permissions import ASYNC
+from funker.protocol.messages import Error, Part, Result
+
+#: What to do about an error without a hint of its own.
+_HINTS = {
+    "unauthorized": "The token may not call this function. `funker keys ls` lists permissions.",
+    "function_not_found": "`funker ls` lists the functions.",
+    "queue_full": "Try again after the seconds in Retry-After.",
+    "bad_request": "Send a body that fits its Content-Type.",
+    "function_error": "`funker logs {function}` has the traceback.",
+    "function_crashed": "`funker logs {function}` has its last output.",
+    "init_failed": "`funker logs {function}` has the reason.",
+    "replica_lost": "The function may have run. Call it again only if a second run does no harm.",
+    "router_unavailable": "Try again in a moment; `funker up` brings the controller up.",
+    "deadline_exceeded": "`funker ls` shows whether its replicas are busy or failing.",
+    "function_timeout": "`funker deploy --timeout` sets a longer time.",
+}
+_NO_TOKEN = (
+    "Send `Authorization: Bearer TOKEN` (see `funker keys create`), or deploy with `--public`."  # noqa: S105
+)
+
+#: Headers of an answer that the gateway sets itself.
+_NOT_ANSWERED = frozenset(name.decode() for name in HOP_BY_HOP) | {"content-length"}
+
+#: Tells clients of OpenFaaS that the gateway answers, not the function.
+_INTERNAL = (b"x-openfaas-internal", b"proxy")
+_SERVED_BY = (b"x-served-by", f"funker/{__version__}".encode())
+#: Functions below /function/ share an origin with each other and with the gateway's own pages. This
+#: header makes a browser give every page its own origin.
+_SANDBOX = (
+    b"content-security-policy",
+    b"sandbox allow-scripts allow-forms allow-downloads allow-popups allow-modals",
+)
+
+#: The HTTP status of each error, as `funker.protocol.errors` says. Unknown errors have 500.
+STATUS = {code: error.status for code, error in CODES.items()} | {
+    HeadersTooLarge.code: HeadersTooLarge.status
+}
+
+
+_is_header_name = re.compile(r"[-!#$%&'*+.^_`|~\w]+", re.ASCII).fullmatch
+_is_header_value = re.compile(r"[\t\x20-\x7e\x80-\xff]*").fullmatch
+
+
+def respond(
+    request: Request, outcome: Result | Part | Error, now: int, *, tracebacks: bool = False
+) -> Response:
+    """Create the response for an outcome, or the beginning of a streamed response."""
+    try:
+        if isinstance(outcome, Error):
+            made = _error_response(request, outcome, tracebacks)
+        else:
+            made = _answer_response(outcome, is_head=request.is_head)
+    except ProtocolError as error:
+        made = _error_response(request, Error(**error.fields()), tracebacks)
+    return made._replace(headers=for_client(made.headers, request, now))
+
+
+def for_client(headers: list[Header], request: Request, now: int) -> list[Header]:
+    """Return the headers of any answer as its client gets them. `now` is in ns since 1970."""
+    headers = [
+        *cors.readable(kept_below_prefix(headers, request), request),
+        (b"x-start-time", b"%d" % request.started),
+        (b"x-duration-seconds", b"%f" % ((now - request.started) / 1e9)),
+        _SERVED_BY,
+    ]
+    if request.label and request.target.function != ASYNC:  # `funker.async` sets the header itself
+        headers.append((b"x-call-id", request.label.encode()))
+    if request.has_session:  # unlike `Authorization`, a cookie doesn't keep shared caches away
+        headers.append((b"cache-control", b"private"))
+    if not request.target.own_host:
+        headers.append(_SANDBOX)
+    return headers
+
+
+def hint_for(error: Error, function: str) -> str:
+    """Return what to do about an error of a request to this function."""
+    return error.hint or _HINTS.get(error.code, "").format(function=error.function or function)
+
+
+def _error_response(request: Request, error: Error, tracebacks: bool) -> Response:
+    status = STATUS.get(error.code, 500)
+    name = request.target.function
+    hint = hint_for(error, name)
+    headers: list[Header] = []
+    if error.code not in CODES or CODES[error.code].fault != "function":
+        headers.append(_INTERNAL)
+    if error.code == "unauthorized" and (request.has_session or not request.credential):
+        # Browsers send this header exactly where they keep the cookie.
+        mode = request.sent.get(b"sec-fetch-mode") if request.has_door else None
+        if mode == b"navigate":
+            return html_pages.refused(request)
+        # With `Basic`, a browser would ask for a password, even for a script's request.
+        challenge = b"Bearer" if mode or request.has_session else b"Basic"
+        status, hint = 401, _NO_TOKEN
+        headers.append((b"www-authenticate", challenge + b' realm="funker"'))
+    if status in (429, 503):
+        headers.append((b"retry-after", b"1"))
+    if request.is_page_view and error.code != "unauthorized" and not tracebacks:
+        page = html_pages.beginning(name) + html_pages.problem(name, error.code, hint)
+        return text(status, page, headers + html_pages.HEADERS, kind=html_pages.HTML)
+    fields = {"error": error.code, "message": error.message, "hint": hint}
+    if tracebacks and error.traceback:
+        fields["traceback"] = error.traceback
+    return refusal(status, fields, headers, is_plain=request.wants_text)
+
+
+def _answer_response(result: Result | Part, *, is_head: bool) -> Response:
+    """Create the response for an answer. Raises `ProtocolError` if HTTP can't express the answer.
+
+    For HEAD and for streams, the function's own content length is used.
+    """
+    body, http = result.body or b"", result.http or {"status": 200, "headers": ()}
+    status: int = http["status"]
+    if not 200 <= status <= 599:
+        raise ProtocolError(f"the function answered with the invalid status {status}")
+    given = [(name.lower(), value) for name, value in http["headers"]]
+    if not any(name == "content-type" for name, _ in given):
+        given.append(("content-type", result.content_type))
+    headers: list[Header] = []
+    for name, value in given:
+        if not (_is_header_name(name) and _is_header_value(value)):
+            raise ProtocolError(f"the function answered with an invalid header: {name!r}")
+        if name not in _NOT_ANSWERED:
+            headers.append((name.encode(), value.encode("latin-1")))
+    if status in (204, 304):  # no body is allowed
+        return Response(status, headers, b"")
+    length = str(len(body))
+    if isinstance(result, Part) or (is_head and not body):
+        length = next((v for name, v in given if name == "content-length" and v.isdecimal()), "")
+    if length:
+        headers.append((b"content-length", length.encode()))
+    return Response(status, headers, body)

@@ -1,0 +1,108 @@
+"""What a person sees in the place of a web app. Pure.
+
+There are pages to sign in, for an app that starts, and for one that can't answer. All paths at an
+app's host name belong to the app, so a page links to no other file.
+"""
+
+from __future__ import annotations
+
+import base64
+import functools
+import re
+from hashlib import sha256
+from html import escape
+from pathlib import Path
+
+from funker.gateway.http.response import Response, text
+from funker.gateway.request.headers import Header
+from funker.gateway.request.to_call import Request
+
+HTML = "text/html; charset=utf-8"
+# `<meta http-equiv="refresh">` only scrolls if the address has a part after #.
+_RELOAD = b"location.reload()"
+#: Ends the page of a starting app: the browser asks again.
+AGAIN = b"</main><script>%b</script>" % _RELOAD
+
+
+def _headers(script: bytes, more: bytes = b"") -> list[Header]:
+    policy = b"default-src 'none'; style-src 'unsafe-inline'; script-src 'sha256-%b'%b"
+    digest = base64.b64encode(sha256(script).digest())
+    return [(b"cache-control", b"no-store"), (b"content-security-policy", policy % (digest, more))]
+
+
+HEADERS = _headers(_RELOAD)
+#: What people read instead of an error's code.
+_PROBLEMS = {"init_failed": "This app can't start.", "queue_full": "This app is busy."}
+#: Seconds after which a start of unknown length counts as long, and the least for a known one.
+_LONG_S, _LEAST_S = 30.0, 5.0
+
+
+def starting(name: str, *, waited_s: float, start_s: float | None) -> str:
+    """Return the beginning of a page. `start_s` is how long the last start took."""
+    if start_s is None:
+        bar, words, long_s = "unknown", "This may take a moment.", _LONG_S
+    else:
+        about = f"{max(round(start_s), 1)} s" if start_s < 90 else f"{round(start_s / 60)} minutes"
+        bar, words = "known", f"This takes about {about}."
+        long_s = max(1.5 * start_s - waited_s, _LEAST_S)
+    times = f"--takes: {start_s or 0:.1f}s; --waited: -{waited_s:.1f}s; --long: {long_s:.0f}s"
+    return beginning(f"{name} is starting") + (
+        f'<section role="status" style="{times}"><h1>{escape(name)}</h1><p>Starting. {words}</p>'
+        f'<div class="track {bar}"><i></i></div>'
+        '<p class="soft long">It takes longer today. This page goes on by itself.</p></section>'
+    )
+
+
+def beginning(title: str) -> str:
+    return (
+        '<!doctype html><html lang="en"><meta charset="utf-8">'
+        '<meta name="viewport" content="width=device-width">'
+        f"<title>{escape(title)}</title>"
+        f"<style>{_file('tokens.css')}{_file('visitor.css')}</style><main>"
+    )
+
+
+def problem(name: str, code: str, hint: str) -> str:
+    """Return the end of a page for an error. It hides what `starting` has said."""
+    words = _PROBLEMS.get(code, "This app doesn't answer.")
+    remedy = re.sub("`(.+?)`", r"<code>\1</code>", escape(hint))
+    return (
+        "<style>[role=status] { display: none }</style>"
+        f'<section role="alert"><h1>{escape(name)}</h1><p class="bad">{words}</p>'
+        f'<p class="soft">{remedy}</p><a href="">Try again</a></section></main>'
+    )
+
+
+def refused(request: Request) -> Response:
+    """Return the page for a browser that isn't signed in, at the address that it has asked for."""
+    words = "Your access has ended." if request.has_session else "Sign in to open this app."
+    if request.method != "GET":
+        words = "You aren't signed in any more, so the form wasn't sent."
+    page = sign_in(request, 401, words)
+    return page._replace(headers=[*page.headers, (b"www-authenticate", b'Bearer realm="funker"')])
+
+
+def sign_in(request: Request, status: int, words: str) -> Response:
+    name, script = escape(request.target.function), _file("visitor-sign-in.js")
+    facts = {
+        "app": request.prefix.decode("latin-1") + "/",
+        "method": request.method,
+        "words": words,
+        "direct": "1" if request.sent.get(b"sec-fetch-site") == b"none" else "",
+    }
+    data = "".join([f' data-{key}="{escape(value)}"' for key, value in facts.items()])
+    page = beginning(f"Sign in to {request.target.function}") + (
+        f'<h1>{name}</h1><p id="words">{escape(words)}</p><form{data}><div>'
+        '<label for="token">Token</label>'
+        '<input id="token" type="password" autocomplete="current-password" required>'
+        '<p class="soft">Without a token, ask for a link from <code>funker invite</code>.</p></div>'
+        '<p id="error" class="bad" role="alert"></p><button name="enter">Sign in</button></form>'
+        f"</main><script>{script}</script>"
+    )
+    more = b"; connect-src 'self'; form-action 'none'; frame-ancestors 'none'"
+    return text(status, page, _headers(script.encode(), more), kind=HTML)
+
+
+@functools.cache
+def _file(name: str) -> str:
+    return (Path(__file__).parents[2] / "dashboard" / name).read_text("utf-8")

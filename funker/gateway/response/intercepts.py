@@ -1,0 +1,72 @@
+"""Answers that the gateway gives in a function's place, so that they wake nothing. Pure."""
+
+from __future__ import annotations
+
+import functools
+import re
+
+from funker.gateway.http.response import Response, refusal, text
+from funker.gateway.request.headers import Header
+from funker.gateway.request.to_call import Request
+from funker.gateway.response import cors
+
+#: Parts of what uptime monitors say in `User-Agent`. The word "monitor" alone is also in the names
+#: of programs that use an app.
+_MONITORS = re.compile(
+    rb"uptime|pingdom|statuscake|updown\.io|gatus|blackbox|kube-probe|freshping|hetrixtools"
+    rb"|elb-healthchecker|route53-health-check|monitoring-plugins",
+    re.IGNORECASE,
+)
+_is_monitor = functools.lru_cache(256)(_MONITORS.search)
+_NO_STORE: Header = (b"cache-control", b"no-store")
+
+
+def own_answer(request: Request) -> Response | None:
+    """Return the gateway's answer, or None if the function has to answer."""
+    known = request.known
+    if request.method == "OPTIONS":
+        return _preflight(request) if known.origins else None
+    if request.method not in ("GET", "HEAD") or not known.is_app:
+        return None
+    if (
+        known.is_public
+        and known.status.sleeps
+        and _is_monitor(request.sent.get(b"user-agent", b""))
+    ):
+        return _state(request)
+    if not request.target.path and request.is_page_view:
+        return _to_directory(request)
+    return None
+
+
+def _preflight(request: Request) -> Response | None:
+    """Tell a browser whether a page of another site may send its request."""
+    if b"access-control-request-method" not in request.sent:
+        return None
+    if headers := cors.permission(request):
+        return Response(204, headers, b"")
+    origin = request.sent.get(b"origin", b"").decode("latin-1")
+    fields = {
+        "error": "unauthorized",
+        "message": f"pages at {origin} may not call {request.target.function}",
+        "hint": "`funker deploy --allow-origin` names the sites that may.",
+    }
+    return refusal(403, fields)
+
+
+def _state(request: Request) -> Response:
+    """Tell an uptime monitor of an app that may sleep. Its questions would keep the app awake."""
+    name, status = request.target.function, request.known.status
+    if not status.replicas and (status.failing or (status.problem and not status.warned)):
+        # Not the reason, which may quote the app's output.
+        return text(503, f"{name} can't start", [_NO_STORE])
+    return text(200, f"{name} is {'awake' if status.replicas else 'asleep'}", [_NO_STORE])
+
+
+def _to_directory(request: Request) -> Response:
+    """Lead from /function/shop to /function/shop/, where the page's relative links are right."""
+    # A relative address is right behind any proxy.
+    there = b"./%b/" % request.path.rpartition(b"/")[2]
+    if request.query:
+        there += b"?" + request.query
+    return text(307, "The app's address ends with a slash.", [(b"location", there)])

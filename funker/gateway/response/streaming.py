@@ -1,0 +1,152 @@
+"""Sends streamed answers over HTTP, each part as soon as it arrives.
+
+Text and bytes become the response's body. Other values become the items of a JSON array. A client
+that accepts `text/event-stream` gets each part as an event, unless the function writes events
+itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+
+from funker.client.transport.async_stream_reader import LoopAnswerReader
+from funker.gateway.http.cycle import Conversation
+from funker.gateway.request.to_call import EVENT_ID, Request
+from funker.gateway.response.from_outcome import respond
+from funker.protocol.errors import CallError, ProtocolError, RouterUnavailable
+from funker.protocol.framing import PartReader
+from funker.protocol.messages import Error, Result, media_type
+
+EVENTS = "text/event-stream"
+#: Seconds without an event before a comment is sent. Proxies close connections that are silent for
+#: 60 s (nginx, AWS).
+QUIET_S = 15.0
+#: Keeps proxies from buffering events.
+_NO_BUFFERING = [(b"cache-control", b"no-cache"), (b"x-accel-buffering", b"no")]
+
+
+async def send_stream(
+    reader: LoopAnswerReader, request: Request, conversation: Conversation
+) -> Result | Error:
+    """Stream an answer as the response to a request, and return the outcome.
+
+    After the first byte, an error can't change the status any more. The connection then closes
+    early, or the last event contains the error.
+    """
+    head = reader.head
+    body = _Array() if head.items else _Body()
+    if request.wants_events and media_type(head.content_type) != EVENTS:
+        body = _Events(head.id)
+        head = head.replace(content_type=EVENTS)
+    status, headers, _ = respond(request, head, time.time_ns())
+    if type(body) is not _Body:  # the body is longer than the function's answer
+        headers = [pair for pair in headers if pair[0] != b"content-length"]
+    values = dict(headers)
+    if isinstance(body, _Events):
+        headers += [(name, value) for name, value in _NO_BUFFERING if name not in values]
+    await conversation.begin(status, headers)
+    if request.is_head:
+        reader.close()
+        await conversation.end()
+        return Result(id=head.id, content_type=head.content_type, http=head.http)
+    if b"content-length" in values:
+        body.left = int(values[b"content-length"])
+    elif media_type(head.content_type) == EVENTS and b"content-encoding" not in values:
+        reader.quiet_s = QUIET_S
+    has_body = status not in (204, 304)
+    try:
+        try:
+            async for data in reader:
+                more = body.more(data) if data else body.comment()
+                if has_body and more:
+                    await conversation.write(more)
+        except asyncio.CancelledError:
+            if conversation.is_over:
+                raise
+            raise RouterUnavailable("the gateway is shutting down") from None
+        if body.left:
+            raise ProtocolError(f"the answer ends {body.left} bytes before its content-length")
+    except CallError as error:
+        last = body.failed(error)
+        if last is None:
+            conversation.break_off()
+            raise asyncio.CancelledError from error
+        await conversation.end(last)
+        return Error(**error.fields())
+    await conversation.end(body.end() if has_body else b"")
+    assert reader.result is not None
+    return reader.result
+
+
+class _Body:
+    """Text or bytes, unchanged."""
+
+    #: Bytes left of the length that the function announced, if any.
+    left: int | None = None
+    _ends_line = True
+
+    def __init__(self) -> None:
+        self._reader = PartReader()
+
+    def more(self, data: bytes) -> bytes:
+        more = b"".join([piece for piece, _ in self._reader.pieces(data)])
+        if self.left is not None:
+            more = more[: self.left]
+            self.left -= len(more)
+        self._ends_line = more.endswith(b"\n") if more else self._ends_line
+        return more
+
+    def comment(self) -> bytes:
+        """Return an event that clients ignore, or b"" in the middle of a line."""
+        return b":\n" if self._ends_line else b""
+
+    def end(self) -> bytes:
+        return b""
+
+    def failed(self, _: CallError) -> bytes | None:
+        """Return the last bytes to send after an error, or None."""
+        return None
+
+
+class _Array(_Body):
+    """A JSON array of all parts."""
+
+    _before = b"["
+
+    def more(self, data: bytes) -> bytes:
+        found = []
+        for part in self._reader.parts(data):
+            found += [self._before, part]
+            self._before = b","
+        return b"".join(found)
+
+    def end(self) -> bytes:
+        return b"]"
+
+
+class _Events(_Body):
+    """Each part as a server-sent event.
+
+    The first event has an id, which a browser sends when it reconnects.
+    """
+
+    def __init__(self, call: str) -> None:
+        super().__init__()
+        self._before = f"id: {EVENT_ID}{call}\n".encode()
+
+    def more(self, data: bytes) -> bytes:
+        events = b"".join(map(_event, self._reader.parts(data)))
+        if events:
+            events, self._before = self._before + events, b""
+        return events
+
+    def failed(self, error: CallError) -> bytes | None:
+        fields = {"error": error.code, "message": error.message}
+        return b"event: error\n" + _event(json.dumps(fields).encode())
+
+
+def _event(data: bytes) -> bytes:
+    lines = data.replace(b"\r\n", b"\n").replace(b"\r", b"\n").split(b"\n")
+    return b"".join([b"data: %s\n" % line for line in lines]) + b"\n"

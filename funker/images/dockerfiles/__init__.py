@@ -1,0 +1,1 @@
+"""Generated Dockerfiles, and the scripts that run in their images."""

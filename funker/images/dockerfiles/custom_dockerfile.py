@@ -1,0 +1,107 @@
+"""Functions with their own Dockerfile: completes the image, and finds what is missing."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from funker.images.dockerfiles.runtime_dockerfile import COMPILE, ENTRYPOINT, unprivileged_user
+from funker.images.plan import LABEL_RUNTIME, Plan, join_lines
+from funker.images.source.entrypoint import DEFAULT_HANDLER, Runtime
+from funker.images.source.reader import Source
+
+_OWN_ENTRYPOINT = (
+    "Remove ENTRYPOINT: the runtime calls the handler, or runs the CMD. Only a program that "
+    'calls funker.handle(...) needs its own, ENTRYPOINT ["/usr/bin/tini", "--", "python3", "FILE"].'
+)
+#: An instruction with a here-document, and later the document's last line.
+_HERE_DOCUMENT = re.compile(
+    r"""^[ \t]*(?i:RUN|COPY|ADD)\b(?:.*\\\r?\n)*.*(?<!<)<<-?["']?(\w+)(?s:.*)^\t*\1\r?$""",
+    re.MULTILINE,
+)
+
+
+def here_document_line(dockerfile: str) -> int | None:
+    """Return the line of the first instruction with a here-document.
+
+    Without BuildKit, the engine ignores such a document's text, and reports no error.
+    """
+    found = _HERE_DOCUMENT.search(dockerfile)
+    return dockerfile.count("\n", 0, found.start()) + 1 if found else None
+
+
+def finish_dockerfile(
+    *,
+    user: str,
+    handler: str = DEFAULT_HANDLER,
+    command: Sequence[str] = (),
+    port: int | None = None,
+    runtime: Runtime = "python",
+) -> str:
+    """Return the lines to turn the image of a user's Dockerfile into a replica.
+
+    They follow a line `FROM`. A Dockerfile that ends as root gets an unprivileged user.
+    """
+    return join_lines(
+        "USER root",
+        *([] if runtime == "node" else [f"RUN {COMPILE} -q /app || true"]),
+        f"USER {unprivileged_user(user)}",
+        "HEALTHCHECK NONE",
+        *handler_lines(handler),
+        *port_lines(port),
+        *command_lines(command),
+    )
+
+
+def own_image_problem(
+    config: Mapping[str, Any], runtime: Plan, source: Source
+) -> tuple[str, str] | None:
+    """Return why the image of a user's Dockerfile can't serve calls, and the remedy; or None.
+
+    `config` is the image's configuration in the engine.
+    """
+    version = (config.get("Labels") or {}).get(LABEL_RUNTIME)
+    if version != runtime.labels[LABEL_RUNTIME]:
+        return (
+            "the Dockerfile's image does not contain this version of the runtime"
+            if version
+            else "the Dockerfile's image does not contain the runtime",
+            (
+                "Begin its last stage with `ARG FUNKER_BASE` and `FROM ${FUNKER_BASE}`. For a web "
+                "server, its port is enough: `--port 8000`."
+            ),
+        )
+    entrypoint = list(config.get("Entrypoint") or [])
+    if entrypoint[:2] != ENTRYPOINT[:2]:
+        return (
+            f"the Dockerfile's ENTRYPOINT {json.dumps(entrypoint)} hides the runtime's",
+            _OWN_ENTRYPOINT,
+        )
+    if entrypoint != ENTRYPOINT:
+        return None
+    command = source.command or config.get("Cmd")
+    handler = source.handler_file or (source.handler if source.runtime == "node" else "")
+    if command and handler:
+        return (
+            f"the Dockerfile's CMD {json.dumps(command)} would be run, not {handler}",
+            "Remove CMD, or run the program with --runtime exec.",
+        )
+    if not command and source.runtime == "exec":
+        return ("the Dockerfile sets no program to run", 'Give it a CMD ["./PROGRAM"].')
+    return None
+
+
+def handler_lines(handler: str) -> list[str]:
+    return [] if handler == DEFAULT_HANDLER else [f"ENV FUNKER_HANDLER={handler}"]
+
+
+def port_lines(port: int | None) -> list[str]:
+    """Return the line for a web server. Services of stack files have no other variables."""
+    variables = f"FUNKER_SERVER_PORT={port} PORT={port} FUNKER_ISOLATION=none"
+    return [] if port is None else [f"ENV {variables}"]
+
+
+def command_lines(command: Sequence[str]) -> list[str]:
+    return [f"CMD {json.dumps([*command])}"] if command else []

@@ -1,0 +1,201 @@
+"""The Dockerfile of a function, and the files for its build.
+
+Debian packages come first, then the packages of the function's language, then the source: a change
+to the source alone installs nothing again. Tools that need credentials or build programs run in a
+separate stage, so that neither the tools nor the credentials end up in the image.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from pathlib import PurePosixPath
+
+from funker.images.dockerfiles.custom_dockerfile import (
+    command_lines,
+    finish_dockerfile,
+    handler_lines,
+    port_lines,
+)
+from funker.images.dockerfiles.runtime_dockerfile import APT_INSTALL, COMPILE, INSTALL_PACKAGES, UID
+from funker.images.files.selection import SourceFile
+from funker.images.languages.build_step import Step
+from funker.images.languages.language_versions import UV
+from funker.images.languages.programs import INTERPRETERS, JAVASCRIPT, interpreter_of
+from funker.images.plan import (
+    LABEL_HANDLER,
+    LABEL_RUNTIME,
+    LABEL_SOURCE,
+    TAG_DIGITS,
+    Plan,
+    digest,
+    join_lines,
+    repository,
+)
+from funker.images.source.entrypoint import Runtime
+from funker.images.source.reader import Source
+
+# The image may trust a company's own certificates. pip and apt use them by default, other tools
+# don't.
+_CERTIFICATES = "{}=/etc/ssl/certs/ca-certificates.crt"
+_GET_UV = (
+    f"export UV_SYSTEM_PYTHON=1 UV_BREAK_SYSTEM_PACKAGES=1 UV_NO_CACHE=1 UV_PYTHON_DOWNLOADS=never "
+    f"{_CERTIFICATES.format('SSL_CERT_FILE')} PATH=/tmp/uv/bin:$PATH "
+    f"&& python3 -m pip install -q --target /tmp/uv '{UV}' && {{}} && rm -r /tmp/uv"
+)
+#: Where a separate stage installs Python packages, if credentials are needed.
+_ENVIRONMENT = "/opt/packages"
+_MAKE_ENVIRONMENT = (
+    f"python3 -m venv --without-pip --system-site-packages {_ENVIRONMENT} "
+    f"&& export UV_PYTHON={_ENVIRONMENT}/bin/python3 PATH={_ENVIRONMENT}/bin:$PATH"
+)
+#: The directories in the build's context for the files of these tools.
+_PYTHON_FILES, _TOOL_FILES = "python", "tools"
+#: Settings of package managers, which may contain tokens. Never part of an image.
+_SECRET = (".npmrc", ".yarnrc.yml")
+
+# `node --check` would read the file as JavaScript.
+_CHECK_TYPESCRIPT = (
+    "node --disable-warning=ExperimentalWarning -e 'const file = process.argv[1]; try { "
+    'require("node:module").stripTypeScriptTypes(require("node:fs").readFileSync(file, "utf8")) '
+    "} catch (error) { "
+    "console.error(`SyntaxError: ${file}: ${error.message}`); process.exit(1) }'"
+)
+
+
+def base_language(source: Source) -> str:
+    is_node = source.runtime == "node" or interpreter_of(source.command) in JAVASCRIPT
+    return "node" if is_node else "python"
+
+
+def plan_function(source: Source, runtime: Plan) -> Plan:
+    """Plan a function's image on the runtime.
+
+    For a source with its own Dockerfile, the planned Dockerfile has no line FROM yet.
+    """
+    if source.own_dockerfile:
+        dockerfile = finish_dockerfile(
+            user="", command=source.command, port=source.port, runtime=source.runtime
+        )
+    else:
+        dockerfile = _dockerfile(source, runtime.tag)
+    files = sorted([each.path, each.kind, each.executable, each.digest] for each in source.files)
+    version = digest([dockerfile, runtime.labels[LABEL_RUNTIME], source.handler, files])
+    return Plan(
+        tag=f"{repository(source.name)}:{version[:TAG_DIGITS]}",
+        dockerfile=dockerfile,
+        labels={**runtime.labels, LABEL_SOURCE: version, LABEL_HANDLER: source.handler},
+    )
+
+
+def context(source: Source) -> Iterator[tuple[str, SourceFile]]:
+    """Yield what the build of a source gets: paths as in the Dockerfile, and files."""
+    for file in source.files:
+        if PurePosixPath(file.path).name not in _SECRET or source.build is None:
+            yield f"app/{file.path}", file
+    for place, step in ((_PYTHON_FILES, source.python), (_TOOL_FILES, source.build)):
+        if step is None:
+            continue
+        for file in step.files(source.files):
+            is_secret = place == _TOOL_FILES and PurePosixPath(file.path).name in _SECRET
+            # A step without `reads` finds the other files in the source itself.
+            if step.reads is not None or is_secret or file in step.instead:
+                yield f"{place}/{file.path}", file
+
+
+def _dockerfile(source: Source, runtime_tag: str) -> str:
+    packages = []
+    if source.packages:
+        packages.append(f"RUN {APT_INSTALL.format(shlex.join(source.packages))}")
+    lines = [f"FROM {runtime_tag}", *packages]
+    if needed := INTERPRETERS.get(interpreter_of(source.command)):
+        lines.append(f"RUN {_install_missing(needed)}")
+    build, python, top = source.build, source.python, _source_directory(source)
+    if build is not None:
+        stage = _separate_stage(source, build, _TOOL_FILES)
+        lines = [f"FROM {runtime_tag} AS {_TOOL_FILES}", *packages, *stage, *lines]
+    if python is not None and python.variables:
+        install = f"{_MAKE_ENVIRONMENT} && {_python_command(python)}"
+        apart = replace(python, command=install, programs={})
+        stage = _separate_stage(source, apart, _PYTHON_FILES)
+        lines = [
+            *(f"FROM {runtime_tag} AS {_PYTHON_FILES}", *packages, *stage, *lines),
+            f"COPY --from={_PYTHON_FILES} {_ENVIRONMENT}/ {_ENVIRONMENT}/",
+            f"ENV PATH={_ENVIRONMENT}/bin:$PATH",
+        ]
+        python = None
+    if python is not None and python.reads is not None:
+        lines += [f"COPY {_PYTHON_FILES}/ {top}/", *_install_python(source, python)]
+    if build is not None:
+        lines.append(f"COPY --from={_TOOL_FILES} {top}/ {top}/")
+    lines.append(f"COPY app/ {top}/")
+    if python is not None and python.reads is None:
+        lines += _install_python(source, python)
+    if source.inside:  # a function in a workspace is still found at /app
+        own = shlex.quote(f"{top}/{source.inside}")
+        lines += ["WORKDIR /", f"RUN rmdir /app && ln -s {own} /app", "WORKDIR /app"]
+    if source.handler_file:
+        path = shlex.quote(f"{top}/{source.handler_file}")
+        lines.append(_check_handler(source.runtime, path))
+    if source.check:
+        lines.append(f"RUN cd /app && {source.check}")
+    lines += [
+        *handler_lines(source.handler),
+        *port_lines(source.port),
+        *command_lines(source.command),
+    ]
+    return join_lines(*lines, f"USER {UID}:{UID}")
+
+
+def _source_directory(source: Source) -> str:
+    return "/workspace" if source.inside else "/app"
+
+
+def _separate_stage(source: Source, step: Step, place: str) -> Iterator[str]:
+    top = _source_directory(source)
+    if ensured := _install_missing(step.programs):
+        yield f"RUN {ensured}"
+    yield from (f"ARG {name}" for name in step.variables)
+    if step.reads is None:
+        yield f"COPY app/ {top}/"
+    if any(path.startswith(f"{place}/") for path, _ in context(source)):
+        yield f"COPY {place}/ {top}/"
+    yield _workdir(f"{top}/{step.directory}")
+    yield f"RUN export {_CERTIFICATES.format('NODE_EXTRA_CA_CERTS')} && {step.command}"
+    if place == _TOOL_FILES:  # the image copies this whole directory
+        yield f"RUN find {top} {' -o '.join(f'-name {name} -delete' for name in _SECRET)}"
+
+
+def _install_python(source: Source, step: Step) -> list[str]:
+    where = _workdir(f"{_source_directory(source)}/{step.directory}")
+    return [where, f"RUN {_python_command(step)}", "WORKDIR /app"]
+
+
+def _python_command(step: Step) -> str:
+    command = _GET_UV.format(step.command) if "uv" in step.programs else step.command
+    return INSTALL_PACKAGES.format(command)
+
+
+def _install_missing(programs: Mapping[str, str]) -> str:
+    return " && ".join(
+        f"{{ command -v {program} > /dev/null || {{ {APT_INSTALL.format(packages)}; }}; }}"
+        for program, packages in programs.items()
+        if packages
+    )
+
+
+def _workdir(directory: str) -> str:
+    """Write a line WORKDIR, where Docker would replace variables."""
+    literal = re.sub(r"([$\\])", r"\\\1", directory)
+    return f"WORKDIR {literal}".rstrip("/")
+
+
+def _check_handler(runtime: Runtime, path: str) -> str:
+    """Only the handler has to compile. Other files may be templates or fixtures."""
+    if runtime == "node" and path.rstrip("'").endswith("ts"):
+        return f"RUN {_CHECK_TYPESCRIPT} {path}"
+    if runtime == "node":
+        return f"RUN node --check {path}"
+    return f"RUN {COMPILE} {path} && {{ {COMPILE} -q /app || true; }}"

@@ -1,0 +1,1 @@
+"""Selects the files that go into a build context."""

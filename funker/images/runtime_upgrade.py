@@ -1,0 +1,118 @@
+"""Puts the current runtime into a function's image when the source isn't available.
+
+The old image serves as the base image. Renewing an image again starts from the same original, so
+that layers don't pile up.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from docker import DockerClient
+from docker.errors import DockerException
+from requests.exceptions import RequestException
+
+from funker.images import web_image
+from funker.images.builder import (
+    BaseImageError,
+    BuildError,
+    Image,
+    engine_errors,
+    ensure_planned,
+    inspect_image,
+    platform_of,
+)
+from funker.images.dockerfiles.custom_dockerfile import finish_dockerfile
+from funker.images.dockerfiles.runtime_dockerfile import APART, ENTRYPOINT, plan_runtime
+from funker.images.plan import LABEL_BASE, LABEL_RUNTIME, TAG_DIGITS, Plan, repository
+from funker.images.runtime import runtime_files, runtime_version, version_in_image
+from funker.progress_log import announce
+
+
+def renew(reference: str, *, name: str, docker: DockerClient) -> Image | None:
+    """Return the image of function `name` with the current runtime, or None if already current.
+
+    Raises `BaseImageError` if the image is missing, or `BuildError`.
+    """
+    with engine_errors(f"can't renew the image of {name}"):
+        found = _present(docker, reference, name)
+        files = runtime_files()
+        if version_in_image(found) == runtime_version(files):
+            return None
+        if (found["Config"].get("Entrypoint") or [""])[0].startswith(f"{APART}/"):
+            return web_image.renew(found, name, docker=docker)
+        plan = plan_renewed(name, _origin(docker, name, found), files)
+        sent = {f"runtime/{path}": data for path, data in files.items()}
+        why = f": {name} with the current runtime"
+        image = ensure_planned(docker, plan, why=why, extra=sent)
+    return Image(image, plan.tag, name, platform_of(found))
+
+
+def plan_renewed(name: str, image: Mapping[str, Any], files: Mapping[str, bytes]) -> Plan:
+    """Plan the image with `files` as its runtime. `image` is the engine's description.
+
+    Raises `BuildError` if the image isn't that of a function, or brings its own Python.
+    """
+    config = image["Config"]
+    entrypoint = [*(config.get("Entrypoint") or [])]
+    if LABEL_RUNTIME not in _labels(image) or entrypoint[:2] != ENTRYPOINT[:2]:
+        raise BuildError(
+            f"the image of {name} contains no runtime to renew",
+            hint=f"Deploy the function again: `funker deploy PATH {name}`, or with --image.",
+        )
+    # Functions in JavaScript had their own replica program in 0.1.0. Needed until 0.3.
+    is_node = entrypoint[2:3] == ["node"] or any(
+        variable.startswith("FUNKER_JAVASCRIPT=") for variable in config.get("Env") or []
+    )
+    runtime = plan_runtime(
+        base_id=str(image["Id"]),
+        platform=platform_of(image),
+        runtime=files,
+        language="node" if is_node else "python",
+    )
+    dockerfile = runtime.dockerfile + finish_dockerfile(
+        user=config.get("User") or "",
+        command=config.get("Cmd") or (),
+        runtime="node" if is_node else "python",
+    )
+    is_own = entrypoint[2:3] == ["python3"] and entrypoint[3:] != ["-m", "funker_runtime"]
+    if is_own:  # a program that calls funker.handle
+        dockerfile += f"ENTRYPOINT {json.dumps(entrypoint)}\n"
+    return Plan(tag=_tag(name, runtime.labels), dockerfile=dockerfile, labels=runtime.labels)
+
+
+def _tag(name: str, labels: Mapping[str, str]) -> str:
+    return f"{repository(name)}:renewed-{labels.get(LABEL_RUNTIME, '')[:TAG_DIGITS]}"
+
+
+def _origin(docker: DockerClient, name: str, image: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the original of a renewed image if the engine still has it, or else the image itself.
+
+    A user's own image on top has the same labels, but another name.
+    """
+    if _tag(name, _labels(image)) not in (image.get("RepoTags") or []):
+        return image
+    return inspect_image(docker, _labels(image)[LABEL_BASE]) or image
+
+
+def _present(docker: DockerClient, reference: str, name: str) -> Mapping[str, Any]:
+    found, why = inspect_image(docker, reference), "another node may have it"
+    if found is None and "@" in reference:
+        announce(f"pulling {reference}")
+        try:
+            docker.images.pull(reference)
+        except (DockerException, RequestException) as error:
+            why = str(getattr(error, "explanation", "") or error)
+        found = inspect_image(docker, reference)
+    if found is None:
+        raise BaseImageError(
+            f"the engine doesn't have the image of {name}, {reference}: {why}",
+            hint=f"Run this command where the image is, or deploy {name} from its source.",
+        )
+    return found
+
+
+def _labels(image: Mapping[str, Any]) -> Mapping[str, str]:
+    return image["Config"].get("Labels") or {}

@@ -1,0 +1,212 @@
+"""Finds what a replica runs: a callable in Python or JavaScript, or a program.
+
+    handler.py                      python: the callable `handle` in this module
+    handler.mjs  .js  .cjs  .ts     node: the exported function `handle`
+    handler, an executable file     exec: the program, with the body on stdin
+    handler.php, go.mod, ...        exec: the usual program of this language
+
+`--handler`, `--runtime` and `--command` choose something else. A source with its own Dockerfile
+needs no such file: the image runs its CMD, or contains a handler.
+"""
+
+from __future__ import annotations
+
+import ast
+import difflib
+import json
+import re
+import shlex
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal
+
+from funker.images.errors import SourceError
+from funker.images.languages.programs import LANGUAGES, PROGRAM, in_other_language
+from funker.spec.parse.python_syntax import parse_module
+
+DEFAULT_HANDLER = "handler:handle"
+
+Runtime = Literal["python", "exec", "node"]
+RUNTIMES: tuple[Runtime, ...] = ("python", "exec", "node")
+
+SUFFIXES: Mapping[Runtime, tuple[str, ...]] = {
+    "python": (".py", "/__init__.py"),  # also below `src`, the usual place in projects
+    # JavaScript compiled from TypeScript comes before its source.
+    "node": (".mjs", ".js", ".cjs", ".ts", ".mts", ".cts"),
+}
+
+
+#: Modules contain dots in Python, and slashes in JavaScript.
+_CALLABLE = r":[A-Za-z_$][\w$]*(?:\.[A-Za-z_$][\w$]*)*"
+_HANDLERS: Mapping[Runtime, re.Pattern[str]] = {
+    "python": re.compile(rf"([A-Za-z_]\w*(?:\.[A-Za-z_]\w*)*){_CALLABLE}"),
+    "node": re.compile(rf"((?:[\w-][\w.-]*/)*[\w-][\w.-]*){_CALLABLE}"),
+}
+
+
+#: Calls in the code of web servers.
+_SERVERS = re.compile(r"\b(FastAPI|Flask|Starlette|createServer|express|fastify)\(")
+
+
+@dataclass(frozen=True)
+class Entry:
+    """What a replica runs. Without a `file`, the image provides the handler or the program."""
+
+    runtime: Runtime
+    handler: str
+    file: str | None = None
+    command: tuple[str, ...] = ()
+
+
+def find_entry(
+    location: Path,
+    files: Mapping[str, bool],
+    *,
+    handler: str | None,
+    runtime: str | None,
+    command: str | None,
+) -> Entry:
+    """Find what to run among `files`: paths, and whether each is executable.
+
+    The other arguments are the user's choices. Raises `SourceError`.
+    """
+    handler = handler or DEFAULT_HANDLER
+    chosen_runtime = check_runtime(runtime, command)
+    if command is not None:
+        return Entry("exec", handler, command=parse_command(command))
+    own_dockerfile = "Dockerfile" in files
+    usual = next((known.command for known in LANGUAGES if known.file in files), None)
+    if files.get(PROGRAM):
+        usual = (f"./{PROGRAM}",)
+    program = Entry("exec", handler, command=usual) if usual else None
+    if chosen_runtime == "exec":
+        if program is None and not own_dockerfile:
+            raise SourceError(
+                f"{location}: no program to run",
+                hint=f"Set --command, or name the executable `{PROGRAM}`.",
+            )
+        return program if program and not own_dockerfile else Entry("exec", handler)
+    candidates = {path: language for language, path in _candidates(handler, chosen_runtime)}
+    for path, language in candidates.items():
+        if path in files:
+            return Entry(language, handler, path)
+    if own_dockerfile:
+        return Entry(chosen_runtime or "python", handler)
+    if program is not None and chosen_runtime is None and handler == DEFAULT_HANDLER:
+        return program
+    raise _no_handler(location, list(candidates), files)
+
+
+def check_runtime(runtime: str | None, command: str | None) -> Runtime | None:
+    """Return the user's choice of a runtime, or None. Raises `SourceError`."""
+    if runtime is not None and runtime not in RUNTIMES:
+        raise SourceError(
+            f"--runtime: there is no runtime {runtime!r}", hint=f"It is {', '.join(RUNTIMES)}."
+        )
+    if command is not None and runtime not in (None, "exec"):
+        raise SourceError(f"--runtime {runtime} and --command exclude each other")
+    return next((known for known in RUNTIMES if known == runtime), None)
+
+
+def parse_command(text: str) -> tuple[str, ...]:
+    """Split a command, written as a JSON array or as in a shell. Raises `SourceError`."""
+    hint = """Write words like './run.sh -v', or a JSON array like '["sh", "-c", "sort | uniq"]'."""
+    try:
+        words = json.loads(text) if text.lstrip().startswith("[") else shlex.split(text)
+    except ValueError as error:
+        raise SourceError(f"--command: {text!r}: {error}", hint=hint) from None
+    if not words or not all(isinstance(word, str) and "\0" not in word for word in words):
+        raise SourceError(f"--command: {text!r} is not a command", hint=hint)
+    return tuple(words)
+
+
+def subscriptions(text: bytes) -> list[str]:
+    """Return a Python module's subscriptions to events, if written as literals."""
+    try:
+        tree = parse_module(text)
+    except (SyntaxError, ValueError):  # the build reports errors
+        return []
+    decorators = (
+        decorator
+        for node in ast.walk(tree)
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+        for decorator in node.decorator_list
+    )
+    return [
+        pattern.value
+        for call in decorators
+        if isinstance(call, ast.Call) and ast.unparse(call.func).endswith("subscriber")
+        for pattern in call.args
+        if isinstance(pattern, ast.Constant) and isinstance(pattern.value, str)
+    ]
+
+
+def check_handler(handler: str) -> None:
+    """Raise `SourceError` if no runtime could run this handler."""
+    list(_candidates(handler, None))
+
+
+def _candidates(handler: str, chosen_runtime: Runtime | None) -> Iterator[tuple[Runtime, str]]:
+    """Yield the files where a handler may be, each with its runtime."""
+    found = False
+    for language in ("python", "node") if chosen_runtime is None else (chosen_runtime,):
+        if match := _HANDLERS[language].fullmatch(handler):
+            found = True
+            module = match[1].replace(".", "/") if language == "python" else match[1]
+            for place in ("", "src/") if language == "python" else ("",):
+                yield from ((language, f"{place}{module}{end}") for end in SUFFIXES[language])
+    if not found:
+        raise SourceError(
+            f'handler: "{handler}" names no callable',
+            hint="Write MODULE:CALLABLE, like `handler:handle` or `app.images:thumbnail`.",
+        )
+
+
+def _no_handler(
+    location: Path, candidates: Sequence[str], files: Mapping[str, bool]
+) -> SourceError:
+    if any((location / candidate).exists() for candidate in candidates):
+        left_out = next(path for path in candidates if (location / path).exists())
+        return SourceError(
+            f"{location}: .dockerignore leaves {left_out} out",
+            hint=f"Remove the pattern, or add the line `!{left_out}`.",
+        )
+    endings = tuple({Path(path).suffix for path in candidates})
+    scripts = sorted(path for path in files if path.endswith(endings) and "/" not in path)
+    # Suggest a name in the language of most files.
+    most = Counter(Path(script).suffix for script in scripts).most_common(1)
+    expected = next(
+        (path for path in candidates if most and path.endswith(most[0][0])), candidates[0]
+    )
+    close = [script for script in scripts if script.lower() == expected.lower()]
+    close = close or difflib.get_close_matches(expected, scripts, n=1)
+    if close:
+        stem = close[0].rpartition(".")[0]
+        hint = f"Did you mean {close[0]}? Rename it, or name the handler: {stem}:handle."
+    elif server := next((script for script in scripts if _is_server(location / script)), None):
+        run = "node" if server.endswith(SUFFIXES["node"]) else "python3"
+        hint = (
+            f"If {server} is a web server, say so: --command '{run} {server}' --port 8000. Have it "
+            "listen on the port in the variable PORT."
+        )
+    elif scripts:
+        hint = f"If it is in {scripts[0]}, name it: {scripts[0].rpartition('.')[0]}:CALLABLE."
+    elif PROGRAM in files and expected == f"{PROGRAM}.py":
+        hint = f"If it is {location / PROGRAM}, make that executable (chmod +x)."
+    elif other := in_other_language(files):
+        return SourceError(f"{location} has no {other[0].file}", hint=other[1])
+    elif expected.endswith(".py"):
+        hint = f"Write a `def handle(...)` or a Dockerfile. `funker new` creates {expected}."
+    else:
+        hint = "Write a module that exports `handle`, or a Dockerfile."
+    return SourceError(f"{location} has no {expected} and no Dockerfile", hint=hint)
+
+
+def _is_server(script: Path) -> bool:
+    try:
+        text = script.read_text("utf-8", errors="replace")
+    except OSError:
+        return False
+    return _SERVERS.search(text) is not None

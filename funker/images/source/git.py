@@ -1,0 +1,286 @@
+"""Opens a function's source: a path on this machine, or a git repository.
+
+    address ── in the cache? ──► cached files ──► check links ──► Source
+                    └─ no, or -u ── fetch one commit ──┘
+
+A fetched repository is used again until `-u` asks for a newer commit.
+
+A repository's author must not reach this machine's files. Its hooks and submodules are ignored, and
+a link that leads out of the repository is an error.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import difflib
+import os
+import time
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from funker.images.errors import SourceError
+from funker.images.source.address import Git, parse_source_address
+from funker.images.source.git_cache import COMMIT, Copy, RepositoryCache
+from funker.images.source.git_command import (
+    FETCH_TIMEOUT,
+    LIST_TIMEOUT,
+    FetchError,
+    Unreachable,
+    run_git,
+)
+from funker.images.source.reader import Source, name_of, read_source
+from funker.progress_log import announce
+
+
+class NoSuchRef(SourceError):
+    pass
+
+
+def default_name(src: str) -> str:
+    """Return the last part of the address. Raises `AddressError`."""
+    address = _parse_local_first(src)
+    return address.name if isinstance(address, Git) else name_of(Path(address))
+
+
+def open_source(
+    src: str | Path,
+    *,
+    update: bool = False,
+    name: str | None = None,
+    handler: str | None = None,
+    runtime: str | None = None,
+    command: str | None = None,
+) -> Source:
+    """Return the source at an address (see `source_address`). Fetched files stay at least a day.
+
+    `update` fetches a newer commit of a cached repository, if the remote answers. Raises
+    `AddressError` or `FetchError`, and `SourceError` or `SpecError` if the author has to change the
+    source.
+    """
+    address = _parse_local_first(src)
+    read = partial(read_source, handler=handler, runtime=runtime, command=command)
+    if isinstance(address, Git):
+        root = checkout(address, update=update)
+        source = _read(address, root, name=name or address.name, read=read)
+        source = replace(source, commit=root.name[:7])
+    else:
+        source = read(address, name=name)
+    for line in source.warnings:
+        announce(f"warning: {line}")
+    return source
+
+
+def checkout(address: Git, *, update: bool) -> Path:
+    """Return the directory with a repository's files at a ref. Callers must not change them.
+
+    Raises `FetchError` or `NoSuchRef`.
+    """
+    cache = RepositoryCache(address.url, address.ref)
+    with (
+        _cache_errors(address, cache),
+        cache.locked(lambda: announce(f"waiting for another command that fetches {address}")),
+    ):
+        copy = cache.current()
+        if copy is None:
+            copy = _fetch(address, cache, None)
+        elif update and not COMMIT.fullmatch(address.ref):
+            try:
+                copy = _fetch(address, cache, copy)
+            except Unreachable as exc:
+                announce(f"warning: {exc.message}")
+                announce(f"using {address} {_described(address, copy)}")
+        else:
+            announce(f"using {address} {_described(address, copy)}")
+        cache.use(copy.commit)
+    return cache.path(copy.commit)
+
+
+def _parse_local_first(src: str | Path) -> str | Git:
+    """Parse an address. An existing path takes precedence over a short git address."""
+    text = str(src)
+    if isinstance(src, Path) or os.path.exists(text):  # noqa: PTH110  # never raises
+        return text
+    return parse_source_address(text)
+
+
+# Fetching
+
+
+def _fetch(address: Git, cache: RepositoryCache, known: Copy | None) -> Copy:
+    """Fetch the ref's newest commit into the cache, unless already `known`."""
+    name, commit = _resolve(address)
+    if known is None or commit != known.commit:
+        announce(f"fetching {address}")
+        commit = _fetch_files(address, name, cache)
+    if known is not None and commit == known.commit:
+        announce(f"{address} is up to date (commit {commit[:10]})")
+    elif (cache.path(commit) / ".gitmodules").exists():
+        announce(f"warning: the submodules of {address.repository} are not fetched")
+    newest = Copy(commit, time.time())
+    cache.note(newest, repository=address.repository, ref=address.ref)
+    return newest
+
+
+def _resolve(address: Git) -> tuple[str, str]:
+    """Return the ref's full name, and its commit if the remote lists the ref."""
+    ref = address.ref
+    if not ref:
+        return "HEAD", ""
+    if COMMIT.fullmatch(ref):
+        return ref, ref
+    refs = _list_refs(address)
+    # `git clone --branch` also prefers a branch to a tag of the same name. The last name is for
+    # refs written in full, like refs/pull/7/head.
+    for name in (f"refs/heads/{ref}", f"refs/tags/{ref}", ref):
+        if name in refs:
+            return name, refs[name]
+    raise _no_such_ref(address, [name.split("/", 2)[-1] for name in refs])
+
+
+def _list_refs(address: Git) -> dict[str, str]:
+    """Return the commits of the remote's branches and tags, by full name.
+
+    Only an address with a full ref, like that of a pull request, lists all refs. Raises
+    `FetchError`.
+    """
+    which = () if address.ref.startswith("refs/") else ("--heads", "--tags")
+    lines = run_git(
+        address, "ls-remote", "--quiet", *which, "--", address.url, timeout=LIST_TIMEOUT
+    )
+    refs: dict[str, str] = {}
+    for line in lines.splitlines():  # `NAME^{}` follows an annotated tag, with the tagged commit
+        commit, _, name = line.partition("\t")
+        refs[name.removesuffix("^{}")] = commit
+    return refs
+
+
+def _fetch_files(address: Git, name: str, cache: RepositoryCache) -> str:
+    with cache.scratch() as scratch:
+        database, files = scratch / "git", scratch / "files"
+        files.mkdir()
+
+        def git(*words: str) -> str:
+            where = (f"--git-dir={database}", f"--work-tree={files}")
+            return run_git(address, *where, *words, timeout=FETCH_TIMEOUT)
+
+        # No template: the user's template may contain hooks for their own repositories.
+        init = ("init", "--quiet", "--bare", "--template=", str(database))
+        run_git(address, *init, timeout=FETCH_TIMEOUT)
+        alone = ("--depth=1", "--no-tags", "--no-recurse-submodules", "--no-auto-gc")
+        try:
+            git("fetch", "--quiet", *alone, "--", address.url, name)
+        except FetchError as exc:
+            if "not our ref" in exc.message:
+                raise _no_such_ref(address, []) from exc
+            raise
+        commit = git("rev-parse", "--verify", "FETCH_HEAD^{commit}").strip()
+        git("checkout", "--quiet", "--detach", "--force", commit)
+        cache.put(files, commit)
+    return commit
+
+
+def _no_such_ref(address: Git, names: list[str]) -> NoSuchRef:
+    close = difflib.get_close_matches(address.ref, sorted(set(names)), n=1)
+    if close:
+        hint = f"Did you mean {Git(address.url, address.subdir, close[0])}?"
+    elif names:
+        hint = f"There are: {', '.join(sorted(set(names))[:8])}{', ...' * (len(names) > 8)}."
+    else:
+        hint = "Use a branch, a tag, or a full commit hash."
+    where = address.repository
+    return NoSuchRef(f"{where} has no branch, tag or commit {address.ref}", hint=hint)
+
+
+# Reading what was fetched
+
+
+def _read(address: Git, root: Path, *, name: str, read: Callable[..., Source]) -> Source:
+    path = root / address.subdir
+    if not os.path.lexists(path):  # `_check_links` judges a broken link
+        raise _no_such_path(address, root)
+    _check_links(address, root, path)
+    try:
+        source = read(path, name=name, within=root)
+    except SourceError as exc:  # users don't know the cache, so errors name the address
+        message, hint = (
+            text.replace(str(path), str(address)).replace(str(root), address.repository)
+            for text in (exc.message, exc.hint)
+        )
+        functions = _functions(address, root) if path.is_dir() and "handler" in message else []
+        if functions:
+            hint = f"Functions in it: {', '.join(functions[:5])}{', ...' * (len(functions) > 5)}."
+        raise SourceError(message, hint=hint) from exc
+    # Packages in other directories of the repository may also contain links.
+    _check_inside(address, root, {file.path: file.location for file in source.files})
+    return source
+
+
+def _check_links(address: Git, root: Path, path: Path) -> None:
+    found = [path]  # a link may be on the way to `path` itself
+    for directory, directories, files in os.walk(path):
+        found += [Path(directory) / entry for entry in (*directories, *files)]
+    _check_inside(address, root, {path.relative_to(root).as_posix(): path for path in found})
+
+
+def _check_inside(address: Git, root: Path, places: Mapping[str, Path]) -> None:
+    """Raise `SourceError` for a path outside of the repository.
+
+    Otherwise a repository's author could choose files of the user to read.
+    """
+    inside = os.path.realpath(root)
+    for where, entry in places.items():
+        if os.path.commonpath([inside, os.path.realpath(entry)]) != inside:
+            raise SourceError(
+                f"{address}: the link {where} leads out of the repository",
+                hint="The author has to replace the link with the file.",
+            )
+
+
+def _no_such_path(address: Git, root: Path) -> SourceError:
+    paths = [path.relative_to(root).as_posix() for path in sorted(root.rglob("*"))
+             if path.is_dir() or path.suffix == ".py"]  # fmt: skip
+    last = address.subdir.rpartition("/")[2]
+    close = [path for path in paths if path.rpartition("/")[2] == last]
+    close = close or difflib.get_close_matches(address.subdir, paths, n=1)
+    functions = _functions(address, root)
+    if close:
+        hint = f"Did you mean {Git(address.url, close[0], address.ref)}?"
+    elif functions:
+        hint = f"Functions in it: {', '.join(functions[:5])}{', ...' * (len(functions) > 5)}."
+    else:
+        hint = "Write a path from the top of the repository after //."
+    return SourceError(f"{address}: no {address.subdir} in the repository", hint=hint)
+
+
+def _functions(address: Git, root: Path) -> list[str]:
+    """Return the addresses of directories with a `handler.py`."""
+    found = sorted(path.parent.relative_to(root).as_posix() for path in root.rglob("handler.py"))
+    return [str(Git(address.url, path, address.ref)) for path in found if path != "."]
+
+
+def _described(address: Git, copy: Copy) -> str:
+    if COMMIT.fullmatch(address.ref):
+        return f"(commit {copy.commit[:10]})"
+    age = _age(time.time() - copy.fetched)
+    return f"as fetched {age} (commit {copy.commit[:10]}); -u fetches a newer commit"
+
+
+def _age(seconds: float) -> str:
+    for unit, length in (("day", 86400), ("hour", 3600), ("minute", 60)):
+        count = int(seconds // length)
+        if count >= 1:
+            return f"{count} {unit}{'' if count == 1 else 's'} ago"
+    return "just now"
+
+
+@contextlib.contextmanager
+def _cache_errors(address: Git, cache: RepositoryCache) -> Iterator[None]:
+    try:
+        yield
+    except OSError as exc:
+        raise FetchError(
+            f"can't keep {address} in the cache: {exc.filename or cache.directory}: {exc.strerror}",
+            hint="XDG_CACHE_HOME says where the cache is.",
+        ) from exc

@@ -1,0 +1,189 @@
+"""Runs the git command, and explains errors.
+
+Git uses the user's own configuration and credentials (ssh agent, credential helpers). Questions are
+disabled, because the command would wait for an answer to an invisible question.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import signal
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+
+from funker.images.source.address import PROTOCOLS, Git
+from funker.protocol.errors import FunkerError
+
+#: Seconds for a remote to list its branches.
+LIST_TIMEOUT = 60
+#: Seconds to fetch one commit, however large the repository.
+FETCH_TIMEOUT = 900
+#: Seconds below 1 kB/s before an HTTP transfer fails.
+STALL = 30
+#: Seconds for `git describe` to compare all files.
+_DESCRIBE_S = 5.0
+
+# Git sets these variables for hooks, and they would redirect our git to the hook's repository.
+_HOOK_VARIABLES = (
+    "GIT_DIR",
+    "GIT_WORK_TREE",
+    "GIT_INDEX_FILE",
+    "GIT_OBJECT_DIRECTORY",
+    "GIT_ALTERNATE_OBJECT_DIRECTORIES",
+    "GIT_COMMON_DIR",
+    "GIT_NAMESPACE",
+    "GIT_PREFIX",
+    "GIT_SHALLOW_FILE",
+)
+_SSH = "ssh -o ConnectTimeout=20"
+_UNREACHABLE = re.compile(
+    r"could not resolve|name resolution|connection refused|connection reset|connection timed out"
+    r"|operation timed out|failed to connect|couldn't connect|no route to host"
+    r"|network is unreachable|too slow|timeout was reached|empty reply",
+    re.IGNORECASE,
+)
+_NO_ACCESS = re.compile(
+    r"could not read username|could not read password|authentication failed|permission denied"
+    r"|access denied|not found|does not exist|not appear to be a git repository|returned error: 40",
+    re.IGNORECASE,
+)
+_HOST_KEY = re.compile(r"host key verification failed", re.IGNORECASE)
+#: Lines that git prints after every error.
+_CHATTER = re.compile(
+    r"fatal: Could not read from remote repository|Please make sure you have|and the repository "
+    r"exists|^$|^warning: "
+)
+
+
+class FetchError(FunkerError):
+    """Raised when a repository can't be fetched: no git, no such repository, no access."""
+
+
+class Unreachable(FetchError):
+    pass
+
+
+def run_git(address: Git, *arguments: str, timeout: float) -> str:
+    """Return git's output. Raises `FetchError` with git's own words."""
+    command = ["git", *_settings(), *arguments]
+    try:
+        process = subprocess.Popen(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+            errors="replace",
+            cwd="/",  # the current directory may be in another repository
+            env=_environment(),
+            start_new_session=True,  # without a terminal ssh can't ask questions either
+        )
+    except FileNotFoundError as exc:
+        raise FetchError(
+            f"git is needed to fetch {address}, and is not installed",
+            hint="Install it (apt install git), or give a directory.",
+        ) from exc
+    with process:
+        try:
+            output, errors = process.communicate(timeout=timeout)
+        except BaseException as exc:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)  # also ends git's children: ssh, git-remote
+            if isinstance(exc, subprocess.TimeoutExpired):
+                raise Unreachable(
+                    f"can't fetch {address}: no answer within {timeout:g} s",
+                    hint="Check the network and the address.",
+                ) from exc
+            raise
+    if process.returncode:
+        raise _failure(address, errors)
+    return output
+
+
+def _settings() -> list[str]:
+    pairs = {
+        "core.hooksPath": os.devnull,
+        "core.autocrlf": "false",  # the same content on every machine
+        "core.symlinks": "true",
+        "http.lowSpeedLimit": "1000",
+        "http.lowSpeedTime": str(STALL),
+        "gc.auto": "0",
+    }
+    return [word for name, value in pairs.items() for word in ("-c", f"{name}={value}")]
+
+
+def _environment() -> dict[str, str]:
+    environ = {name: value for name, value in os.environ.items() if name not in _HOOK_VARIABLES}
+    environ |= {
+        "GIT_ALLOW_PROTOCOL": ":".join(PROTOCOLS),
+        "GIT_TERMINAL_PROMPT": "0",
+        "GIT_ASKPASS": "",  # empty: neither core.askPass nor SSH_ASKPASS runs
+        "SSH_ASKPASS_REQUIRE": "never",
+        "GCM_INTERACTIVE": "never",
+        "GIT_LFS_SKIP_SMUDGE": "1",
+        "LC_ALL": "C",  # `_failure` reads the messages
+        "LANGUAGE": "C",
+    }
+    if "GIT_SSH_COMMAND" not in environ and "GIT_SSH" not in environ:
+        environ["GIT_SSH_COMMAND"] = f"{_own_ssh(environ) or _SSH} -o BatchMode=yes"
+    return environ
+
+
+def _own_ssh(environ: Mapping[str, str]) -> str:
+    """Return the user's ssh command, which GIT_SSH_COMMAND overrides."""
+    done = subprocess.run(
+        ["git", "config", "--get", "core.sshCommand"],
+        capture_output=True,
+        text=True,
+        cwd="/",
+        env=dict(environ),
+        check=False,
+    )
+    return done.stdout.strip()
+
+
+def _failure(address: Git, errors: str) -> FetchError:
+    lines = [line.strip() for line in errors.splitlines()]
+    telling = [line for line in lines if not _CHATTER.search(line)]
+    words = (telling or lines or ["git says nothing"])[-1]
+    words = re.sub(r"^(?:fatal|error|remote|ERROR): (?:fatal: |ERROR: )?", "", words)
+    words = words.replace(address.url, address.repository)
+    # A remote could send control codes to the terminal.
+    words = re.sub(r"[\x00-\x1f\x7f]+", " ", words)
+    if "couldn't find remote ref HEAD" in words:
+        return FetchError(
+            f"{address} has no commit on its default branch",
+            hint=f"Commit something, or name a branch: {address}@BRANCH.",
+        )
+    message = f"can't fetch {address}: {words}"
+    if _UNREACHABLE.search(errors):
+        return Unreachable(message, hint="Check the network and the host's name.")
+    if _HOST_KEY.search(errors):
+        return FetchError(
+            message, hint="Connect once with ssh, to see the host's key and trust it."
+        )
+    if _NO_ACCESS.search(errors):
+        hint = "Check the address. For a private repository git needs a credential helper or an ssh"
+        return FetchError(
+            message, hint=f"{hint} key in your agent, because funker can't ask for a password."
+        )
+    return FetchError(message)
+
+
+def commit_of(place: Path) -> str:
+    """Return the commit of a directory, like `9f3c2a1`, or "" outside of a repository.
+
+    `+` means that files differ from the commit.
+    """
+    directory = place if place.is_dir() else place.parent
+    command = ["git", "describe", "--always", "--abbrev=7", "--dirty=+", "--exclude=*"]
+    try:
+        done = subprocess.run(
+            command, cwd=directory, capture_output=True, text=True, timeout=_DESCRIBE_S, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+    return done.stdout.strip() if done.returncode == 0 else ""

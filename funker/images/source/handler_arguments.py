@@ -1,0 +1,123 @@
+"""Reads a Python handler's parameters from its source, without running it."""
+
+from __future__ import annotations
+
+import ast
+import json
+from typing import TYPE_CHECKING, Any
+
+from funker.spec.parse.python_syntax import parse_module
+from funker.spec.parse.values import SpecError
+from funker.spec.signature import BODIES, FILES, Parameter, Signature
+from funker.spec.signature_schema import own_types
+
+if TYPE_CHECKING:
+    from funker.images.source.reader import Source
+    from funker.spec import FunctionConfig
+
+
+def arguments_of(source: Source) -> ast.arguments | None:
+    """Return the handler's parameters, or None if this Python can't find a function."""
+    function = _handler(source)
+    return function.args if function else None
+
+
+def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
+    """Return what a person or a model needs to know to call the function. Raises `SpecError`."""
+    found = Signature(tool=config.tool)
+    if source is not None and source.runtime == "python" and (function := _handler(source)):
+        found = _with_parameters(
+            found._replace(doc=ast.get_docstring(function) or ""), function.args
+        )
+        written = [each.type for each in found.parameters or ()]
+        found = found._replace(types=own_types(_module(source), written))
+    if config.parameters:
+        try:
+            (stub,) = parse_module(f"def handle(*, {', '.join(config.parameters)}): ...").body
+        except (SyntaxError, ValueError):
+            hint = "Write each as in Python: `city: str`, `days: int = 3`."
+            raise SpecError("parameter", f"can't read {[*config.parameters]}", hint=hint) from None
+        assert isinstance(stub, ast.FunctionDef)
+        found = _with_parameters(found, stub.args)
+    return found._replace(doc=config.description or found.doc)
+
+
+def _with_parameters(signature: Signature, given: ast.arguments) -> Signature:
+    positional = given.posonlyargs + given.args
+    missing = [None] * (len(positional) - len(given.defaults))
+    defaults = [*missing, *given.defaults, *given.kw_defaults]
+    parameters = [
+        Parameter(
+            each.arg,
+            ast.unparse(each.annotation).strip("'\"") if each.annotation else "",
+            _value(default),
+            default is None,
+        )
+        for each, default in zip([*positional, *given.kwonlyargs], defaults, strict=True)
+        if each.arg != "request"  # the runtime passes `request`
+    ]
+    return signature._replace(
+        parameters=tuple(parameters), takes_body=takes_body(given), takes_more=bool(given.kwarg)
+    )
+
+
+def takes_body(arguments: ast.arguments) -> bool:
+    """Whether the handler takes the whole body instead of named arguments."""
+    positional = arguments.posonlyargs + arguments.args
+    if len(positional) != 1 or arguments.kwonlyargs:
+        return False
+    return is_annotated(positional[0], BODIES) or bool(arguments.posonlyargs)
+
+
+def required(arguments: ast.arguments) -> list[str]:
+    """Return the names of parameters without a default."""
+    positional = arguments.posonlyargs + arguments.args
+    names = [argument.arg for argument in positional[: len(positional) - len(arguments.defaults)]]
+    for argument, default in zip(arguments.kwonlyargs, arguments.kw_defaults, strict=True):
+        if default is None:
+            names.append(argument.arg)
+    return [name for name in names if name != "request"]  # the runtime passes `request`
+
+
+def missing_without_a_body(source: Source) -> list[str]:
+    """Return the parameters that a call without a body lacks. A file would just be empty."""
+    if source.runtime != "python" or (arguments := arguments_of(source)) is None:
+        return []
+    files = {
+        each.arg
+        for each in [*arguments.posonlyargs, *arguments.args][:1]
+        if is_annotated(each, FILES)
+    }
+    return [name for name in required(arguments) if name not in files]
+
+
+def is_annotated(argument: ast.arg, types: tuple[str, ...]) -> bool:
+    return argument.annotation is not None and (
+        ast.unparse(argument.annotation).strip("'") in types
+    )
+
+
+def _handler(source: Source) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
+    name = source.handler.partition(":")[2]
+    for node in _module(source).body:
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name == name:
+            return node
+    return None
+
+
+def _module(source: Source) -> ast.Module:
+    file = next((each for each in source.files if each.path == source.handler_file), None)
+    try:
+        return parse_module(file.location.read_bytes() if file else "")
+    except (SyntaxError, ValueError):  # another Python's syntax: the build reports real errors
+        return parse_module("")
+
+
+def _value(default: ast.expr | None) -> Any:
+    """Return a default as a JSON value, or None."""
+    if default is None:
+        return None
+    try:
+        return json.loads(json.dumps(ast.literal_eval(default), allow_nan=False))
+    except (ValueError, TypeError, RecursionError):
+        return None

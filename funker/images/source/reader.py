@@ -1,0 +1,303 @@
+"""Reads a function's source, a directory or a single file."""
+
+from __future__ import annotations
+
+import difflib
+import re
+import warnings
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from funker.images.errors import SourceError
+from funker.images.files.selection import SourceFile, describe, generated, select_files
+from funker.images.languages import javascript_packages, programs, python_packages
+from funker.images.languages.build_step import Step, Tree, join
+from funker.images.source.entrypoint import (
+    DEFAULT_HANDLER,
+    SUFFIXES,
+    Entry,
+    Runtime,
+    check_handler,
+    check_runtime,
+    find_entry,
+    parse_command,
+    subscriptions,
+)
+from funker.images.source.workspaces import find_surroundings
+from funker.spec.parse.values import check_name
+
+#: Longest first line `#!` that Linux reads, in bytes.
+_LONGEST_LINE = 256
+_ENCODING = "Save the file as UTF-8."
+_PACKAGE = re.compile(r"[a-z0-9][a-z0-9+.\-]+(?::[a-z0-9]+)?(?:[=/][A-Za-z0-9.+:~\-]+)?")
+
+
+@dataclass(frozen=True)
+class Source:
+    """A function as its author wrote it. Paths are relative to the file tree."""
+
+    location: Path  # as the user wrote it, for messages
+    name: str
+    handler: str  # `module:callable`
+    handler_file: str | None  # None for a program, or if the image provides the handler
+    files: tuple[SourceFile, ...]  # sorted by path
+    inside: str = ""  # its directory in the tree; empty if it is the whole tree
+    packages: tuple[str, ...] = ()  # Debian packages
+    python: Step | None = None  # installs Python packages
+    build: Step | None = None  # installs other packages or builds a program, in the tree itself
+    warnings: tuple[str, ...] = ()  # about files that have no effect
+    check: str = ""  # a shell command that finds syntax errors in the program
+    own_dockerfile: bool = False
+    runtime: Runtime = "python"
+    command: tuple[str, ...] = ()  # of an `exec` source; empty if the Dockerfile sets it
+    port: int | None = None  # of a web server
+    commit: str = ""  # of a source from a git address
+
+    def subscriptions(self) -> list[str]:
+        """Return the patterns of events to which the handler's file subscribes."""
+        if self.runtime != "python":
+            return []
+        return [
+            pattern
+            for file in self.files
+            if file.path == self.handler_file and file.kind == "file"
+            for pattern in subscriptions(file.read())
+        ]
+
+
+def read_source(
+    path: Path | str,
+    *,
+    name: str | None = None,
+    handler: str | None = None,
+    runtime: str | None = None,
+    command: str | None = None,
+    within: Path | None = None,
+) -> Source:
+    """Read a directory with a handler or a Dockerfile, or a single file.
+
+    The files determine what runs (see `entrypoint`), unless `handler`, `runtime` or `command` do.
+    The source includes what a directory needs from its surroundings (see `workspaces`), but nothing
+    outside of `within`. Raises `SourceError`, or `SpecError` for an invalid name.
+    """
+    location = Path(path)
+    if location.is_file():
+        entry, files = _read_file(location, handler=handler, runtime=runtime, command=command)
+        return _source(location, name, entry, Tree({file.path: file for file in files}))
+    if not location.is_dir():
+        raise _missing(location)
+    name = check_name(name or name_of(location))
+    try:
+        files = select_files(location)
+        paths = {file.path: file.executable for file in files if file.kind != "directory"}
+        entry = find_entry(location, paths, handler=handler, runtime=runtime, command=command)
+        if "Dockerfile" in paths:
+            tree = Tree({file.path: file for file in files})
+            return replace(_source(location, name, entry, tree), own_dockerfile=True, build=None)
+        # Only the engine needs .dockerignore, to build the user's own Dockerfile.
+        files = tuple(file for file in files if file.path != ".dockerignore")
+        if entry.runtime == "python":
+            files = _with_inline_requirements(files, entry.file)
+        around = find_surroundings(location, within=within)
+        return _source(location, name, entry, around.tree(files), around.packages)
+    except OSError as exc:
+        raise SourceError(f"can't read {exc.filename}: {exc.strerror}") from exc
+
+
+def _source(
+    location: Path, name: str | None, entry: Entry, tree: Tree, local: Sequence[str] = ()
+) -> Source:
+    """Add what the manifests of its languages ask for. `local` are the paths of local packages."""
+    command, build, check = entry.command, None, ""
+    python = python_packages.packages(tree, local, is_alone=entry.runtime != "python")
+    notices = python.warnings
+    starts_node = programs.interpreter_of(command) in programs.JAVASCRIPT
+    if entry.runtime == "node" or (starts_node and not _has_modules(tree)):
+        javascript = javascript_packages.packages(tree, local)
+        build, notices = javascript.step, (*notices, *javascript.warnings)
+    elif command:
+        notices = (*notices, *programs.unsupported_manifests(tree, command))
+        command, build, check, more = programs.program(tree, command, local)
+        notices = (*notices, *more)
+    files = (file for file in tree.files.values() if build is None or not _is_made(file, build))
+    listed = tree.own("packages.txt")
+    return Source(
+        location=location,
+        name=check_name(name or name_of(location)),
+        handler=entry.handler,
+        handler_file=entry.file and tree.own(entry.file),
+        files=tuple(files),
+        inside=tree.inside,
+        packages=parse_packages(tree.text(listed), where=str(location / "packages.txt")),
+        python=python.step,
+        build=build,
+        warnings=notices,
+        check=check,
+        runtime=entry.runtime,
+        command=command,
+    )
+
+
+def _has_modules(tree: Tree) -> bool:
+    return any(f"/{javascript_packages.MODULES}/" in f"/{path}" for path in tree.files)
+
+
+def _is_made(file: SourceFile, step: Step) -> bool:
+    """Return whether a step creates this file anew."""
+    return bool(step.makes) and f"/{step.makes}/" in f"/{file.path}/"
+
+
+def name_of(location: Path) -> str:
+    """Return the default name of a function."""
+    return location.resolve().name if location.is_dir() else location.stem
+
+
+def parse_packages(text: str, *, where: str) -> tuple[str, ...]:
+    """Return the Debian packages in a packages.txt. `#` starts a comment."""
+    packages: list[str] = []
+    for number, line in enumerate(text.splitlines(), start=1):
+        for word in line.partition("#")[0].split():
+            if not _PACKAGE.fullmatch(word):
+                raise SourceError(
+                    f'{where}:{number}: "{word}" is not the name of a Debian package',
+                    hint="Write names like `ffmpeg`, or `ffmpeg=7:5.1.6-0+deb12u1` for a version.",
+                )
+            packages.append(word)
+    return tuple(packages)
+
+
+def check_syntax(source: Source) -> None:
+    """Raise `SourceError` if the handler's file has a syntax error, or can't run as a script."""
+    if source.runtime == "exec":
+        _check_line_ends(source)
+    if source.runtime != "python":
+        return
+    handler = next((file for file in source.files if file.path == source.handler_file), None)
+    if handler is None:
+        return
+    # Editors open this name.
+    shown = source.location if source.location.is_file() else source.location / handler.path
+    try:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # an invalid escape in a string is only a warning
+            compile(handler.read(), str(shown), "exec", dont_inherit=True)
+    except SyntaxError as exc:
+        place = f"{shown}:{exc.lineno}:{exc.offset}" if exc.lineno else str(shown)
+        line = f"\n    {exc.text.strip()}" if exc.text else ""
+        is_encoding = "'utf-8' codec" in exc.msg or "null bytes" in exc.msg
+        hint = _ENCODING if is_encoding else ""
+        raise SourceError(f"{place}: {exc.msg}{line}", hint=hint) from exc
+    except ValueError as exc:  # a NUL byte, before Python 3.12
+        raise SourceError(f"{shown}: {exc}", hint=_ENCODING) from exc
+
+
+def _check_line_ends(source: Source) -> None:
+    """Raise `SourceError` for a script that Windows line endings break."""
+    named = {join(source.inside, word.removeprefix("./")) for word in source.command}
+    for file in source.files:
+        if file.path not in named or file.kind != "file":
+            continue
+        with file.open() as content:  # a program may be large
+            first = content.readline(_LONGEST_LINE).removesuffix(b"\n")
+        is_broken = first.startswith(b"#!") and first.endswith(b"\r")
+        if is_broken or (file.path.endswith(".sh") and b"\r\n" in file.read()):
+            why = "shells can't read it"
+            if is_broken:
+                program = first[2:].strip().decode(errors="replace")
+                why = f"no system has a program {program}\\r"
+            raise SourceError(
+                f"{file.location}:1: the line has a Windows line ending, and {why}",
+                hint="Save the file with Unix line endings (LF).",
+            )
+
+
+def _with_inline_requirements(
+    files: tuple[SourceFile, ...], handler: str | None
+) -> tuple[SourceFile, ...]:
+    file = next((file for file in files if file.path == handler and file.kind == "file"), None)
+    requirements = () if file is None else _dependencies(file, file.location)
+    if file is None or not requirements:
+        return files
+    listed = next((each for each in files if each.path == python_packages.REQUIREMENTS), None)
+    text = python_packages.merged(listed.text() if listed else "", requirements)
+    made = generated(python_packages.REQUIREMENTS, text, file)
+    return tuple(sorted([*(set(files) - {listed}), made], key=lambda each: each.path))
+
+
+def _dependencies(file: SourceFile, shown: Path) -> tuple[str, ...]:
+    """Return the requirements in a Python file's comment block. Raises `SourceError`."""
+    text = file.read().decode("utf-8-sig", errors="replace")  # the compiler reports wrong encodings
+    try:
+        return python_packages.dependencies(text)
+    except ValueError as exc:
+        raise SourceError(
+            f"{shown}: {exc}",
+            hint='Write `# dependencies = ["pillow==11.0"]` between `# /// script` and `# ///`.',
+        ) from exc
+
+
+def _read_file(
+    location: Path, *, handler: str | None, runtime: str | None, command: str | None
+) -> tuple[Entry, tuple[SourceFile, ...]]:
+    chosen_runtime = check_runtime(runtime, command)
+    if command is None:
+        for language in ("python", "node"):
+            if location.suffix in SUFFIXES[language] and chosen_runtime in (None, language):
+                return _read_module(location, language, handler)
+    if chosen_runtime not in (None, "exec"):
+        raise _missing(location)
+    file = _described(location, location.name)
+    words = None if command is None else parse_command(command)
+    if words is None and file.executable:
+        words = (f"./{location.name}",)
+    if words is None:  # a script without a `#!` line
+        words = programs.program_of(location.name)
+        if not words:
+            raise _missing(location)
+    return Entry("exec", DEFAULT_HANDLER, command=words), (file,)
+
+
+def _read_module(
+    location: Path, language: Runtime, handler: str | None
+) -> tuple[Entry, tuple[SourceFile, ...]]:
+    """Use a single file as the module `handler`.
+
+    Its own name may hide a library (`json.py`), or not be an identifier (`my-job.py`).
+    """
+    module, _, callable_name = (handler or DEFAULT_HANDLER).rpartition(":")
+    if language == "python" and handler is not None and module not in ("", location.stem):
+        raise SourceError(
+            f"{location}: the handler {handler} is in another module",
+            hint=f"Give the directory, or a handler of this file: {location.stem}:handle.",
+        )
+    check_handler(f"handler:{callable_name}")
+    file = _described(location, f"handler{location.suffix}")
+    files = _with_inline_requirements((file,), file.path) if language == "python" else (file,)
+    return Entry(language, f"handler:{callable_name}", file.path), files
+
+
+def _described(location: Path, path: str) -> SourceFile:
+    try:
+        file = describe(location.resolve(), path)
+    except OSError as exc:
+        raise SourceError(f"can't read {location}: {exc.strerror}") from exc
+    assert file is not None  # a link was resolved to a regular file
+    return file
+
+
+def _missing(location: Path) -> SourceError:
+    if location.is_file():
+        return SourceError(
+            f"{location} is neither a directory nor a Python file nor executable",
+            hint="Give the function's directory, a file whose name ends in .py, or a program "
+            f"(chmod +x {location}).",
+        )
+    parent = location.parent
+    beside = [entry.name for entry in parent.iterdir()] if parent.is_dir() else []
+    close = difflib.get_close_matches(location.name, beside, n=1)
+    hint = "Give a directory, a file or a git address."
+    if close:
+        hint = f"Did you mean {parent / close[0]}?"
+    what = "file" if location.suffix else "directory"
+    return SourceError(f"no such {what}: {location}", hint=hint)

@@ -1,0 +1,214 @@
+"""Adds the runtime to images of web servers, which turns them into functions.
+
+Such an image may lack Python and a shell, or have another C library (Alpine). So the runtime brings
+its own Python (see `relocatable_python`). The runtime starts the image's command. Images made for
+OpenFaaS are such images, too: they start `of-watchdog`, an HTTP server.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from docker import DockerClient
+
+from funker.images.builder import (
+    BuildError,
+    Image,
+    base_image,
+    engine_errors,
+    ensure_planned,
+    ensure_runtime,
+    find_planned,
+    inspect_image,
+    platform_of,
+)
+from funker.images.dockerfiles import await_ready, relocatable_python, replica_user
+from funker.images.dockerfiles.custom_dockerfile import port_lines
+from funker.images.dockerfiles.runtime_dockerfile import (
+    APART,
+    ENTRYPOINT_APART,
+    PYTHON_APART,
+    TINI_APART,
+    UID,
+    plan_runtime,
+    unprivileged_user,
+)
+from funker.images.languages.language_versions import DEFAULT_BASE
+from funker.images.plan import (
+    LABEL_BASE,
+    LABEL_RUNTIME,
+    LABEL_SOURCE,
+    TAG_DIGITS,
+    Plan,
+    digest,
+    has_runtime,
+    repository,
+)
+from funker.images.runtime import VARIABLE, runtime_files, runtime_version
+from funker.spec.web_defaults import is_root
+
+#: The program that images for OpenFaaS start, and its port.
+WATCHDOG, WATCHDOG_PORT = "fwatchdog", 8080
+
+#: Programs that run in images, by file name.
+_SCRIPTS = {
+    Path(str(module.__file__)).name: module
+    for module in (relocatable_python, replica_user, await_ready)
+}
+
+
+def server_lines(config: Mapping[str, Any], port: int | None) -> list[str]:
+    """Return the lines of a Dockerfile with the server's port. Empty: the image gets no runtime.
+
+    `config` is the image's configuration, `port` the user's choice.
+    """
+    if has_runtime(config):
+        return []
+    is_watchdog = any(word.rpartition("/")[2] == WATCHDOG for word in command_of(config))
+    return port_lines(port) or ([f"ENV FUNKER_SERVER_PORT={WATCHDOG_PORT}"] if is_watchdog else [])
+
+
+def options(config: Mapping[str, Any], port: int | None) -> tuple[str, ...]:
+    """Return the options to try if the image's replicas don't come up."""
+    if has_runtime(config):
+        return ()
+    exposed = sorted(map(int, re.findall(r"(\d+)/tcp", " ".join(config.get("ExposedPorts") or {}))))
+    if port is None:
+        return tuple(f"--port {each}" for each in exposed) or ("--port PORT",)
+    others = [] if port in exposed else [f"--port {each}" for each in exposed]
+    return (*(["--user root"] if is_root(config.get("User") or "") else []), *others)
+
+
+def command_of(config: Mapping[str, Any]) -> list[str]:
+    return [*(config.get("Entrypoint") or []), *(config.get("Cmd") or [])]
+
+
+def build(
+    image: Mapping[str, Any],
+    name: str,
+    port: int | None,
+    *,
+    docker: DockerClient,
+    base: str | None = None,
+    command: Sequence[str] = (),
+) -> Image | None:
+    """Build the function `name` from another image, unless the engine already has it.
+
+    `image` is the engine's description of the original, and `command` replaces its CMD. `base`
+    provides the runtime's Python. Returns None if the original needs no runtime. Raises
+    `BaseImageError` or `BuildError`.
+    """
+    config = image["Config"] | ({"Cmd": [*command]} if command else {})
+    if not (lines := server_lines(config, port)):
+        return None
+    if not command_of(config):
+        raise BuildError(
+            f"the image of {name} starts no program",
+            hint="Its Dockerfile needs a CMD that starts the server.",
+        )
+    image = {**image, "Config": config}
+    made = _with_runtime(image, name, lines, docker=docker, base=base)
+    return replace(made, remedies=options(config, port))
+
+
+def renew(image: Mapping[str, Any], name: str, *, docker: DockerClient) -> Image:
+    """Put the current runtime into the function's image from `build`. Raises as `build`."""
+    config = {**image["Config"], "Entrypoint": None}  # the CMD is the server's whole command
+    base = config["Labels"][LABEL_BASE]
+    return _with_runtime(
+        {**image, "Config": config},
+        name,
+        [],
+        docker=docker,
+        base=base if inspect_image(docker, base) else None,
+    )
+
+
+def _with_runtime(
+    image: Mapping[str, Any],
+    name: str,
+    lines: Sequence[str],
+    *,
+    docker: DockerClient,
+    base: str | None,
+) -> Image:
+    base = base or DEFAULT_BASE
+    with engine_errors(f"can't add the runtime to the image of {name}"):
+        ours = base_image(docker, base)
+        if image["Architecture"] != ours["Architecture"]:
+            raise BuildError(
+                f"the image of {name} is for {image['Architecture']}, and {base} for "
+                f"{ours['Architecture']}",
+                hint="Give another --base.",
+            )
+        files = runtime_files()
+        scripts = {name: Path(str(each.__file__)).read_bytes() for name, each in _SCRIPTS.items()}
+        runtime = plan_runtime(
+            base_id=str(ours["Id"]), platform=platform_of(ours), runtime=files, language="python"
+        )
+        directory = plan_directory(runtime, scripts)
+        plan = plan_image(
+            name, image, directory, [f"ENV {VARIABLE}={runtime_version(files)}", *lines]
+        )
+        if not (find_planned(docker, plan) or find_planned(docker, directory)):
+            ensure_runtime(docker, runtime, files, base)
+            why = ", the runtime for images of others"
+            ensure_planned(docker, directory, why=why, extra=scripts)
+        made = ensure_planned(docker, plan)
+    return Image(made, plan.tag, name, platform_of(image))
+
+
+def plan_directory(runtime: Plan, scripts: Mapping[str, bytes]) -> Plan:
+    """Plan an image with the runtime in a directory that needs nothing else."""
+    dockerfile = (
+        f"FROM {runtime.tag}\n"
+        "USER root\n"
+        f"COPY {' '.join(sorted(scripts))} /tmp/\n"
+        f"RUN python3 /tmp/relocatable_python.py {APART} && cp /tmp/*_*.py {APART}/ && "
+        f'cp "$(command -v tini)" {APART}/bin/ && {" ".join(TINI_APART)} --version\n'
+    )
+    contents = [scripts[name].decode() for name in sorted(scripts)]
+    version = digest([dockerfile, runtime.labels[LABEL_RUNTIME], contents])
+    return Plan(
+        tag=f"funker/relocatable:{version[:TAG_DIGITS]}",
+        dockerfile=dockerfile,
+        labels={**runtime.labels, LABEL_SOURCE: version},
+    )
+
+
+def plan_image(name: str, image: Mapping[str, Any], directory: Plan, added: Sequence[str]) -> Plan:
+    """Plan the function's image.
+
+    `image` is the engine's description of the original, and `added` has lines of its Dockerfile.
+    """
+    config = image["Config"]
+    user, signal = config.get("User") or "", config.get("StopSignal") or "SIGTERM"
+    lines = [
+        f"FROM {image['Id']}",
+        f"COPY --from={directory.tag} {APART} {APART}",
+        *added,
+    ]
+    if signal != "SIGTERM":
+        lines.append(f"ENV FUNKER_STOP_SIGNAL={signal}")
+    if is_root(user):
+        lines.append(f"RUN {json.dumps([*PYTHON_APART, f'{APART}/replica_user.py', str(UID)])}")
+    lines += [
+        f"USER {unprivileged_user(user)}",
+        # The runtime takes its leave of the gateways before the server gets its own signal.
+        "STOPSIGNAL SIGTERM",
+        "HEALTHCHECK NONE",
+        f"ENTRYPOINT {json.dumps(ENTRYPOINT_APART)}",
+        f"CMD {json.dumps(command_of(config))}",
+    ]
+    dockerfile = "\n".join(lines) + "\n"
+    source = digest([dockerfile, directory.labels[LABEL_SOURCE]])
+    return Plan(
+        tag=f"{repository(name)}:{source[:TAG_DIGITS]}",
+        dockerfile=dockerfile,
+        labels={**directory.labels, LABEL_SOURCE: source},
+    )

@@ -1,0 +1,1 @@
+"""The built-in functions `funker.jobs` and `funker.async`."""

@@ -1,0 +1,137 @@
+"""Answers `funker.async`: requests to `/async-function/` at the gateway become jobs.
+
+    POST /NAME[/PATH]         202: the request is stored, and the function gets it unchanged
+    GET /ID                   the job's state
+    GET /ID/result[?wait=30s] the function's answer, or 202 before the end of the job
+    DELETE /ID                cancels the job
+
+Anyone may submit requests to public functions. A job submitted with a token is visible only with
+this token, other jobs to anyone who knows the id. Only with a token can ID be an idempotency key.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from urllib.parse import parse_qs
+
+from funker.jobs.api.jobs_function import WAIT_S, Cancel, Jobs, KeyReused, NoSuchJob
+from funker.jobs.api.responses import http_answer, json_answer
+from funker.jobs.queue import serialize
+from funker.jobs.queue.store import FINAL, NewJob
+from funker.protocol.errors import CallError, FunkerError, QueueFull
+from funker.protocol.key_permissions import ANYBODY
+from funker.protocol.messages import TEXT, Call, Error, Result
+from funker.spec.parse.values import SpecError, parse_duration
+
+#: Maximum number of requests that wait for the end of a job.
+MAX_WAITING = 2048
+#: Maximum bytes of all jobs without a token, and the bytes left after removing old jobs.
+MAX_BYTES, TRIMMED_BYTES = 1024**3, 768 * 1024**2
+#: Seconds between counts of these bytes: normally, and while the limit is reached.
+COUNT_S, FULL_S = 60.0, 1.0
+#: Longest idempotency key, in characters.
+MAX_KEY = 255
+#: The header that tells an unfinished job from a function's own answer with status 202.
+STATE = "x-job-state"
+
+
+class AsyncFunctions:
+    """Answers calls of `funker.async`. Not thread-safe."""
+
+    def __init__(self, jobs: Jobs) -> None:
+        self._jobs = jobs
+        self._waiting = 0
+        # Bytes of the jobs without a token, since the last count.
+        self._bytes, self._counted_at = 0, -COUNT_S
+
+    async def __call__(self, call: Call) -> Result:
+        call = call.replace(caller=call.caller or ANYBODY)
+        http = call.http or {"method": "", "path": "", "query": "", "headers": ()}
+        name, slash, path = http["path"].removeprefix("/").partition("/")
+        try:
+            match http["method"]:
+                case "POST":
+                    return await self._submit(call, name, slash + path)
+                case "GET" | "HEAD" if path == "result":
+                    return await self._result(call, name, http["query"])
+                case "GET" | "HEAD" if not slash:
+                    return json_answer(
+                        200, serialize.describe(await self._jobs.find(name, call.caller))
+                    )
+                case "DELETE" if not slash:
+                    return json_answer(202, await Cancel(id=name).answer(self._jobs, call))
+            allowed = "GET" if path == "result" else "POST" if path else "GET, POST, DELETE"
+            refused = {"error": "not_allowed", "message": f"{http['method']} is not supported here"}
+            return json_answer(405, refused | {"hint": ""}, allow=allowed)
+        except CallError:
+            raise
+        except FunkerError as error:
+            status, code = 400, "bad_request"
+            if isinstance(error, NoSuchJob):
+                status, code = 404, "job_not_found"
+            elif isinstance(error, KeyReused):
+                status, code = 422, "key_reused"
+            error_fields = {"error": code, "message": error.message, "hint": error.hint}
+            return json_answer(status, error_fields)
+
+    async def _submit(self, call: Call, function: str, path: str) -> Result:
+        assert call.http is not None
+        request_headers: dict[str, str] = dict(call.http["headers"])
+        key = request_headers.get("idempotency-key", "")
+        if len(key) > MAX_KEY:
+            raise SpecError("Idempotency-Key", f"longer than {MAX_KEY} characters")
+        body = call.body or b""
+        job = NewJob(
+            function,
+            body,
+            call.content_type,
+            idempotency_key=key,
+            caller=call.caller,
+            callback=request_headers.get("x-callback-url", ""),
+            id=call.id,
+            http=json.dumps({**call.http, "path": path}),
+            parent=call.parent or "",
+        )
+        if call.caller == ANYBODY:
+            await self._make_room(len(body))
+        id = await self._jobs.submit(job)
+        # The caller's own name for the request, or else the job's id.
+        label = request_headers.get("x-call-id", call.id)
+        headers = {"location": f"/async-function/{id}"} if id else {}
+        headers["x-call-id"] = id if id and label == call.id else label
+        return http_answer(202, b"", TEXT, **headers)
+
+    async def _make_room(self, size: int) -> None:
+        """Raises `QueueFull`."""
+        wait = FULL_S if self._bytes + size > MAX_BYTES else COUNT_S
+        if time.monotonic() >= self._counted_at + wait:
+            self._counted_at = time.monotonic()
+            self._bytes = await self._jobs.store_thread.run(
+                lambda store: store.trim(ANYBODY, TRIMMED_BYTES)
+            )
+        if self._bytes + size > MAX_BYTES:
+            message = f"jobs without a token already take {MAX_BYTES} bytes"
+            raise QueueFull(message, hint="Send a token, or try again later.")
+        self._bytes += size
+
+    async def _result(self, call: Call, id: str, query: str) -> Result:
+        (text, *_) = parse_qs(query).get("wait", ["0"])
+        wait = min(parse_duration(text, field="wait"), WAIT_S)
+        if self._waiting >= MAX_WAITING:
+            wait = 0.0
+        self._waiting += 1
+        try:
+            job = await self._jobs.ended(id, call.caller, wait)
+        finally:
+            self._waiting -= 1
+        if job.state not in FINAL:
+            return json_answer(
+                202, serialize.describe(job), **{"retry-after": "1", STATE: job.state}
+            )
+        outcome = serialize.outcome(job, job)
+        if isinstance(outcome, Error):
+            raise outcome.exception()
+        http = outcome.http or {"status": 200, "headers": []}
+        headers = [header for header in http["headers"] if header[0].lower() != STATE]
+        return outcome.replace(http={**http, "headers": [*headers, [STATE, job.state]]})

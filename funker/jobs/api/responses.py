@@ -1,0 +1,40 @@
+"""Results with a status and headers for HTTP."""
+
+from __future__ import annotations
+
+import gzip
+import json
+
+from funker.protocol.messages import JSON, Call, Result
+
+#: Bytes that fit into a packet anyway.
+SHORT = 1200
+
+
+def http_answer(status: int, body: bytes, content_type: str, **headers: str) -> Result:
+    http = {"status": status, "headers": [[*each] for each in headers.items()]}
+    return Result(id="", content_type=content_type, http=http, body=body)
+
+
+def json_answer(status: int, value: object, **headers: str) -> Result:
+    return http_answer(status, json.dumps(value).encode() + b"\n", JSON, **headers)
+
+
+def accepts_gzip(call: Call) -> bool:
+    """Whether the call is a request of a client that reads compressed answers."""
+    headers = call.http["headers"] if call.http else ()
+    return any(name.lower() == "accept-encoding" and "gzip" in value for name, value in headers)
+
+
+def as_result(value: object, *, compress: bool, good_for_s: int = 0) -> Result:
+    """Encode a value for the page: over a slow line, a thousand functions would take seconds.
+
+    The gateway may give the same answer again for `good_for_s` seconds.
+    """
+    body, headers = json.dumps(value, separators=(",", ":")).encode(), {}
+    if good_for_s:
+        headers["cache-control"] = f"private, max-age={good_for_s}"
+    if compress and len(body) > SHORT:
+        headers |= {"content-encoding": "gzip", "vary": "accept-encoding"}
+        body = gzip.compress(body, compresslevel=1, mtime=0)
+    return http_answer(200, body, JSON, **headers)

@@ -1,0 +1,149 @@
+"""The requests of `funker.jobs` about steps: those of a job's handler, and answers of others."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import Annotated, Any, Literal
+
+from pydantic import Base64Bytes, Field
+
+from funker.client.call_encoding import encode_value
+from funker.jobs.api.jobs_function import Jobs, JobsRequest, NoSuchJob
+from funker.jobs.queue import retries, serialize, steps
+from funker.jobs.queue.store import Job, State, Store
+from funker.names.lookup import canary_of
+from funker.protocol.messages import JSON, Call
+from funker.spec.parse.values import SpecError
+
+Name = Annotated[str, Field(pattern=r"^[^\x00-\x1f]{1,255}$")]
+
+
+def is_handler(job: Job, call: Call) -> bool:
+    """Whether the job's function asks. Functions of stack files share the key without a name."""
+    if call.caller == canary_of(job.function):
+        # An unrelated function may have this name, but only a canary gets the job's calls.
+        return any(call.parent == attempt["id"] for attempt in retries.last_calls(job))
+    return call.caller in (job.function, "")
+
+
+class OfHandler(JobsRequest):
+    """A request that only counts from the job's present call, and not from a replica given up."""
+
+    id: str
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        def work(store: Store) -> dict[str, Any]:
+            job = store.locked(self.id)
+            is_present = job and job.state == State.RUNNING and retries.call_id(job) == call.parent
+            if job is None or not (is_present and is_handler(job, call)):
+                raise steps.StepRefused(f"this isn't the present call of the job {self.id}")
+            return self.apply(store, job, time.time())
+
+        return await jobs.store_thread.run(work)
+
+    def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
+        raise NotImplementedError
+
+
+class Begin(OfHandler):
+    """Begin a step, a sleep or a wait, and return it. See `steps.begin`.
+
+    With `all`, the answer also has all ended `steps`, which the handler needn't ask for then.
+    """
+
+    do = "begin"
+    name: Name
+    run: str = Field(min_length=1, max_length=64)
+    kind: Literal["step", "sleep", "wait"] = "step"
+    until: float | str = 0.0
+    passed: int | None = Field(default=None, ge=0, le=2**30)
+    all: bool = False
+
+    def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
+        known = steps.of_job(store, job.id) if self.all else []
+        ended = [each.to_json() for each in known if each.kind and each.state in steps.ENDED]
+        fields = self.model_dump(exclude={"id", "all"})
+        others = [each for each in ended if each["name"] != self.name]
+        return {**steps.begin(store, job, now, **fields).to_json(), "steps": others}
+
+
+class Fail(OfHandler):
+    """Note the error of a step, and return the step."""
+
+    do = "fail"
+    name: Name
+    run: str
+    failure: dict[str, str | bool]
+
+    def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
+        return steps.fail(store, job, now, **self.model_dump(exclude={"id"})).to_json()
+
+
+class Progress(OfHandler):
+    """Note how far a job is."""
+
+    do = "progress"
+    fraction: float = Field(ge=0, le=1)
+    text: str = Field(default="", max_length=200)
+
+    def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:  # noqa: ARG002
+        store.note_progress(job.id, json.dumps(self.model_dump(exclude={"id"})))
+        return {}
+
+
+class Answer(JobsRequest):
+    """Answer a step, unless it has an answer. Returns the step, and whether the answer `is_new`."""
+
+    do = "answer"
+    id: str
+    name: Name
+    value: Any = None
+    body: Base64Bytes | None = None
+    content_type: str = Field(default=JSON, pattern="^[ -~]{1,255}$")
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        def work(store: Store, id: str, *, is_allowed: bool) -> tuple[Job, dict[str, Any]] | None:
+            job = store.locked(id)
+            if job is None or not (is_allowed or is_handler(job, call)):
+                return None
+            return job, self.apply(store, job, time.time())
+
+        # Most answers are the handler's. For others, the router has to be asked.
+        done = await jobs.store_thread.run(lambda store: work(store, self.id, is_allowed=False))
+        if done is None:
+            id = (await jobs.find(self.id, call.caller, or_of=call.caller)).id
+            done = await jobs.store_thread.run(lambda store: work(store, id, is_allowed=True))
+        if done is None:
+            raise NoSuchJob(f"the job {self.id} has just been removed")
+        if done[0].state == State.WAITING:
+            jobs.runner.wake()
+        return done[1]
+
+    def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
+        if job.state in (State.DONE, State.CANCELLED):
+            raise SpecError("id", f"the job is {job.state}, and waits for nothing")
+        kind, body = (
+            encode_value(self.value) if self.body is None else (self.content_type, self.body)
+        )
+        step, is_new = steps.answer(store, job, now, name=self.name, content_type=kind, body=body)
+        return {**step.to_json(), "is_new": is_new, "job_state": job.state}
+
+
+class Steps(JobsRequest):
+    """List a job's steps, in the order in which they began."""
+
+    do = "steps"
+    id: str
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        job = await jobs.find(self.id, call.caller, or_of=call.caller)
+        return [
+            step.to_json()
+            | {"failures": step.failures}
+            | {
+                at: serialize.time_text(getattr(step, at))
+                for at in ("begun_at", "until", "ended_at")
+            }
+            for step in await jobs.store_thread.run(lambda store: steps.of_job(store, job.id))
+        ]

@@ -1,0 +1,188 @@
+"""How all functions are: the router's figures, and what is wrong and why.
+
+Made at most once in 2 seconds, however many people look.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from funker.client.transport.event_loop import LoopTransport
+from funker.jobs.dashboard.baselines import LINE_MIN, Paces, Present
+from funker.jobs.db.database import BadStore
+from funker.jobs.queue.store_thread import StoreThread
+from funker.names.lookup import Environment, Environments
+from funker.protocol.errors import QueueFull
+from funker.protocol.status import FunctionStatus, RouterStatus
+from funker.telemetry.function_conditions import Trouble, about_quiet, troubles
+from funker.telemetry.latency_regression import UNKNOWN, Counts, Pace
+from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, CallMinute, quantile_ms
+
+#: Seconds for which all askers get the same answer. Pages ask as often, so ten cost little more
+#: than one.
+FRESH_S = 2.0
+#: Seconds whose calls count as recent.
+RECENT_S = RECENT_MIN * MINUTE_S
+#: Seconds for which failed jobs aren't counted again.
+JOBS_S = 5.0
+
+#: Whether somebody may know of a function.
+Sees = Callable[[str], bool]
+
+
+class States(NamedTuple):
+    """All functions at one moment."""
+
+    at: float = 0.0
+    functions: Mapping[str, FunctionStatus] = {}
+    troubles: Mapping[str, list[Trouble]] = {}
+    paces: Mapping[str, Pace] = {}
+    #: The medians of the last `LINE_MIN` minutes. None: no calls.
+    lines: Mapping[str, list[float | None]] = {}
+    #: By function and kind of trouble: the functions that have this trouble because of the first.
+    affected: Mapping[tuple[str, str], list[str]] = {}
+    environments: Environments = Environments()
+
+    def describe(self, name: str, sees: Sees) -> dict[str, Any]:
+        """Return a function as JSON, without the names of functions that the asker doesn't see."""
+        status, found = self.functions[name], self.troubles.get(name, ())
+        recent, own = status.recent, self.environments.of(name)
+        preview = (
+            {"preview": own.whole_name, "expires": own.expires} if own and own.is_preview else {}
+        )
+        return {
+            **preview,
+            "name": name,
+            "level": level(found),
+            "troubles": [self._shown(name, each, sees) for each in found],
+            "rate": round(status.arrivals, 3),
+            "calls": recent.calls,
+            "errors": recent.errors,
+            "median_ms": _ms(recent.median_s),
+            "p95_ms": _ms(recent.p95_s),
+            "running": status.running or 0,
+            "wanted": status.wanted or 0,
+            "line": self.lines.get(name, []),
+        }
+
+    def _shown(self, name: str, trouble: Trouble, sees: Sees) -> dict[str, Any]:
+        affects = [*filter(sees, self.affected.get((name, trouble.kind), ()))]
+        if trouble.cause and not sees(trouble.cause):
+            says = trouble.says.replace(trouble.cause, "another function")
+            trouble = trouble._replace(cause="", says=says)
+        known = {name: value for name, value in trouble.to_json().items() if value}
+        return {**known, "affects": affects}
+
+    def callers(self, name: str) -> list[str]:
+        """Return the functions that have called this one in the last minutes."""
+        return [other for other, pace in sorted(self.paces.items()) if name in pace.spent]
+
+
+def level(found: Collection[Trouble]) -> str:
+    """Return `bad`, `slow`, `idle` or `ok`."""
+    levels = {each.level for each in found}
+    worst = next((each for each in ("bad", "slow") if each in levels), "")
+    is_off = any(each.kind in ("asleep", "stopped") for each in found)
+    return worst or ("idle" if is_off else "ok")
+
+
+class FunctionStates:
+    """Belongs to one event loop."""
+
+    def __init__(
+        self,
+        store_thread: StoreThread,
+        paces: Paces,
+        router: LoopTransport,
+        store_works: Callable[[], bool] = lambda: True,
+    ) -> None:
+        self._store_thread = store_thread
+        self._store_works = store_works
+        self._paces = paces
+        self._router = router
+        self._asking = asyncio.Lock()
+        self._last = States()
+        self._dead: Mapping[str, int] = {}
+        self._awaiting: Mapping[str, int] = {}
+        self._last_calls: Mapping[str, float] = {}
+        self._dead_at = 0.0
+
+    async def read(self, *, is_new: bool = False) -> States:
+        """Return the states, which may be `FRESH_S` old unless `is_new`.
+
+        Raises a `CallError` without a router.
+        """
+        async with self._asking:
+            if is_new or time.time() >= self._last.at + FRESH_S:
+                self._last = await self._ask(is_whole=is_new)
+            return self._last
+
+    async def _ask(self, *, is_whole: bool) -> States:
+        """With `is_whole`, wait until all functions are compared: the slow one may be the last."""
+        now = time.time()
+        status = RouterStatus.from_json(await self._router.query("status"))
+        functions = {
+            name: each for name, each in status.functions.items() if each.wanted is not None
+        }
+        present = {
+            name: Present(each.version or 0, each.created or 0.0)
+            for name, each in functions.items()
+        }
+        if self._store_works():  # else the last figures are better than none
+            with contextlib.suppress(QueueFull, BadStore):
+                await self._read_store(now, present, is_whole=is_whole)
+        paces = self._paces.paces
+        functions = {
+            name: _with_minutes(each, paces.get(name, UNKNOWN)) for name, each in functions.items()
+        }
+        found = troubles(functions, paces, self._dead, status.facts, self._awaiting)
+        for name, at in self._last_calls.items():
+            if name in functions:
+                found[name] += about_quiet(functions[name], at, now)
+        affected: dict[tuple[str, str], list[str]] = {}
+        for name, theirs in found.items():
+            for each in theirs:
+                affected.setdefault((each.cause, each.kind), []).append(name)
+        environments = Environments(map(Environment.from_json, status.environments))
+        return States(now, functions, found, dict(paces), self._lines(now), affected, environments)
+
+    async def _read_store(
+        self, now: float, present: Mapping[str, Present], *, is_whole: bool
+    ) -> None:
+        """Raises errors of the store."""
+        await asyncio.to_thread(self._paces.read, now, present, compares_all=is_whole)
+        if now >= self._dead_at + JOBS_S:
+            created = {name: each.created for name, each in present.items()}
+            self._dead, self._awaiting = await self._store_thread.run(
+                lambda store: (store.failed_by_function(created), store.awaiting())
+            )
+            self._last_calls = await asyncio.to_thread(self._paces.last_calls, now, present)
+            self._dead_at = now
+
+    def _lines(self, now: float) -> dict[str, list[float | None]]:
+        first = int(now // MINUTE_S) - LINE_MIN
+        lines = {}
+        for name, minutes in self._paces.minutes.items():
+            places: list[list[CallMinute]] = [[] for _ in range(LINE_MIN)]
+            for each in minutes:
+                if 0 <= (place := each.at // MINUTE_S - first) < LINE_MIN:
+                    places[place].append(each)
+            lines[name] = [quantile_ms(Counts.of(each).took, 0.5) for each in places]
+        return lines
+
+
+def _with_minutes(status: FunctionStatus, its_pace: Pace) -> FunctionStatus:
+    """Take the figures of the last minutes from the store, if the router has just started."""
+    if its_pace.calls <= status.recent.calls:
+        return status
+    recent = status.recent.with_figures(its_pace._asdict())
+    return replace(status, recent=recent, arrivals=its_pace.calls / RECENT_S)
+
+
+def _ms(seconds: float | None) -> int | None:
+    return None if seconds is None else round(seconds * 1000)

@@ -1,0 +1,61 @@
+"""Codes for the page and for web apps: each gives a key's token, or its SHA-256, once.
+
+That text is stored only in a form that nobody can read without the code.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+import time
+
+import sqlalchemy as sa
+
+from funker.jobs.db.database import Database
+from funker.jobs.db.schema import metadata
+
+#: Seconds for which a code works, and most codes at a time.
+LASTS_S, MAX_CODES = 60.0, 100
+#: Most codes that work for longer. They don't count as others.
+MAX_INVITATIONS = 10_000
+
+_codes = sa.Table(
+    "sign_in_codes",
+    metadata,
+    sa.Column("id", sa.String(64), primary_key=True),
+    sa.Column("sealed", sa.LargeBinary, nullable=False),
+    sa.Column("expires_at", sa.Double, nullable=False),
+)
+
+
+def add(database: Database, token: str, lasts: float = LASTS_S) -> str:
+    """Store a token for so many seconds, and return the code for it."""
+    code = secrets.token_urlsafe(24)
+    row = {"id": _id(code), "sealed": _sealed(token.encode(), code)}
+    now = time.time()
+    with database.transaction() as connection:
+        connection.execute(_codes.delete().where(_codes.c.expires_at < now))
+        is_long = _codes.c.expires_at > now + LASTS_S
+        kind, most = (is_long, MAX_INVITATIONS) if lasts > LASTS_S else (~is_long, MAX_CODES)
+        newest = sa.select(_codes.c.id).where(kind).order_by(_codes.c.expires_at.desc())
+        connection.execute(_codes.delete().where(kind, _codes.c.id.not_in(newest.limit(most - 1))))
+        connection.execute(_codes.insert().values(**row, expires_at=now + lasts))
+    return code
+
+
+def take(database: Database, code: str) -> str | None:
+    """Return the token for a code, which then works no more. None: the code is unknown."""
+    taken = _codes.delete().where(_codes.c.id == _id(code), _codes.c.expires_at >= time.time())
+    with database.transaction() as connection:
+        sealed = connection.scalar(taken.returning(_codes.c.sealed))
+    return None if sealed is None else _sealed(sealed, code).decode()
+
+
+def _id(code: str) -> str:
+    return hashlib.sha256(code.encode()).hexdigest()
+
+
+def _sealed(text: bytes, code: str) -> bytes:
+    """Combine a text with as many random bytes, which follow from the code. Twice: the text."""
+    pad = hashlib.shake_256(b"funker sign-in " + code.encode()).digest(len(text))
+    return bytes(one ^ other for one, other in zip(text, pad, strict=True))

@@ -1,0 +1,285 @@
+"""The connection to the jobs' database, SQLite or PostgreSQL.
+
+Only this module knows the differences. An SQLite file has a single process. Processes that share a
+PostgreSQL database exclude each other with `lock`, and exchange messages with `notify`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import sqlalchemy as sa
+from sqlalchemy.dialects import postgresql, sqlite
+
+from funker.jobs.db.schema import migrate
+from funker.protocol.errors import FunkerError, QueueFull
+from funker.spec.parse.values import SpecError
+
+#: Seconds that an SQLite transaction waits for another process.
+LOCKED_S = 5.0
+#: A silent connection to PostgreSQL is closed after some ten seconds.
+_POSTGRESQL: dict[str, Any] = {
+    "client_encoding": "utf8",  # otherwise a database without an encoding returns bytes
+    "connect_timeout": 5,
+    "keepalives_idle": 5,
+    "keepalives_interval": 2,
+    "keepalives_count": 3,
+    "tcp_user_timeout": 10_000,
+}
+#: Seconds after which PostgreSQL ends the transaction of a silent client, and releases its locks.
+ABANDONED_S = 10.0
+#: The first version of SQLite with `RETURNING`.
+MIN_SQLITE = (3, 35)
+_CHANNEL = "funker_jobs"
+#: PostgreSQL's error for a read-only connection, such as to a standby.
+_READ_ONLY = "25006"
+#: PostgreSQL's error for a transaction that it has aborted to resolve a deadlock.
+_DEADLOCK = "40P01"
+
+
+class StoreUnreachable(QueueFull):
+    """Raised when the database can't be reached, or the connection is lost."""
+
+
+class Deadlock(QueueFull):
+    """Raised when the database has aborted a transaction in a deadlock. A retry can succeed."""
+
+
+class BadStore(FunkerError):
+    """Raised when the configured store is damaged, or can't be a store."""
+
+
+class Database:
+    """A database with one connection, which is renewed after errors. Thread-safe."""
+
+    def __init__(self, place: str) -> None:
+        """`place` is a file, or a URL like `postgresql://user:password@host/name`.
+
+        Raises `BadStore` or `NewerStore` for an unusable store, `QueueFull` for a temporary
+        problem.
+        """
+        url = _url(place)
+        self.is_shared = url.get_backend_name() == "postgresql"
+        #: Without passwords, also in the URL's parameters.
+        shown_url = url.difference_update_query(("password", "sslpassword"))
+        self.name = shown_url.render_as_string() if self.is_shared else str(url.database)
+        self._lock = threading.RLock()
+        self._connection: sa.Connection | None = None
+        #: Hears each error of the database, in the thread of the query.
+        self.on_error: Callable[[FunkerError], None] = lambda _: None
+        # Check the connection before each use.
+        options: dict[str, Any] = {"pool_size": 1, "max_overflow": 0, "pool_pre_ping": True}
+        if self.is_shared:
+            try:
+                self._engine = sa.create_engine(url, connect_args=_POSTGRESQL, **options)
+            except ModuleNotFoundError:
+                hint = "pip install 'psycopg[binary]'"
+                raise BadStore(
+                    "psycopg, the driver for PostgreSQL, is not installed", hint=hint
+                ) from None
+            sa.event.listen(self._engine, "connect", _set_up_postgresql)
+        else:
+            _check_sqlite_version()
+            arguments = {"timeout": LOCKED_S, "check_same_thread": False}
+            self._engine = sa.create_engine(
+                url, poolclass=sa.QueuePool, connect_args=arguments, **options
+            )
+            sa.event.listen(self._engine, "connect", _set_up_sqlite)
+            sa.event.listen(self._engine, "begin", _begin_sqlite)
+        try:
+            with self.transaction() as connection:
+                self.lock()
+                migrate(connection, self.name)
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        with self._lock:
+            self._engine.dispose()
+
+    @contextlib.contextmanager
+    def transaction(self) -> Iterator[sa.Connection]:
+        """Run a transaction, which is on disk afterwards. Inner transactions join the outer one.
+
+        Raises `QueueFull` if the database can't execute it. Nothing has changed then, except
+        perhaps when the connection is lost during the commit. Raises `SpecError` for a value that
+        the database can't store.
+        """
+        with self._lock:
+            if self._connection is not None:
+                yield self._connection
+                return
+            try:
+                connection = self._engine.connect()
+            except sa.exc.DBAPIError as error:
+                raise self._translate(error, is_connected=False) from None
+            try:
+                with connection, connection.begin():
+                    self._connection = connection
+                    yield connection
+            except sa.exc.IntegrityError:
+                raise  # a bug in this program
+            except sa.exc.DBAPIError as error:
+                raise self._translate(
+                    error, is_connected=not error.connection_invalidated
+                ) from None
+            finally:
+                self._connection = None
+
+    def lock(self) -> None:
+        """Block other processes at this point until the transaction ends."""
+        if self.is_shared:
+            with self.transaction() as connection:
+                lock = sa.func.pg_advisory_xact_lock(sa.func.hashtext(_CHANNEL))
+                connection.execute(sa.select(lock))
+
+    def notify(self, news: str) -> None:
+        """Send a message to all processes when the transaction ends."""
+        if self.is_shared:
+            with self.transaction() as connection:
+                connection.execute(sa.select(sa.func.pg_notify(_CHANNEL, news)))
+
+    async def notifications(self) -> AsyncIterator[str]:
+        """Yield messages from the other processes.
+
+        An empty message comes first, because earlier messages may be lost. Raises `QueueFull` when
+        the connection is lost.
+        """
+        import psycopg
+
+        _, given = self._engine.dialect.create_connect_args(self._engine.url)
+        options = {**given, **_POSTGRESQL, "autocommit": True}
+        try:
+            connection = await psycopg.AsyncConnection.connect(**options)
+            async with connection:
+                await connection.execute(f"LISTEN {_CHANNEL}")
+                yield ""
+                async for notification in connection.notifies():
+                    yield notification.payload
+        except psycopg.Error as error:
+            raise StoreUnreachable(f"{self.name} stopped sending notifications: {error}") from None
+
+    def insert(self, table: sa.Table) -> postgresql.Insert | sqlite.Insert:
+        return postgresql.insert(table) if self.is_shared else sqlite.insert(table)
+
+    def upsert(self, table: sa.Table, rows: Sequence[Mapping[str, Any]]) -> None:
+        """Add or replace rows, but skip unchanged ones: every process receives every row."""
+        if not rows:
+            return
+        insert, keys = self.insert(table), [*table.primary_key.columns]
+        changed = {each.name: insert.excluded[each.name] for each in table.c if each not in keys}
+        is_new = sa.or_(*(table.c[name] != value for name, value in changed.items()))
+        put = insert.on_conflict_do_update(index_elements=keys, set_=changed, where=is_new)
+        with self.transaction() as connection:
+            connection.execute(put, rows)
+
+    def _translate(self, error: sa.exc.DBAPIError, *, is_connected: bool) -> FunkerError:
+        # Neither error means that the store is unhealthy, so `on_error` isn't called.
+        if isinstance(error, sa.exc.DataError):
+            return SpecError("input", f"the jobs' store refuses a value: {error.orig}")
+        if getattr(error.orig, "sqlstate", "") == _DEADLOCK:
+            hint = "Nothing was changed. Try again."
+            return Deadlock("two transactions of the jobs' store blocked each other", hint=hint)
+        translated = self._typed(error, is_connected=is_connected)
+        self.on_error(translated)
+        return translated
+
+    def _typed(self, error: sa.exc.DBAPIError, *, is_connected: bool) -> FunkerError:
+        if getattr(error.orig, "sqlite_errorname", "").startswith("SQLITE_READONLY") or (
+            getattr(error.orig, "sqlstate", "") == _READ_ONLY
+        ):
+            self._engine.dispose()  # a reopened database may be writable
+        code = getattr(error.orig, "sqlite_errorcode", None)
+        if code == sqlite3.SQLITE_NOTADB:
+            hint = "Move it away, or name another file in FUNKER_STORE."
+            return BadStore(f"{self.name} is not a database", hint=hint)
+        if code == sqlite3.SQLITE_CORRUPT:
+            hint = "Stop funker, and restore a copy, or the output of `sqlite3 FILE .recover`."
+            return BadStore(f"{self.name} is damaged: {error.orig}", hint=hint)
+        why = str(error.orig).strip()
+        if not is_connected:
+            hint = "Funker keeps trying. Check whether the database is running and reachable."
+            return StoreUnreachable(
+                f"no connection to the jobs' store {self.name}: {why}", hint=hint
+            )
+        hint = "Nothing was changed. Check the store's disk."
+        return QueueFull(f"the jobs' store is not available: {why}", hint=hint)
+
+
+def distinct_values(
+    column: sa.ColumnElement[str], *where: sa.ColumnElement[bool]
+) -> sa.Select[str]:
+    """Select the distinct values of a column, with one index lookup per value."""
+    first = sa.select(sa.func.min(column).label("value")).where(*where)
+    one = first.cte("found", recursive=True)
+    following = sa.select(sa.func.min(column)).where(*where, column > one.c.value)
+    all = one.union_all(sa.select(following.scalar_subquery()).where(one.c.value.is_not(None)))
+    return sa.select(all.c.value).where(all.c.value.is_not(None))
+
+
+def _url(place: str) -> sa.URL:
+    if "://" not in place:
+        return sa.URL.create("sqlite", database=place)
+    scheme, _, rest = place.partition("://")
+    if scheme not in ("sqlite", "postgresql", "postgres"):
+        hint = "Give a file, or postgresql://USER:PASSWORD@HOST/DATABASE."
+        raise BadStore(f"FUNKER_STORE: {scheme} is not supported", hint=hint)
+    try:
+        url = sa.make_url(f"{scheme}://{rest}")
+    except (sa.exc.ArgumentError, ValueError):
+        hint = "In a password, write /, @ and : as %2F, %40 and %3A."
+        raise BadStore("FUNKER_STORE is not a valid URL", hint=hint) from None
+    return url if scheme == "sqlite" else url.set(drivername="postgresql+psycopg")
+
+
+def _set_up_postgresql(connection: Any, _: object) -> None:
+    """Make the server end the session of a lost node.
+
+    By default, the session keeps its locks until the system's TCP keepalive fails after two hours.
+    """
+    settings = {
+        "idle_in_transaction_session_timeout": round(ABANDONED_S * 1000),
+        # A session that is receiving a statement or sending rows doesn't count as idle.
+        "tcp_keepalives_idle": _POSTGRESQL["keepalives_idle"],
+        "tcp_keepalives_interval": _POSTGRESQL["keepalives_interval"],
+        "tcp_keepalives_count": _POSTGRESQL["keepalives_count"],
+        "tcp_user_timeout": _POSTGRESQL["tcp_user_timeout"],
+    }
+    for name, value in settings.items():
+        # Skips settings that this version of the server doesn't have.
+        query = "SELECT set_config(name, %s, false) FROM pg_settings WHERE name = %s"
+        connection.execute(query, (str(value), name))
+    connection.commit()
+
+
+def _check_sqlite_version() -> None:
+    if sqlite3.sqlite_version_info < MIN_SQLITE:
+        needed, found = (".".join(map(str, v)) for v in (MIN_SQLITE, sqlite3.sqlite_version_info))
+        raise BadStore(
+            f"jobs need SQLite {needed} or later, and this Python has {found}",
+            hint="Install Funker with a Python that has a newer SQLite, for example from "
+            "`uv python install`, or name a PostgreSQL database in FUNKER_STORE.",
+        )
+
+
+def _set_up_sqlite(connection: Any, _: object) -> None:
+    # Python's module would leave schema changes outside of its transactions.
+    connection.isolation_level = None
+    # An acknowledged job survives a crash of the machine.
+    for pragma in ("journal_mode=WAL", "synchronous=FULL"):
+        connection.execute(f"PRAGMA {pragma}")
+    # SQLite needs temporary files to change many rows at once, and a read-only container has no
+    # other place for them. In memory they could take gigabytes: a migration copies whole tables.
+    _, _, file = connection.execute("PRAGMA database_list").fetchone()
+    directory = str(Path(file).parent).replace("'", "''")
+    connection.execute(f"PRAGMA temp_store_directory='{directory}'")
+
+
+def _begin_sqlite(connection: sa.Connection) -> None:
+    connection.exec_driver_sql("BEGIN")

@@ -1,0 +1,261 @@
+"""The tables of the jobs' database, and migrations from older versions.
+
+At startup, missing tables, indexes and columns are created from `metadata`. A new column needs a
+`server_default` for existing rows, or computes their value (`milliseconds_in`). Other changes are a
+step in `STEPS`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import sqlalchemy as sa
+
+from funker import __version__
+from funker.protocol.errors import FunkerError
+
+metadata = sa.MetaData()
+
+jobs = sa.Table(
+    "jobs",
+    metadata,
+    sa.Column("id", sa.String(32), primary_key=True),
+    sa.Column("function", sa.Text, nullable=False),
+    sa.Column("body", sa.LargeBinary, nullable=False),
+    sa.Column("content_type", sa.Text, nullable=False),
+    sa.Column("due_at", sa.Double, nullable=False),
+    sa.Column("priority", sa.Integer, nullable=False),
+    sa.Column("source", sa.Text, nullable=False),
+    sa.Column("idempotency_key", sa.Text),
+    sa.Column("caller", sa.Text, nullable=False),
+    sa.Column("callback", sa.Text, nullable=False),
+    sa.Column("retries", sa.Integer),
+    sa.Column("timeout", sa.Double),
+    sa.Column("idempotent", sa.Boolean, nullable=False),
+    sa.Column("expires_at", sa.Double),
+    sa.Column("state", sa.String(16), nullable=False),
+    sa.Column("attempt", sa.Integer, nullable=False),
+    sa.Column("failures", sa.Integer, nullable=False),
+    sa.Column("routers", sa.Text, nullable=False),
+    sa.Column("answer", sa.LargeBinary),
+    sa.Column("answer_type", sa.Text, nullable=False),
+    sa.Column("answer_http", sa.Text, nullable=False, server_default=""),
+    sa.Column("error", sa.Text, nullable=False),
+    sa.Column("created_at", sa.Double, nullable=False),
+    sa.Column("started_at", sa.Double),
+    sa.Column("ended_at", sa.Double),
+    sa.Column("http", sa.Text, nullable=False),
+    # Whether a waiting job's time has come. Makes due jobs easy to find among many.
+    sa.Column("is_due", sa.Boolean, nullable=False, server_default=sa.false()),
+    # The process that runs the job, or ran it last.
+    sa.Column("owner", sa.Text, nullable=False, server_default=""),
+    # Whether a running job should be cancelled.
+    sa.Column("unwanted", sa.Boolean, nullable=False, server_default=sa.false()),
+    # Bytes of the body and the answer.
+    sa.Column("size", sa.BigInteger, nullable=False, server_default="0"),
+    # The call whose function submitted the job; empty: none.
+    sa.Column("parent", sa.String(32), nullable=False, server_default=""),
+    # Whether a waiting job's handler has asked for the pause, and for which answer, if any.
+    sa.Column("is_paused", sa.Boolean, nullable=False, server_default=sa.false()),
+    sa.Column("awaits", sa.Text, nullable=False, server_default=""),
+    # What the handler has last said of its progress, as JSON.
+    sa.Column("progress", sa.Text, nullable=False, server_default=""),
+    # Of the function's jobs with this share, `at_once` are due or run. The others are held.
+    sa.Column("share", sa.Text, nullable=False, server_default=""),
+    sa.Column("at_once", sa.Integer, nullable=False, server_default="0"),
+    sa.Column("is_held", sa.Boolean, nullable=False, server_default=sa.false()),
+    sa.Column("debounce", sa.Text, nullable=False, server_default=""),
+)
+_c = jobs.c
+# Conditions of partial indexes. A database uses such an index only if a query contains exactly the
+# same condition, so queries use these constants.
+IS_DUE = _c.is_due.is_(sa.true())
+IS_WAITING = _c.state == sa.literal_column("'waiting'")
+IS_LATER = sa.and_(IS_WAITING, _c.is_due.is_(sa.false()), _c.is_held.is_(sa.false()))
+IS_HELD = _c.is_held.is_(sa.true())
+HAS_SHARE = _c.share != sa.literal_column("''")
+AWAITS = sa.and_(IS_WAITING, _c.awaits != sa.literal_column("''"))
+IS_DEBOUNCED = sa.and_(IS_WAITING, _c.debounce != sa.literal_column("''"))
+IS_RUNNING = _c.state == sa.literal_column("'running'")
+HAS_TURN = sa.and_(HAS_SHARE, sa.or_(IS_DUE, IS_RUNNING))
+IS_DONE = _c.state.in_([sa.literal_column("'done'"), sa.literal_column("'cancelled'")])
+IS_DEAD = _c.state.in_([sa.literal_column("'dead'"), sa.literal_column("'lost'")])
+IS_DERIVED = _c.source != sa.literal_column("'call'")
+HAS_KEY = _c.idempotency_key.is_not(None)
+# Always true where they are used. Without a range, SQLite 3.46 doesn't read a partial index in its
+# order, but sorts all jobs of the state.
+ANY_DUE_TIME = _c.due_at > sa.literal_column("-1e300")
+ANY_END_TIME = _c.ended_at > sa.literal_column("-1e300")
+
+
+def _index(name: str, *columns: sa.ColumnElement[object], where: sa.ColumnElement[bool]) -> None:
+    sa.Index(name, *columns, sqlite_where=where, postgresql_where=where)
+
+
+_index("jobs_turn", _c.function, _c.priority.desc(), _c.due_at, where=IS_DUE)
+_index("jobs_later", _c.due_at, where=IS_LATER)
+_index("jobs_running", _c.owner, where=IS_RUNNING)
+_index("jobs_done", _c.ended_at, _c.size, where=IS_DONE)
+_index("jobs_dead", _c.ended_at, where=IS_DEAD)
+_index("jobs_held", _c.function, _c.share, _c.priority.desc(), _c.due_at, where=IS_HELD)
+_index("jobs_shared", _c.function, _c.share, where=HAS_TURN)
+_index("jobs_awaiting", _c.function, where=AWAITS)
+_index("jobs_debounced", _c.debounce, where=IS_DEBOUNCED)
+_index("jobs_by_key", _c.idempotency_key, where=HAS_KEY)
+sa.Index("jobs_by_state", _c.state, _c.created_at)
+sa.Index("jobs_by_function", _c.function, _c.state, _c.created_at)
+sa.Index("jobs_by_caller", _c.caller, _c.state, _c.created_at, _c.size)
+for _name, _columns, _where in (
+    ("jobs_key", (_c.function, _c.caller, _c.idempotency_key), HAS_KEY),
+    ("jobs_source", (_c.source, _c.function), IS_DERIVED),
+):
+    sa.Index(_name, *_columns, unique=True, sqlite_where=_where, postgresql_where=_where)
+
+#: Statistics for a million jobs: rows per index, and rows with the same first columns. Otherwise
+#: SQLite would plan for a few rows.
+_STATISTICS = {
+    "sqlite_autoindex_jobs_1": "1000000 1",
+    "jobs_turn": "50000 5000 1000 1",
+    "jobs_later": "50000 1",
+    "jobs_running": "500 50",  # SQLite 3.46 avoids an index whose rows all have one value
+    "jobs_done": "900000 1 1",
+    "jobs_dead": "1000 1",
+    "jobs_held": "50000 5000 100 100 1",
+    "jobs_shared": "500 50 2",
+    "jobs_awaiting": "1000 100",
+    "jobs_debounced": "1000 1",
+    "jobs_by_key": "100000 1",
+    "jobs_by_state": "1000000 200000 1",
+    "jobs_by_function": "1000000 20000 4000 1",
+    "jobs_by_caller": "1000000 100000 20000 1 1",
+    "jobs_key": "100000 1000 100 1",
+    "jobs_source": "100000 10 1",
+}
+
+#: See `funker.jobs.queue.steps`.
+steps = sa.Table(
+    "steps",
+    metadata,
+    sa.Column("job", sa.String(32), primary_key=True),
+    sa.Column("name", sa.Text, primary_key=True),
+    sa.Column("kind", sa.String(16), nullable=False),
+    # As for jobs: waiting, running, done or dead.
+    sa.Column("state", sa.String(16), nullable=False),
+    # The place in the handler's main line, from 1. 0: in a branch.
+    sa.Column("position", sa.Integer, nullable=False),
+    # The job's attempt that ran the step last, and the handler's run. A router may repeat a call.
+    sa.Column("attempt", sa.Integer, nullable=False),
+    sa.Column("run", sa.Text, nullable=False),
+    sa.Column("failures", sa.Integer, nullable=False),
+    sa.Column("until", sa.Double),
+    sa.Column("answer", sa.LargeBinary),
+    sa.Column("answer_type", sa.Text, nullable=False),
+    sa.Column("error", sa.Text, nullable=False),
+    sa.Column("begun_at", sa.Double, nullable=False),
+    sa.Column("ended_at", sa.Double),
+)
+
+notes = sa.Table(
+    "notes",
+    metadata,
+    sa.Column("name", sa.Text, primary_key=True),
+    sa.Column("value", sa.Text, nullable=False),
+)
+
+#: The processes that share the database.
+runners = sa.Table(
+    "runners",
+    metadata,
+    sa.Column("name", sa.Text, primary_key=True),
+    # By the database's clock. After this time, other processes may take over the jobs.
+    sa.Column("leased_until", sa.Double, nullable=False),
+)
+
+#: Further changes. The first step migrates version 1 to version 2, and so on.
+STEPS: Sequence[Sequence[str]] = (
+    (
+        "UPDATE jobs SET size = length(body) + coalesce(length(answer), 0)",
+        "DROP INDEX jobs_next",
+        "DROP INDEX jobs_due",
+        "DROP INDEX jobs_created",
+        "DROP INDEX jobs_key",
+    ),
+    # Held jobs aren't for later. Earlier programs would run them, and take a pause for an answer.
+    ("DROP INDEX IF EXISTS jobs_later",),
+)
+VERSION = len(STEPS) + 1
+
+
+class NewerStore(FunkerError):
+    """Raised when a later version of this program has created the store."""
+
+
+def migrate(connection: sa.Connection, name: str) -> None:
+    """Create or migrate the tables in one transaction. `name` is the store's.
+
+    Raises `NewerStore`.
+    """
+    is_new = not sa.inspect(connection).has_table(jobs.name)
+    metadata.create_all(connection)
+    noted = {note.name: note.value for note in connection.execute(sa.select(notes))}
+    version = VERSION if is_new else int(noted.get("version", 1))
+    if version > VERSION:
+        release = noted.get("release", "as new as what has written it")
+        raise NewerStore(
+            f"{name} is of version {version}, and this program knows {VERSION}",
+            hint=f"Use funker {release}, or a later one.",
+        )
+    _add_columns(connection)
+    for step in STEPS[version - 1 :]:
+        for statement in step:
+            connection.exec_driver_sql(statement)
+    for table in metadata.sorted_tables:
+        for index in table.indexes:
+            index.create(connection, checkfirst=True)
+    if is_new or version < VERSION:
+        # Older releases print this release in `NewerStore`.
+        version_notes = {"version": str(VERSION), "release": __version__}
+        connection.execute(notes.delete().where(notes.c.name.in_(version_notes)))
+        connection.execute(
+            notes.insert(), [{"name": k, "value": v} for k, v in version_notes.items()]
+        )
+    if connection.dialect.name == "sqlite":
+        _set_statistics(connection)
+
+
+def _set_statistics(connection: sa.Connection) -> None:
+    """Set the statistics of each index, as described at sqlite.org/optoverview.html."""
+    schema = "SELECT name FROM sqlite_schema WHERE name = 'sqlite_stat1'"
+    if connection.exec_driver_sql(schema).first() is None:
+        connection.exec_driver_sql("ANALYZE notes")  # creates the table sqlite_stat1
+    stored = connection.exec_driver_sql("SELECT idx, stat FROM sqlite_stat1 WHERE tbl = 'jobs'")
+    if {row.idx: row.stat for row in stored} == _STATISTICS:
+        return
+    connection.exec_driver_sql("DELETE FROM sqlite_stat1 WHERE tbl = 'jobs'")
+    insert = "INSERT INTO sqlite_stat1 (tbl, idx, stat) VALUES ('jobs', ?, ?)"
+    connection.exec_driver_sql(insert, [*_STATISTICS.items()])
+    connection.exec_driver_sql("ANALYZE sqlite_schema")  # loads the statistics
+
+
+def milliseconds_in(column: str, *names: str) -> dict[str, str]:
+    """Return the `info` of a column whose value in old rows is the sum of these numbers in JSON."""
+    parts = {
+        "sqlite": (f"json_extract({column}, '$.{name}')" for name in names),
+        "postgresql": (f"(({column}::json ->> '{name}')::bigint)" for name in names),
+    }
+    return {
+        dialect: " + ".join(f"coalesce({part}, 0)" for part in each)
+        for dialect, each in parts.items()
+    }
+
+
+def _add_columns(connection: sa.Connection) -> None:
+    inspector = sa.inspect(connection)
+    for table in metadata.sorted_tables:
+        known = {column["name"] for column in inspector.get_columns(table.name)}
+        for column in table.columns:
+            if column.name not in known:
+                definition = sa.schema.CreateColumn(column).compile(dialect=connection.dialect)
+                connection.exec_driver_sql(f"ALTER TABLE {table.name} ADD COLUMN {definition}")
+                if value := column.info.get(connection.dialect.name):
+                    connection.execute(table.update().values({column.name: sa.text(value)}))

@@ -1,0 +1,1 @@
+"""The call history: call records and per-minute rollups."""

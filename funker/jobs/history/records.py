@@ -1,0 +1,256 @@
+"""Stores records of finished calls in the jobs' database.
+
+A record is JSON beside the columns for searches, so a new field needs no migration. Times are Unix
+times in seconds.
+
+The beginnings of input and answer have a table and a limit of their own, so that they don't push
+out records.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+import sqlalchemy as sa
+
+from funker.jobs.db.database import Database, distinct_values
+from funker.jobs.db.schema import metadata, milliseconds_in
+from funker.protocol.status import CallRecord
+from funker.telemetry.payload_samples import CallContents
+
+#: Maximum bytes of all records, and of all contents.
+MAX_BYTES, MAX_CONTENTS = 256 << 20, 64 << 20
+#: Most calls in one tree, and most calls above a call.
+MAX_TREE, MAX_DEPTH = 1000, 100
+#: Rows to remove at a time. Jobs can't be written meanwhile.
+REMOVE_BATCH = 500
+#: Bytes of a record besides its JSON.
+ROW_OVERHEAD = 200
+#: Searchable names of functions. Callers may send any name, but indexes don't accept all.
+_is_name = re.compile(r"[!-~]{1,255}").fullmatch
+
+_records = sa.Table(
+    "receipts",
+    metadata,
+    sa.Column("id", sa.String(32), primary_key=True),
+    sa.Column("function", sa.Text, nullable=False),
+    sa.Column("ended_at", sa.Double, nullable=False),
+    sa.Column("failed", sa.Boolean, nullable=False),
+    sa.Column("size", sa.Integer, nullable=False),
+    sa.Column("record", sa.Text, nullable=False),
+    # The call whose function made this call; empty: none.
+    sa.Column("parent", sa.String(32), nullable=False, server_default=""),
+    # From the call's arrival at the router to its end.
+    sa.Column(
+        "took_ms",
+        sa.BigInteger,
+        nullable=False,
+        server_default="0",
+        info=milliseconds_in("record", "queue_ms", "start_ms", "run_ms"),
+    ),
+)
+_c = _records.c
+_HAS_PARENT = _c.parent != sa.literal_column("''")
+# The indexes include `failed`, so searches for failed calls skip other rows.
+sa.Index("receipts_function", _c.function, _c.ended_at, _c.failed)
+sa.Index("receipts_ended", _c.ended_at, _c.size, _c.failed)
+sa.Index("receipts_slowest", _c.took_ms, _c.function, _c.ended_at, _c.failed)
+sa.Index("receipts_parent", _c.parent, sqlite_where=_HAS_PARENT, postgresql_where=_HAS_PARENT)
+_contents = sa.Table(
+    "call_contents",
+    metadata,
+    sa.Column("id", sa.String(32), primary_key=True),
+    sa.Column("ended_at", sa.Double, nullable=False),
+    sa.Column("size", sa.Integer, nullable=False),
+    sa.Column("contents", sa.Text, nullable=False),
+)
+sa.Index("call_contents_ended", _contents.c.ended_at, _contents.c.size)
+_routers = sa.Table(
+    "receipts_routers",
+    metadata,
+    sa.Column("epoch", sa.String(32), primary_key=True),
+    sa.Column("heard_at", sa.Double, nullable=False),
+    sa.Column("dropped", sa.Integer, nullable=False),
+    sa.Column("dropped_at", sa.Double, nullable=False, server_default="0"),
+    sa.Column("complete", sa.Boolean, nullable=False),
+)
+
+
+class HeardRouter(NamedTuple):
+    """A router, and how much of its history is here."""
+
+    epoch: str
+    heard_at: float
+    #: Calls that the router dropped before they were stored, and the end of the last one.
+    dropped: int
+    dropped_at: float
+    #: Whether the router has stopped after sending all records.
+    complete: bool
+
+
+class Gap(NamedTuple):
+    """`dropped` missing calls before the time `at`. If 0, an unknown number after `at`."""
+
+    at: float
+    dropped: int
+
+
+class HistoryQuery(NamedTuple):
+    """A search. Empty fields match everything."""
+
+    functions: Sequence[str] | None = None
+    #: The beginning of the id.
+    id: str = ""
+    since: float = 0.0
+    failed: bool = False
+    limit: int = 20
+    #: The id of a call: find only the calls that come after it in the list.
+    after: str = ""
+    #: Whether the slowest come first, instead of the latest.
+    slowest: bool = False
+    until: float = 0.0
+
+
+class CallHistoryStore:
+    """The table of finished calls. All methods raise errors like `Database.transaction`."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    def add(self, records: Sequence[CallRecord], router: HeardRouter) -> None:
+        """Store what a router has sent. If a call has finished again, the last record counts."""
+        rows = []
+        # Always in the same order, or processes with the same records could deadlock.
+        for record in sorted(records, key=lambda record: record.id):
+            text = json.dumps(record.to_json())
+            rows.append(
+                {
+                    "id": record.id,
+                    "function": record.function if _is_name(record.function) else "",
+                    "ended_at": record.at or 0.0,
+                    "failed": record.outcome != "ok",
+                    "size": ROW_OVERHEAD + len(text),
+                    "record": text,
+                    "parent": record.parent or "",
+                    "took_ms": record.took_ms,
+                }
+            )
+        with self._database.transaction():
+            self._database.upsert(_records, rows)
+            self._database.upsert(_routers, [router._asdict()])
+
+    def add_contents(self, contents: Sequence[CallContents]) -> None:
+        rows = []
+        for each in sorted(contents):
+            text = json.dumps(each._asdict())
+            row = {"id": each.id, "ended_at": each.at, "size": ROW_OVERHEAD + len(text)}
+            rows.append({**row, "contents": text})
+        self._database.upsert(_contents, rows)
+
+    def contents(self, ids: Collection[str]) -> dict[str, CallContents]:
+        """Return what is known of the calls with these ids."""
+        query = sa.select(_contents.c.contents).where(_contents.c.id.in_(ids))
+        with self._database.transaction() as connection:
+            found = [CallContents.from_json(json.loads(text)) for text in connection.scalars(query)]
+        return {each.id: each for each in found}
+
+    def find(self, search: HistoryQuery) -> list[CallRecord]:
+        function: sa.ColumnElement[str] = _c.function
+        ended_at: sa.ColumnElement[float] = _c.ended_at
+        if search.id:  # expressions can't use an index, so the database uses the index of ids
+            function, ended_at = function.concat(""), ended_at + 0
+        first = _c.took_ms if search.slowest else ended_at
+        query = sa.select(_c.record).order_by(first.desc(), _c.id.desc()).limit(search.limit)
+        if search.functions is not None:
+            query = query.where(function.in_(search.functions))
+        if search.id:
+            query = query.where(_c.id >= search.id, _c.id < f"{search.id}g")
+        if search.since:
+            query = query.where(_c.ended_at >= search.since)
+        if search.until:
+            query = query.where(_c.ended_at < search.until)
+        if search.failed:
+            query = query.where(_c.failed)
+        with self._database.transaction() as connection:
+            if search.after:
+                last = sa.select(first, _c.id).where(_c.id == search.after)
+                if (row := connection.execute(last).first()) is None:
+                    return []
+                query = query.where(sa.tuple_(first, _c.id) < sa.tuple_(*map(sa.literal, row)))
+            return [CallRecord.from_json(json.loads(text)) for text in connection.scalars(query)]
+
+    def tree(self, id: str) -> list[CallRecord]:
+        """Return the call with this id, the calls above it, and all calls below the first one."""
+        with self._database.transaction() as connection:
+
+            def records(*where: sa.ColumnElement[bool], limit: int) -> list[CallRecord]:
+                query = sa.select(_c.record).where(*where).order_by(_c.ended_at).limit(limit)
+                return [
+                    CallRecord.from_json(json.loads(text)) for text in connection.scalars(query)
+                ]
+
+            first = level = records(_c.id == id, limit=1)
+            for _ in range(MAX_DEPTH):
+                if not (level and level[0].parent):
+                    break
+                if not (level := records(_c.id == level[0].parent, limit=1)):
+                    break
+                first = level
+            found = {record.id: record for record in first}
+            level = first
+            while level and len(found) < MAX_TREE:
+                parents = [record.id for record in level]
+                below = records(_HAS_PARENT, _c.parent.in_(parents), limit=MAX_TREE - len(found))
+                level = [record for record in below if record.id not in found]
+                found |= {record.id: record for record in level}
+            return [*found.values()]
+
+    def functions(self) -> list[str]:
+        with self._database.transaction() as connection:
+            return [*connection.scalars(distinct_values(_c.function))]
+
+    def gaps(self, since: float, now_epoch: str) -> list[Gap]:
+        """Return the gaps since a time. `now_epoch` identifies the current router."""
+        query = sa.select(_routers).where(_routers.c.heard_at >= since)
+        found = []
+        with self._database.transaction() as connection:
+            for router in (HeardRouter(*row) for row in connection.execute(query)):
+                if router.dropped and router.dropped_at >= since:
+                    found.append(Gap(router.dropped_at, router.dropped))
+                if not router.complete and router.epoch != now_epoch:
+                    found.append(Gap(router.heard_at, 0))
+        return sorted(found)
+
+    def remove_old(self, before: float) -> int:
+        """Remove some old rows from before a time, or because there are too many.
+
+        Returns 0 once there are no more.
+        """
+        with self._database.transaction() as connection:
+            connection.execute(_routers.delete().where(_routers.c.heard_at < before))
+        removed = 0
+        for table, most in ((_records, MAX_BYTES), (_contents, MAX_CONTENTS)):
+            since = max(before, self._size_cutoff(table, most))
+            oldest = (
+                sa.select(table.c.id).where(table.c.ended_at < since).order_by(table.c.ended_at)
+            )
+            with self._database.transaction() as connection:
+                old = table.delete().where(table.c.id.in_(oldest.limit(REMOVE_BATCH)))
+                removed += connection.execute(old).rowcount
+        return removed
+
+    def _size_cutoff(self, table: sa.Table, most: int) -> float:
+        """Return the time before which rows must go to stay below `most` bytes.
+
+        Assumes that all rows have the same size.
+        """
+        with self._database.transaction() as connection:
+            query = sa.select(sa.func.sum(table.c.size), sa.func.count()).select_from(table)
+            total, count = connection.execute(query).one()
+            if (total or 0) <= most:
+                return 0.0
+            kept = sa.select(table.c.ended_at).order_by(table.c.ended_at.desc()).limit(1)
+            return connection.scalar(kept.offset(max(int(count * most / total) - 1, 0))) or 0.0

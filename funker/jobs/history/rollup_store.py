@@ -1,0 +1,104 @@
+"""Stores how many calls ended in each minute, by function and version.
+
+Each router has rows of its own, because a minute can have two routers.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any
+
+import sqlalchemy as sa
+
+from funker.jobs.db.database import Database
+from funker.jobs.db.schema import metadata
+from funker.telemetry.rollups import MINUTE_S, CallMinute
+
+#: Most rows of a version to compare with. From more, a sample spread over the whole time is taken.
+SAMPLE = 300
+#: Characters of the router's epoch, enough to tell routers apart.
+_EPOCH = 8
+#: Columns of their own. The other fields are JSON.
+_KEYS = ("function", "version", "at")
+
+_minutes = sa.Table(
+    "call_minutes",
+    metadata,
+    sa.Column("function", sa.Text, primary_key=True),
+    sa.Column("at", sa.Integer, primary_key=True),
+    sa.Column("version", sa.Integer, primary_key=True),
+    sa.Column("router", sa.String(_EPOCH), primary_key=True),
+    sa.Column("counts", sa.Text, nullable=False),
+    sqlite_with_rowid=False,
+)
+_c = _minutes.c
+sa.Index("call_minutes_at", _c.at)
+
+
+class MinutesStore:
+    """The table of minutes. All methods raise errors like `Database.transaction`."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+
+    def add(self, minutes: Sequence[CallMinute], epoch: str) -> None:
+        """Store what the router with this epoch has counted."""
+        rows = []
+        for each in sorted(minutes, key=lambda each: each[:3]):
+            fields = each._asdict()
+            key = {name: fields.pop(name) for name in _KEYS}
+            text = json.dumps(fields, separators=(",", ":"))
+            rows.append({**key, "router": epoch[:_EPOCH], "counts": text})
+        self._database.upsert(_minutes, rows)
+
+    def since(self, at: float, function: str = "") -> list[CallMinute]:
+        """Return the minutes that began at this time or later, oldest first."""
+        query = sa.select(_minutes).where(_c.at >= at).order_by(_c.at)
+        return self._read(query.where(_c.function == function) if function else query)
+
+    def newest(self) -> tuple[int, int]:
+        """Return the beginning of the last minute, and how many rows it has. No minute: zeros."""
+        query = sa.select(_c.at, sa.func.count()).group_by(_c.at).order_by(_c.at.desc()).limit(1)
+        with self._database.transaction() as connection:
+            found = connection.execute(query).one_or_none()
+        return (0, 0) if found is None else (found[0], found[1])
+
+    def last(self, function: str, since: float) -> int:
+        """Return the beginning of a function's last minute with calls. 0: there is none."""
+        query = sa.select(sa.func.max(_c.at)).where(_c.function == function, _c.at >= since)
+        with self._database.transaction() as connection:
+            return connection.scalar(query) or 0
+
+    def version_before(self, function: str, version: int, since: float, at: float) -> int | None:
+        """Return the version that ran before this one, which began at this time. None: none."""
+        with self._database.transaction() as connection:
+            mine = (_c.function == function, _c.at >= since, _c.at <= at)
+            query = sa.select(_c.version).where(*mine, _c.version != version)
+            query = query.order_by(_c.at.desc()).limit(1)
+            return connection.scalar(query)
+
+    def sample(self, function: str, version: int, since: float, at: float) -> list[CallMinute]:
+        """Return up to `SAMPLE` minutes of a version, spread over the time between two times."""
+        mine = (_c.function == function, _c.version == version, _c.at >= since, _c.at < at)
+        query = sa.select(_minutes).where(*mine).order_by(_c.at)
+        found = self._read(query.limit(SAMPLE))
+        if len(found) < SAMPLE:
+            return found
+        first, last = found[0].at // MINUTE_S * MINUTE_S, int(at // MINUTE_S) * MINUTE_S
+        step = max(1, (last - first) // MINUTE_S // SAMPLE) * MINUTE_S
+        return self._read(query.where(_c.at.in_(range(first, last, step))))
+
+    def remove_old(self, before: float) -> None:
+        with self._database.transaction() as connection:
+            connection.execute(_minutes.delete().where(_c.at < before))
+
+    def _read(self, query: sa.Select[Any]) -> list[CallMinute]:
+        with self._database.transaction() as connection:
+            rows = connection.execute(query).all()
+        return [
+            CallMinute.from_json(
+                {"function": function, "version": version, "at": at, **json.loads(counts)}
+            )
+            for function, at, version, _, counts in rows
+        ]

@@ -1,0 +1,1 @@
+"""The job queue, with retries, durable steps and callbacks."""

@@ -1,0 +1,145 @@
+"""Decides which URLs a job's callback may call."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import sys
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
+from pathlib import Path
+from typing import NamedTuple, Self
+from urllib.parse import urlsplit
+
+from funker.spec.parse.values import SpecError
+
+#: Longest URL, in characters.
+MAX_URL = 2048
+SETTING = "FUNKER_CALLBACK_HOSTS"
+#: The gateway in the network `funker`, which checks tokens itself.
+GATEWAY = ("funker-gateway", 8080)
+
+Address = IPv4Address | IPv6Address
+Network = IPv4Network | IPv6Network
+
+#: Addresses with a machine's cloud credentials, and other special addresses. Never called.
+_FORBIDDEN = tuple(
+    map(
+        ip_network,
+        (
+            *("169.254.0.0/16", "100.100.100.200/32", "168.63.129.16/32", "192.0.0.0/24"),
+            *("0.0.0.0/8", "224.0.0.0/3", "fe80::/10", "fd00:ec2::/32", "ff00::/8", "::/128"),
+        ),
+    )
+)
+#: IPv6 addresses with an IPv4 address in the last 32 bits.
+_EMBEDDED_IPV4 = (IPv6Network("::ffff:0:0/96"), IPv6Network("64:ff9b::/96"))
+_is_url = re.compile(rf"https?://[!-~]{{1,{MAX_URL}}}", re.IGNORECASE).fullmatch
+
+
+class Url(NamedTuple):
+    """The parts of a callback's URL."""
+
+    is_secure: bool
+    host: str
+    port: int
+    #: The path and the query.
+    target: str
+
+    @classmethod
+    def read(cls, text: str) -> Self:
+        """Parse a URL. Raises `SpecError`."""
+        try:
+            if not _is_url(text):
+                raise ValueError
+            parts = urlsplit(text)
+            is_secure, host = parts.scheme == "https", parts.hostname or ""
+            port = parts.port or (443 if is_secure else 80)
+            host.encode("idna")
+        except ValueError:
+            host = ""
+        if not host:
+            hint = "Give a URL like https://example.com/done, or a function's name."
+            raise SpecError("callback", f"{text[:80]!r} can't be called", hint=hint)
+        if "@" in parts.netloc:
+            hint = "Put a token into the path or the query."
+            raise SpecError("callback", "passwords in URLs are not supported", hint=hint)
+        query = f"?{parts.query}" if parts.query else ""
+        return cls(is_secure, host, port, (parts.path or "/") + query)
+
+    @property
+    def authority(self) -> str:
+        """The value of the header `Host`."""
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return host if self.port == (443 if self.is_secure else 80) else f"{host}:{self.port}"
+
+
+class AllowedHosts(NamedTuple):
+    """The hosts that callbacks may call.
+
+    Without a setting, callbacks may call all hosts except those with secrets of a machine or of the
+    controller. Jobs without a token may only call public addresses.
+    """
+
+    #: Patterns of names, and networks. None: no setting.
+    names: Sequence[str] | None = None
+    networks: Sequence[Network] = ()
+    #: The controller's own networks.
+    controller_networks: Sequence[Network] = ()
+
+    @classmethod
+    def read(cls, text: str, controller_networks: Sequence[Network] = ()) -> Self:
+        """Parse names, addresses and networks, separated by commas."""
+        names, networks = [], []
+        for word in filter(None, map(str.strip, text.split(","))):
+            try:
+                networks.append(ip_network(word, strict=False))
+            except ValueError:
+                names.append(word.lower())
+        return cls(names if text.strip() else None, networks, controller_networks)
+
+    def refusal(self, url: Url, address: Address | None, *, is_anonymous: bool) -> str:
+        """Return why a URL is not allowed, or "".
+
+        `address` is the host's address, or None before the name is resolved. `is_anonymous` is for
+        jobs without a key or token.
+        """
+        if address is None:
+            with contextlib.suppress(ValueError):
+                address = ip_address(url.host)
+        if isinstance(address, IPv6Address) and any(address in each for each in _EMBEDDED_IPV4):
+            address = IPv4Address(int(address) & 0xFFFFFFFF)
+        if self.names is not None:
+            is_named = any(fnmatchcase(url.host, pattern) for pattern in self.names)
+            may_come = address is None and bool(self.networks)
+            if is_named or may_come or (address is not None and _is_in(address, self.networks)):
+                return ""
+            return f"{url.host} isn't one of the hosts in {SETTING}"
+        if (url.host, url.port) == GATEWAY:
+            return ""
+        if url.port < 1024 and url.port not in (80, 443):
+            return f"callbacks can't use port {url.port}"
+        if address is None:
+            return ""
+        if _is_in(address, _FORBIDDEN) or _is_in(address, self.controller_networks):
+            return f"callbacks can't call {address}"
+        if is_anonymous and not address.is_global:
+            return f"{address} is not public, and takes a token"
+        return ""
+
+
+def _is_in(address: Address, networks: Sequence[Network]) -> bool:
+    return any(address in network for network in networks)
+
+
+def connected_networks(routes: str = "") -> list[IPv4Network]:
+    """Return the networks of this machine or container."""
+    found = []
+    for line in (routes or Path("/proc/net/route").read_text()).splitlines()[1:]:
+        _, address, gateway, _, _, _, _, mask, *_ = line.split()
+        if int(gateway, 16) == 0 and int(mask, 16) != 0:
+            # The kernel prints the address's four bytes in memory as one number.
+            parts = [int(each, 16).to_bytes(4, sys.byteorder) for each in (address, mask)]
+            found.append(IPv4Network((parts[0], ".".join(map(str, parts[1])))))
+    return found

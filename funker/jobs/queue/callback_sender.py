@@ -1,0 +1,149 @@
+"""Answers `funker.callback`: sends a job's answer to a URL.
+
+Anyone who may submit a job chooses the URL, so the URL isn't trusted. `AllowedHosts` checks the
+addresses after name resolution, and only those are used. Redirects are not followed, and
+nothing but the response's status is read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import socket
+import ssl
+from collections import Counter
+from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
+from ipaddress import ip_address
+
+import h11
+
+from funker import __version__
+from funker.jobs.queue.callback_allowlist import SETTING, AllowedHosts, Url
+from funker.protocol.errors import FunctionError, Unauthorized
+from funker.protocol.messages import Call
+
+#: Concurrent requests, in total and per host. All requests without a token count as one host.
+SLOTS, MAX_PER_HOST = 64, 8
+#: Seconds to wait for a free slot, and seconds for the request including name resolution.
+SLOT_WAIT_S, ANSWER_S = 2.0, 20.0
+#: Seconds to connect to an address while the host has further addresses.
+CONNECT_S = 4.0
+
+
+class CallbackSender:
+    """Sends callbacks. Not thread-safe."""
+
+    def __init__(self, hosts: AllowedHosts) -> None:
+        self._hosts = hosts
+        # The system's resolver blocks, perhaps for long after the request has timed out.
+        self._resolvers = ThreadPoolExecutor(SLOTS, thread_name_prefix="funker-jobs-resolver")
+        self._slots: dict[str, asyncio.Semaphore] = {}
+        self._users: Counter[str] = Counter()
+
+    @functools.cached_property
+    def _tls(self) -> ssl.SSLContext:
+        """Made for the first callback over HTTPS: reading the authorities delays a start."""
+        return ssl.create_default_context()
+
+    async def __call__(self, call: Call) -> None:
+        assert call.http is not None
+        url = Url.read(call.http["path"])
+        is_anonymous = not call.caller
+        async with self._slot("" if is_anonymous else url.host):
+            try:
+                async with asyncio.timeout(ANSWER_S):
+                    status = await self._post(url, call, is_anonymous=is_anonymous)
+            except TimeoutError:
+                raise FunctionError(f"{url.host} didn't answer within {ANSWER_S:g} s") from None
+            except (OSError, ssl.CertificateError) as error:
+                raise FunctionError(f"{url.host} can't be reached: {error}") from None
+            except h11.ProtocolError as error:
+                raise FunctionError(f"{url.host} doesn't speak HTTP: {error}") from None
+        if not 200 <= status < 300:
+            raise FunctionError(f"{url.host} answered with status {status}")
+
+    @contextlib.asynccontextmanager
+    async def _slot(self, host: str) -> AsyncIterator[None]:
+        """Wait for a free slot. A slow host delays only requests to itself."""
+        slots = self._slots.setdefault(host, asyncio.Semaphore(MAX_PER_HOST))
+        self._users[host] += 1
+        try:
+            try:
+                async with asyncio.timeout(SLOT_WAIT_S):
+                    await slots.acquire()
+            except TimeoutError:
+                raise FunctionError(
+                    f"{MAX_PER_HOST} requests are already waiting for an answer"
+                ) from None
+            try:
+                yield
+            finally:
+                slots.release()
+        finally:
+            self._users[host] -= 1
+            if not self._users[host]:
+                del self._users[host], self._slots[host]
+
+    async def _post(self, url: Url, call: Call, *, is_anonymous: bool) -> int:
+        """Return the status of the response."""
+        reader, writer = await self._connect(url, is_anonymous=is_anonymous)
+        try:
+            assert call.http is not None
+            body = call.body or b""
+            headers = [
+                ("Host", url.authority),
+                ("User-Agent", f"funker/{__version__}"),
+                ("Content-Type", call.content_type),
+                ("Content-Length", str(len(body))),
+                ("Connection", "close"),
+                *((name, value.encode("latin-1")) for name, value in call.http["headers"]),
+            ]
+            client = h11.Connection(h11.CLIENT)
+            request = h11.Request(method="POST", target=url.target, headers=headers)
+            for part in (request, h11.Data(body), h11.EndOfMessage()):
+                writer.write(client.send(part) or b"")
+            while not isinstance(event := client.next_event(), h11.Response):
+                if event is h11.NEED_DATA:
+                    if not (data := await reader.read(4096)):
+                        raise FunctionError(f"{url.host} closed the connection")
+                    client.receive_data(data)
+            return event.status_code
+        finally:
+            writer.transport.abort()
+
+    async def _connect(
+        self, url: Url, *, is_anonymous: bool
+    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Connect to the first allowed address that accepts. Raises the last address's error."""
+        connect = functools.partial(
+            asyncio.open_connection,
+            port=url.port,
+            ssl=self._tls if url.is_secure else None,
+            server_hostname=url.host if url.is_secure else None,
+        )
+        *others, last = await self._resolve(url, is_anonymous=is_anonymous)
+        for address in others:
+            with contextlib.suppress(OSError):  # includes the timeout
+                async with asyncio.timeout(CONNECT_S):
+                    return await connect(address)
+        return await connect(last)
+
+    async def _resolve(self, url: Url, *, is_anonymous: bool) -> list[str]:
+        """Resolve the host to its allowed addresses. Raises `Unauthorized` or `OSError`."""
+        loop = asyncio.get_running_loop()
+        found = await loop.run_in_executor(
+            self._resolvers, lambda: socket.getaddrinfo(url.host, url.port, type=socket.SOCK_STREAM)
+        )
+        allowed, why = [], ""
+        for *_, (address, *_rest) in found:
+            text = str(address)
+            why = self._hosts.refusal(
+                url, ip_address(text.partition("%")[0]), is_anonymous=is_anonymous
+            )
+            if not why:
+                allowed.append(text)
+        if not allowed:
+            raise Unauthorized(why, hint=f"{SETTING} says which hosts may be called.")
+        return allowed

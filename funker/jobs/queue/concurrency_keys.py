@@ -1,0 +1,31 @@
+"""Lets only a few jobs of a share be due or run at a time, so that no share delays another.
+
+A job with a share is held when its time comes. Whenever a share gets a held job, or one of its jobs
+leaves, the next ones are admitted. They join the end of their function's queue.
+"""
+
+from __future__ import annotations
+
+import sqlalchemy as sa
+
+from funker.jobs.db.database import Database
+from funker.jobs.db.schema import HAS_TURN, IS_HELD, jobs
+
+#: Jobs of a share at a time, by default and at most.
+AT_ONCE, MOST_AT_ONCE = 2, 64
+
+_c = jobs.c
+
+
+def admit(database: Database, function: str, share: str, now: float) -> None:
+    if not share:
+        return
+    its = (_c.function == function, _c.share == share)
+    held = sa.select(_c.id, _c.at_once).where(IS_HELD, *its).order_by(_c.priority.desc(), _c.due_at)
+    with database.transaction() as connection:
+        database.lock()
+        taken = connection.scalar(sa.select(sa.func.count()).where(HAS_TURN, *its)) or 0
+        if first := connection.execute(held.limit(1)).first():
+            next_ones = held.with_only_columns(_c.id).limit(max(first.at_once - taken, 0))
+            admitted = jobs.update().where(_c.id.in_(next_ones), IS_HELD)
+            connection.execute(admitted.values(is_held=False, is_due=True, due_at=now))

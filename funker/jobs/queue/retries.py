@@ -1,0 +1,121 @@
+"""Decides what happens to a job after its call: done, retried, dead or lost. Pure."""
+
+from __future__ import annotations
+
+import json
+import math
+from hashlib import blake2b
+from typing import NamedTuple
+
+from funker.jobs.queue.store import Ended, Job, State
+from funker.protocol.messages import BYTES, Error, Result
+from funker.protocol.retry_policy import LOST_TRIES, CallPolicy, delay
+
+#: Seconds before the first retry, roughly. Doubles with each retry.
+BACKOFF_S = 1.0
+#: Errors that don't count as failures of the job, if the function has certainly not started.
+TEMPORARY = frozenset({"router_unavailable", "queue_full", "deadline_exceeded"})
+#: Ends of a process after which a job with steps goes on by itself.
+CRASHES = frozenset({"replica_lost", "function_crashed"})
+
+
+class Progress(NamedTuple):
+    """What a job's steps say after a call."""
+
+    #: When a job goes on whose handler has paused, and which answer it waits for.
+    paused_until: float | None = None
+    awaits: str = ""
+    has_steps: bool = False
+    #: Whether a step has ended in this call.
+    has_advanced: bool = False
+    #: A step that has begun, and has no answer.
+    open_step: str = ""
+
+
+NO_STEPS = Progress()
+
+
+def call_id(job: Job) -> str:
+    """Return the id of the job's current call. Repeating the call uses the same id."""
+    return blake2b(f"{job.id}:{job.attempt}".encode(), digest_size=16).hexdigest()
+
+
+def last_calls(job: Job, limit: int = 20) -> list[dict[str, object]]:
+    """Return the attempts that have begun, each with the id of its call."""
+    last = job.attempt - (job.state == State.WAITING or job.started_at is None)
+    attempts = range(max(1, last - limit + 1), last + 1)
+    return [{"attempt": each, "id": call_id(job._replace(attempt=each))} for each in attempts]
+
+
+def may_run_twice(job: Job) -> bool:
+    """Whether the job allows a second run. The function may allow it, too."""
+    return job.idempotent or bool(job.retries)
+
+
+def after_call(
+    job: Job,
+    outcome: Result | Error,
+    now: float,
+    *,
+    cancel_requested: bool = False,
+    progress: Progress = NO_STEPS,
+) -> Ended:
+    """Return the job's new state after a call. A cancelled job isn't retried.
+
+    The router has already retried according to the function's policy. These are the job's own
+    retries.
+    """
+    if progress.paused_until is not None:
+        return Ended(State.CANCELLED) if cancel_requested else _paused(job, progress, now)
+    if isinstance(outcome, Result):
+        return Ended(
+            State.DONE,
+            failures=job.failures,
+            answer=outcome.body or b"",
+            # Functions can set any content type, but databases don't accept all characters.
+            answer_type=outcome.content_type if outcome.content_type.isprintable() else BYTES,
+            answer_http=json.dumps(outcome.http) if outcome.http else "",
+        )
+    error = {name: value for name, value in outcome.__dict__.items() if value}
+    error.pop("permanent", None)  # earlier releases can't read a job's error with unknown fields
+    failures = job.failures
+    if outcome.code == "cancelled":
+        return Ended(State.CANCELLED, failures=failures, error=error)
+    if progress.open_step and not job.idempotent:
+        error["message"] = (
+            f"the step {progress.open_step!r} may have run: {outcome.message}\nLook whether it "
+            "has. If so, record its result with `funker jobs signal`. Then run `funker jobs retry`."
+        )
+        return Ended(State.LOST, failures=failures + 1, error=error)
+    if progress.has_advanced:  # only failures at the same place count
+        failures = 0
+    if outcome.retry_safe and outcome.code in TEMPORARY:
+        wait: float | None = delay(job.id, job.attempt, BACKOFF_S)
+    else:
+        failures += 1
+        wait = CallPolicy(retries=job.retries or 0, backoff=BACKOFF_S).next_try(
+            outcome, id=job.id, attempt=failures, idempotent=may_run_twice(job)
+        )
+        if (
+            wait is None
+            and progress.has_steps
+            and outcome.code in CRASHES
+            and failures < LOST_TRIES
+        ):
+            wait = delay(job.id, failures, BACKOFF_S)
+    if wait is not None and cancel_requested:
+        return Ended(State.CANCELLED, failures=failures)
+    if wait is not None and (job.expires_at is None or now + wait < job.expires_at):
+        return Ended(State.WAITING, due_at=now + wait, failures=failures, error=error)
+    is_lost = outcome.code == "replica_lost" and not outcome.retry_safe
+    return Ended(State.LOST if is_lost else State.DEAD, failures=failures, error=error)
+
+
+def _paused(job: Job, progress: Progress, now: float) -> Ended:
+    assert progress.paused_until is not None
+    if job.expires_at is not None and now >= job.expires_at:
+        return Ended(
+            State.DEAD, error={"code": "deadline_exceeded", "message": "the job's time is over"}
+        )
+    due_at = min(progress.paused_until, job.expires_at or math.inf)
+    return Ended(State.WAITING, due_at=due_at, is_paused=True, awaits=progress.awaits)

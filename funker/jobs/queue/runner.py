@@ -1,0 +1,299 @@
+"""Makes the calls of due jobs, and stores their outcomes.
+
+- A job is marked as running before its call is sent. Router and replica keep the outcome until it
+  is stored.
+- So the next process finds all jobs with running calls, and repeats each call with the same id.
+  This returns the outcome without a second run.
+- Processes that share a store each hold a lease on their running jobs. If a lease can't be renewed,
+  its process abandons the calls before others may take over, so that a call never has two callers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import math
+import time
+from collections import Counter
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from typing import TypeVar
+
+from funker.client.call_encoding import milliseconds
+from funker.client.caller_settings import max_body
+from funker.client.transport.event_loop import LoopTransport
+from funker.client.transport.router_session import ELSEWHERE_S
+from funker.jobs.queue import callbacks, retries, steps
+from funker.jobs.queue.store import FINAL, LEASE_S, Due, Job, State, Store
+from funker.jobs.queue.store_thread import STORE_S, StoreThread, keep_trying
+from funker.protocol.errors import CallError, FunkerError
+from funker.protocol.messages import Call, Error, Result
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+
+#: Concurrent calls, in total and per function. Other jobs wait here, not at the router.
+MAX_CALLS, MAX_PER_FUNCTION = 512, 64
+#: Maximum bytes of the bodies of these calls. A single larger body is accepted.
+MAX_BYTES = 128 * 1024 * 1024
+#: Seconds that routers and replicas keep calls and outcomes without this process.
+KEEP_S = 600.0
+#: Maximum seconds for a call to wait and run, unless the job has a deadline.
+MAX_DURATION_S = 7 * 86400.0
+#: Seconds between checks of the clock and of the current router.
+CHECK_S = 1.0
+#: Seconds between renewals of the lease, and until the lease counts as expired in this process.
+RENEW_S, HELD_S = LEASE_S / 4, LEASE_S * 0.8
+
+
+class Runner:
+    """Runs the jobs of a store. Not thread-safe."""
+
+    def __init__(self, store_thread: StoreThread, router: LoopTransport) -> None:
+        self._store_thread = store_thread
+        self._router = router
+        #: Functions without replicas until somebody scales them up. Each gets one job: the call
+        #: then waits at the router, and the other jobs hold up no other function.
+        self.stopped: Container[str] = ()
+        self._running: dict[str, Job] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._wake = asyncio.Event()
+        # The futures of `end_of`, by job.
+        self._waiting: dict[str, set[asyncio.Future[None]]] = {}
+        self._routers: Mapping[str, int] = {}
+        # When to renew the lease, when it expires, and the timer that then abandons all calls.
+        self._renew_at = 0.0
+        self._held_until = 0.0
+        self._end_of_lease: asyncio.TimerHandle | None = None
+
+    def wake(self) -> None:
+        self._wake.set()
+
+    @property
+    def running(self) -> int:
+        """How many jobs run here, or wait at the router."""
+        return len(self._running)
+
+    @property
+    def busy(self) -> list[str]:
+        """The functions that get no further job before one of theirs ends."""
+        counts = self._counts().items()
+        return [name for name, count in counts if count >= most(name, self.stopped)]
+
+    def _counts(self) -> Counter[str]:
+        return Counter(job.function for job in self._running.values())
+
+    async def run(self) -> None:
+        """Run jobs until the connection to the router is closed."""
+        # How far the system's clock is ahead of the monotonic clock.
+        clock = math.inf
+        while not self._router.is_closed:
+            self._wake.clear()
+            if time.monotonic() >= self._renew_at:
+                await self._renew()
+            previous, clock = clock, time.time() - time.monotonic()
+            if clock < previous - CHECK_S:  # also at the start
+                await self._query(lambda store: store.limit_retry_delays(time.time()))
+            wait = await self._start_due_jobs()
+            if wait:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(wait):
+                        await self._wake.wait()
+
+    async def listen(self) -> None:
+        """Follow what other processes do with the jobs of a shared store."""
+        last_error = ""
+        while True:
+            try:
+                async for news in self._store_thread.store.notifications():
+                    last_error = ""
+                    self._on_notification(news)
+            except FunkerError as error:
+                if error.message != last_error:
+                    log.warning(error)
+                last_error = error.message
+                await asyncio.sleep(STORE_S)
+
+    def _on_notification(self, news: str) -> None:
+        match news.split():
+            case ["ended", id]:
+                self.notify_ended(id)
+            case ["unwanted", id] if id in self._running:
+                self.cancel(id)
+            case []:  # messages were lost, so any job may have ended
+                for id in list(self._waiting):
+                    self.notify_ended(id)
+
+    @contextlib.contextmanager
+    def end_of(self, id: str) -> Iterator[asyncio.Future[None]]:
+        future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiting.setdefault(id, set()).add(future)
+        try:
+            yield future
+        finally:
+            if waiting := self._waiting.get(id):
+                waiting.discard(future)
+                if not waiting:
+                    del self._waiting[id]
+
+    def notify_ended(self, id: str) -> None:
+        for future in self._waiting.pop(id, ()):
+            if not future.done():
+                future.set_result(None)
+
+    def cancel(self, id: str) -> None:
+        """Stop a job that runs here. `_renew` finds a job that is just starting."""
+        if (job := self._running.get(id)) is not None:
+            self._router.cancel(retries.call_id(job))
+
+    async def _renew(self) -> None:
+        """Renew the lease, and compare the running calls with this process's jobs in the store."""
+        asked_at, held = await self._query(lambda store: (time.monotonic(), store.renew_lease()))
+        self._renew_at = asked_at + RENEW_S
+        if self._store_thread.store.is_shared:
+            self._held_until = asked_at + HELD_S
+            if self._end_of_lease is not None:
+                self._end_of_lease.cancel()
+            loop = asyncio.get_running_loop()
+            self._end_of_lease = loop.call_later(
+                self._held_until - time.monotonic(), self._abandon, self._running
+            )
+        else:
+            self._held_until = math.inf
+        self._abandon([id for id in self._running if id not in held])
+        # Jobs may have ended since the query.
+        unknown = [id for id in held if id not in self._running]
+        if unknown and (found := await self._query(lambda store: store.running(unknown))):
+            log.info("asking what became of %d jobs that ran", len(found))
+            for job in found:
+                self._start(job, again=True)
+            self._routers = {}  # the next check records the current router for these calls
+        for id, cancel_requested in held.items():
+            if cancel_requested:
+                self.cancel(id)
+
+    def _abandon(self, ids: Iterable[str]) -> None:
+        """Abandon the calls of jobs that another process runs, or may run soon."""
+        for id in list(ids):
+            if self._router.leave(retries.call_id(self._running[id])):
+                del self._running[id]
+
+    async def _start_due_jobs(self) -> float:
+        """Start due jobs, and return the seconds until the next check."""
+        if not (routers := self._router.routers):
+            return CHECK_S / 10
+        if not self._routers:
+            # A process killed right after storing an outcome has not acknowledged it.
+            for job in await self._query(lambda store: store.last_ended(MAX_CALLS)):
+                self._router.settle(retries.call_id(job))
+        if self._running and routers.keys() != self._routers.keys():
+            ids = list(self._running)
+            await self._query(lambda store: store.add_routers(ids, routers))
+        self._routers = routers
+        self._router.noted(routers)
+        counts, busy = self._counts(), self.busy
+        held = sum(len(job.body) for job in self._running.values())
+
+        def begin(store: Store) -> tuple[bool, list[Job]]:
+            now = time.time()
+            due = store.due(now, limit=MAX_CALLS - len(self._running), busy=busy)
+            ids = choose(due, counts, held, self.stopped)
+            return bool(ids), store.begin(ids, now, routers) if ids else []
+
+        if len(self._running) >= MAX_CALLS:
+            return CHECK_S  # the next job to end wakes the loop
+        found_any, started = await self._query(begin)
+        for job in started:
+            self._start(job)
+        if found_any:  # another process may have taken the jobs
+            return 0.0 if started else CHECK_S / 100
+        due = await self._query(Store.next_due)
+        return CHECK_S if due is None else min(max(due - time.time(), 0.0), CHECK_S)
+
+    def _start(self, job: Job, *, again: bool = False) -> None:
+        self._running[job.id] = job
+        task = asyncio.create_task(self._run(job, again=again))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _run(self, job: Job, *, again: bool) -> None:
+        if again:
+            # After this time, no router still hands out a call of the previous process.
+            await asyncio.sleep(ELSEWHERE_S)
+            if not await self._query(lambda store: store.running([job.id])):
+                del self._running[job.id]  # another process has taken over
+                return
+        if time.monotonic() >= self._held_until:
+            del self._running[job.id]  # `_renew` decides who runs the job
+            return
+        call = _call(job, time.time(), again=again)
+        outcome: Result | Error
+        try:
+            outcome = await self._router.run_routed(call, waits=True)
+        except CallError as error:
+            outcome = Error(**error.fields())
+        if self._router.is_closed:
+            return  # the next process repeats the call
+        now = time.time()
+
+        def end(store: Store) -> tuple[State, bool]:
+            ended = steps.after_call(store, job, outcome, now)
+            # The job may have been transferred to another key during its call.
+            stored = store.locked(job.id) if job.callback else None
+            owned = job._replace(caller=stored.caller) if stored else job
+            callback = callbacks.create(owned, ended, now, max_body=max_body())
+            return ended.state, store.end(job, ended, now, callback)
+
+        state, is_stored = await self._query(end)
+        if is_stored:
+            self._router.settle(call.id)
+        del self._running[job.id]
+        if state in FINAL:
+            self.notify_ended(job.id)
+        self.wake()
+
+    async def _query(self, work: Callable[[Store], T]) -> T:
+        """Run a query, and retry until it succeeds."""
+        return await keep_trying(lambda: self._store_thread.run(work))
+
+
+def most(function: str, stopped: Container[str]) -> int:
+    """Return how many jobs of a function may run or wait at the router."""
+    return 1 if function in stopped else MAX_PER_FUNCTION
+
+
+def choose(
+    due: Iterable[Due], counts: Mapping[str, int], held: int, stopped: Container[str] = ()
+) -> list[str]:
+    """Choose the due jobs to start, given the running calls per function and their bytes."""
+    counts, ids = Counter(counts), []
+    for id, function, size in due:
+        if held and held + size > MAX_BYTES:
+            break
+        if counts[function] < most(function, stopped):
+            counts[function] += 1
+            held += size
+            ids.append(id)
+    return ids
+
+
+def _call(job: Job, now: float, *, again: bool) -> Call:
+    """Return the job's call. `again` marks a call that may have been sent before."""
+    patience = MAX_DURATION_S if job.expires_at is None else max(job.expires_at - now, 0.001)
+    return Call(
+        id=retries.call_id(job),
+        function=job.function,
+        timeout_ms=None if job.timeout is None else milliseconds(job.timeout),
+        deadline_ms=max(1, milliseconds(patience)),
+        idempotent=retries.may_run_twice(job),
+        content_type=job.content_type,
+        http=json.loads(job.http) if job.http else None,
+        caller=job.caller,
+        parent=job.parent or None,
+        source=f"{'job' if job.source == 'call' else job.source.partition(':')[0]}:{job.id}",
+        keep_ms=round(KEEP_S * 1000),
+        resend=again,
+        routers=json.loads(job.routers) if again else {},
+        body=job.body,
+    )

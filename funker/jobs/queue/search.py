@@ -1,0 +1,39 @@
+"""Finds jobs by words in their input, error, key or id."""
+
+from __future__ import annotations
+
+import json
+from functools import partial
+from itertools import islice
+
+from funker.jobs.queue.store import Job, State, Store
+
+#: Jobs of each state to search, the latest first. The store does nothing else meanwhile.
+SEARCHED = 10_000
+#: Bytes at the beginning of an input that count.
+BEGINNING = 2000
+
+
+def find(
+    store: Store, text: str, *, function: str, state: str, caller: str | None, limit: int
+) -> list[Job]:
+    """Return the latest jobs with all words of the text, and the beginnings of their bodies."""
+    # Inputs and errors are JSON, which may have "ü" as "\u00fc".
+    words = [
+        (word.lower(), json.dumps(word)[1:-1].lower())
+        for each in text.split()
+        if (word := each.strip(".,:;\"'"))
+    ]
+    latest = partial(store.ls, function=function, caller=caller, beginning=BEGINNING)
+    if not words:
+        return latest(state=state, limit=limit)
+
+    def fits(job: Job) -> bool:
+        parts = (job.body.decode(errors="replace"), job.error, job.idempotency_key or "", job.id)
+        whole = " ".join((*parts, job.function)).lower()
+        return all(plain in whole or escaped in whole for plain, escaped in words)
+
+    found: list[Job] = []
+    for each in [state] if state else State:
+        found += islice(filter(fits, latest(state=each, limit=SEARCHED)), limit)
+    return sorted(found, key=lambda job: -job.created_at)[:limit]

@@ -1,0 +1,123 @@
+"""Jobs and their results in JSON, for answers and callbacks. Pure."""
+
+from __future__ import annotations
+
+import json
+import re
+from base64 import b64encode
+from collections.abc import Container, Iterable
+from typing import Any
+
+from funker.jobs.queue.anonymous_keys import given_key
+from funker.jobs.queue.store import FINAL, Ended, Job, State
+from funker.protocol.messages import JSON, Error, Result, media_type
+from funker.spec.parse.values import date_and_time, rfc3339
+
+#: Characters of an input in a list of jobs.
+BRIEF = 200
+_NUMBER = re.compile(r"\d+")
+
+
+def describe(job: Job, stopped: Container[str] = ()) -> dict[str, Any]:
+    """Return a job without its input and its result. `stopped` functions have no replicas."""
+    error = json.loads(job.error) if job.error else {}
+    return {
+        "id": job.id,
+        "function": job.function,
+        "state": job.state,
+        "source": job.source,
+        "caller": job.caller,
+        "callback": job.callback,
+        "priority": job.priority,
+        "attempt": job.attempt,
+        "due_at": time_text(job.due_at),
+        "created_at": time_text(job.created_at),
+        "started_at": time_text(job.started_at),
+        "ended_at": time_text(job.ended_at),
+        "error": f"{error['code']}: {error['message']}" if error else "",
+        "idempotency_key": given_key(job),
+        "share": job.share,
+        "awaits": job.awaits if job.state == State.WAITING else "",
+        "progress": json.loads(job.progress) if job.progress else None,
+        "says": (job.state not in FINAL and why_not(job.function, stopped)) or _says(job),
+    }
+
+
+def why_not(function: str, stopped: Container[str]) -> str:
+    return f"can't run: {function} is stopped" if function in stopped else ""
+
+
+def brief(job: Job) -> str:
+    """Return the beginning of a job's input, if the input is text."""
+    text = job.body.decode(errors="replace")[:BRIEF]
+    return "" if "\0" in text or "\ufffd" in text else text
+
+
+def _says(job: Job) -> str:
+    """Return what an unfinished job is doing, for people."""
+    if job.state == State.WAITING:
+        pause = f"waits for {job.awaits}" if job.awaits else "sleeps" * job.is_paused
+        return f"waits for its turn in {job.share}" if job.is_held else pause
+    if job.state != State.RUNNING or not job.progress:
+        return ""
+    told = json.loads(job.progress)
+    return f"{100 * told['fraction']:.0f} % {told['text']}".strip()
+
+
+def failures(jobs: Iterable[Job]) -> list[dict[str, Any]]:
+    """Group failed jobs by their function and error, the latest first.
+
+    Numbers in the errors don't count, since they differ between jobs.
+    """
+    groups: dict[tuple[str, str], dict[str, Any]] = {}
+    for job in sorted(jobs, key=lambda job: -(job.ended_at or 0.0)):
+        error = json.loads(job.error) if job.error else {"code": job.state, "message": ""}
+        first_line = error["message"].partition("\n")[0]
+        text = first_line if error["code"] == "function_error" else f"{error['code']}: {first_line}"
+        group = groups.setdefault(
+            (job.function, _NUMBER.sub("0", text)),
+            {
+                "function": job.function,
+                "error": text,
+                "latest": time_text(job.ended_at),
+                "ids": [],
+            },
+        )
+        group["ids"].append(job.id)
+    return [*groups.values()]
+
+
+def result(ended: Job | Ended) -> dict[str, Any]:
+    """Return `value` (JSON), or `body` (base64) and `content_type`, or `failure`."""
+    if ended.state == State.DONE:
+        return content(ended.answer or b"", ended.answer_type)
+    error = json.loads(ended.error) if isinstance(ended.error, str) and ended.error else ended.error
+    return {"failure": error} if error else {}
+
+
+def outcome(job: Job, ended: Job | Ended) -> Result | Error:
+    if ended.state == State.DONE:
+        http = json.loads(ended.answer_http) if ended.answer_http else None
+        body, kind = ended.answer or b"", ended.answer_type
+        return Result(id=job.id, content_type=kind, http=http, body=body)
+    cancelled = {"code": "cancelled", "message": f"the job {job.id} was cancelled"}
+    return Error(**cancelled | result(ended).get("failure", {}) | {"function": job.function})
+
+
+def call_label(job: Job) -> str:
+    """Return the caller's own name for the request, or else the job's id."""
+    headers = json.loads(job.http)["headers"] if job.http else ()
+    return next((value for name, value in headers if name == "x-call-id"), job.id)
+
+
+def content(body: bytes, kind: str) -> dict[str, Any]:
+    if media_type(kind) == JSON:
+        try:
+            return {"value": json.loads(body)}
+        except (ValueError, RecursionError):
+            pass
+    return {"body": b64encode(body).decode(), "content_type": kind}
+
+
+def time_text(at: float | None) -> str | None:
+    return None if at is None else rfc3339(date_and_time(at), "milliseconds")

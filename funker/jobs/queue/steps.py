@@ -1,0 +1,249 @@
+"""The steps of jobs. A step is a name with an answer, kept with its job. The first answer counts.
+
+    a step      the handler answers, after it has run the step's function
+    a sleep     the clock answers
+    a wait      anybody who may
+
+Invariants:
+- A step's function runs only after `begin` has stored that it does. Only a job's present call can
+  begin a step.
+- Another run of the handler gets a begun step without an answer only if the job is idempotent.
+- In the handler's main line, no new step overtakes one that has ended.
+- A function can answer with any content type, so only the stored steps make an answer a pause.
+
+All times are the store's. Callers hold the job's row (`Store.locked`) in one transaction.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any, NamedTuple
+
+import sqlalchemy as sa
+
+from funker.jobs.db.schema import steps
+from funker.jobs.queue import retries, serialize
+from funker.jobs.queue.retries import BACKOFF_S, NO_STEPS, Progress
+from funker.jobs.queue.store import Ended, Job, State, Store
+from funker.protocol.errors import FunkerError
+from funker.protocol.messages import JSON, PAUSE, Error, Result
+from funker.protocol.retry_policy import delay
+from funker.spec.parse.values import MAX_WAIT_S, SpecError, parse_duration
+from funker.spec.schedule import Schedule
+
+#: Bytes of all answers of a job. Each call loads them in one message.
+MAX_BYTES = 8 * 1024 * 1024
+ENDED = (State.DONE, State.DEAD)
+
+
+class StepRefused(FunkerError):
+    """Raised if a step must not run. Its job can't go on without a person."""
+
+
+class Step(NamedTuple):
+    """The fields are the columns of the table."""
+
+    job: str
+    name: str
+    #: `step`, `sleep` or `wait`. Empty: the answer has come before the handler.
+    kind: str = ""
+    state: str = State.WAITING
+    position: int = 0
+    attempt: int = 0
+    run: str = ""
+    failures: int = 0
+    until: float | None = None
+    answer: bytes | None = None
+    answer_type: str = ""
+    error: str = ""
+    begun_at: float = 0.0
+    ended_at: float | None = None
+
+    def to_json(self) -> dict[str, Any]:
+        found = {name: getattr(self, name) for name in ("name", "kind", "state", "position")}
+        if self.state == State.DONE:
+            return found | serialize.content(self.answer or b"", self.answer_type)
+        return found | ({"failure": json.loads(self.error)} if self.error else {})
+
+
+# Built only once, because building a statement takes as long as running it.
+_c = steps.c
+_of_job = _c.job == sa.bindparam("of_job")
+_named = (_of_job, _c.name == sa.bindparam("of_name"))
+_select = sa.select(*(_c[name] for name in Step._fields))
+_one, _all = _select.where(*_named), _select.where(_of_job).order_by(_c.begun_at, _c.position)
+_last = sa.select(_c.name, _c.position, _c.state).where(
+    _of_job, _c.position > sa.bindparam("after")
+)
+_size = sa.select(sa.func.sum(sa.func.length(_c.answer))).where(_of_job)
+_insert, _update = steps.insert(), steps.update().where(*_named)
+
+
+def of_job(store: Store, id: str) -> list[Step]:
+    return [Step(*row) for row in _rows(store, _all, of_job=id)]
+
+
+def begin(
+    store: Store,
+    job: Job,
+    now: float,
+    *,
+    name: str,
+    run: str,
+    kind: str = "step",
+    until: float | str = 0,
+    passed: int | None = None,
+) -> Step:
+    """Return a step: `running` if this `run` of the handler has to run it now, `waiting`, or ended.
+
+    `passed` is the highest position that the main line has passed; None for other branches. Raises
+    `StepRefused`, `SpecError`.
+    """
+    known = _find(store, job.id, name)
+    step = known or Step(job.id, name, begun_at=now)
+    if not step.kind:
+        step = step._replace(kind=kind, position=_position(store, step, passed))
+        if step.state == State.WAITING:
+            step = step._replace(until=now if kind == "step" else _time(until, now))
+    if step.state == State.RUNNING and step.run != run and not job.idempotent:
+        raise StepRefused("its replica has ended")
+    is_due = step.state == State.WAITING and (step.until or 0.0) <= now
+    if step.state == State.RUNNING or (is_due and kind == "step"):
+        step = step._replace(state=State.RUNNING, attempt=job.attempt, run=run, until=None)
+    elif is_due and kind == "sleep":
+        step = step._replace(state=State.DONE, answer=b"null", answer_type=JSON, ended_at=now)
+    elif is_due:
+        late = json.dumps({"message": f"nobody has answered {name!r} in time"})
+        step = step._replace(state=State.DEAD, error=late, ended_at=now)
+    elif step.state == State.WAITING:  # entitles this call to pause
+        step = step._replace(attempt=job.attempt)
+    return _put(store, known, step)
+
+
+def _position(store: Store, step: Step, passed: int | None) -> int:
+    """Return the place of a new step in the main line, or 0 in a branch. Raises `StepRefused`."""
+    if passed is None:
+        return 0
+    later = sorted(_rows(store, _last, of_job=step.job, after=passed), key=lambda row: row.position)
+    overtaken = [row.name for row in later if row.state != State.WAITING]
+    if overtaken and step.state != State.DONE:
+        raise StepRefused(
+            f"the step {step.name!r} is new, but the job has already done {overtaken[0]!r}, which "
+            "now comes later or has another name. Deploy code that begins with the same steps, or "
+            f"skip the new one with `funker jobs signal {step.job} {step.name!r}`. Then run "
+            f"`funker jobs retry {step.job}`"
+        )
+    return (later[-1].position if later else passed) + 1
+
+
+def _time(until: float | str, now: float) -> float:
+    """Return the end of a duration, a time, or a schedule's next tick. Raises `SpecError`."""
+    with contextlib.suppress(SpecError):
+        return now + parse_duration(until, most=MAX_WAIT_S)
+    with contextlib.suppress(ValueError, OverflowError):
+        return datetime.fromisoformat(str(until)).timestamp()
+    with contextlib.suppress(SpecError):
+        return Schedule(str(until)).after(now) or now
+    hint = 'Write "2d", a time, or "CRON_TZ=Europe/Berlin 0 9 * * 1-5".'
+    raise SpecError("until", f"{until!r} is no duration, time or schedule", hint=hint)
+
+
+def answer(
+    store: Store, job: Job, now: float, *, name: str, content_type: str, body: bytes
+) -> tuple[Step, bool]:
+    """Return a step with its first answer, and whether that is this one. Raises `SpecError`."""
+    known = _find(store, job.id, name)
+    if known is not None and known.state in ENDED:
+        return known, False
+    step = known or Step(job.id, name, begun_at=now)
+    if (size := (_rows(store, _size, of_job=job.id)[0][0] or 0) + len(body)) > MAX_BYTES:
+        why = f"the job's answers would have {size} bytes, the limit is {MAX_BYTES}"
+        if step.state != State.RUNNING:
+            raise SpecError("value", why, hint="Answer with a reference to the data.")
+        failure = {"message": f"{why}. Return a reference to the data", "permanent": True}
+        return fail(store, job, now, name=name, run=step.run, failure=failure), True
+    if step.state == State.WAITING:
+        store.wake_paused(job.id, now)
+    done = step._replace(answer=body, answer_type=content_type, error="", ended_at=now)
+    return _put(store, known, done._replace(state=State.DONE)), True
+
+
+def fail(
+    store: Store, job: Job, now: float, *, name: str, run: str, failure: Mapping[str, Any]
+) -> Step:
+    """Note the error of a running step, which then waits for its next try, or is dead."""
+    if (known := _find(store, job.id, name)) is None:
+        raise SpecError("name", f"the step {name!r} hasn't begun")
+    if known.state != State.RUNNING or known.run != run:  # the question is a repetition
+        return known
+    step = known._replace(failures=known.failures + 1, error=json.dumps(failure))
+    if failure.get("permanent") or step.failures > (job.retries or 0):
+        return _put(store, known, step._replace(state=State.DEAD, ended_at=now))
+    until = now + delay(f"{job.id}:{name}", step.failures, BACKOFF_S)
+    return _put(store, known, step._replace(state=State.WAITING, until=until))
+
+
+def after_call(store: Store, job: Job, outcome: Result | Error, now: float) -> Ended:
+    """Return a job's new state. A job that has simply answered costs no query."""
+    if isinstance(outcome, Result) and outcome.content_type != PAUSE:
+        return retries.after_call(job, outcome, now)
+    is_unwanted = store.is_cancel_requested(job.id)  # holds the job's row
+    progress = _progress(store, job, outcome, now)
+    return retries.after_call(job, outcome, now, cancel_requested=is_unwanted, progress=progress)
+
+
+def _progress(store: Store, job: Job, outcome: Result | Error, now: float) -> Progress:
+    known = of_job(store, job.id)
+    if isinstance(outcome, Error):
+        return Progress(
+            has_steps=bool(known),
+            has_advanced=any(each.attempt == job.attempt and each.state in ENDED for each in known),
+            open_step=next((each.name for each in known if each.state == State.RUNNING), ""),
+        )
+    if not (waiting := _reasons_to_pause(job, known, outcome.body or b"")):
+        return NO_STEPS
+    # An answer may have come since the handler has asked.
+    ends = [each.until or now if each.state == State.WAITING else now for each in waiting]
+    awaited = [each.name for each in waiting if (each.kind, each.state) == ("wait", State.WAITING)]
+    return Progress(paused_until=min(ends), awaits="".join(awaited[:1]))
+
+
+def _reasons_to_pause(job: Job, known: list[Step], body: bytes) -> list[Step]:
+    """Return the steps for which a call with the content type of a pause can have paused.
+
+    These are the steps that the body names, or else all steps of this call, because a handler also
+    pauses to get a new call with a full timeout. Empty: the content type is the function's own.
+    """
+
+    def is_of_call(step: Step) -> bool:
+        # Until 0.3: earlier releases didn't note the attempt of a step that waits.
+        has_ended_since = step.ended_at is not None and step.ended_at >= (job.started_at or 0.0)
+        return step.attempt == job.attempt or has_ended_since
+
+    names = body.decode(errors="replace").split("\n")
+    begun = [step for step in known if step.kind]
+    waiting = [step for step in begun if step.state == State.WAITING or is_of_call(step)]
+    return [step for step in waiting if step.name in names] or [*filter(is_of_call, begun)]
+
+
+def _find(store: Store, id: str, name: str) -> Step | None:
+    return next((Step(*row) for row in _rows(store, _one, of_job=id, of_name=name)), None)
+
+
+def _put(store: Store, known: Step | None, step: Step) -> Step:
+    with store.transaction() as connection:
+        if known is None:
+            connection.execute(_insert, step._asdict())
+        elif step != known:
+            connection.execute(
+                _update, {**step._asdict(), "of_job": step.job, "of_name": step.name}
+            )
+    return step
+
+
+def _rows(store: Store, query: sa.Select[Any], **values: object) -> list[Any]:
+    with store.transaction() as connection:
+        return [*connection.execute(query, values)]

@@ -1,0 +1,617 @@
+"""All queries about jobs.
+
+Methods raise errors like `Database.transaction`. Times are Unix times in seconds.
+
+A running job belongs to the process that started it. Processes with a shared database each hold a
+lease, and renew it regularly. When a lease expires, another process takes over its jobs. With
+SQLite, the next process takes over all jobs at once.
+"""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from enum import StrEnum
+from typing import Any, NamedTuple
+
+import sqlalchemy as sa
+
+from funker.client.jobs import FINAL as FINAL_STATES
+from funker.jobs.db.database import Database, distinct_values
+from funker.jobs.db.schema import (
+    ANY_DUE_TIME,
+    ANY_END_TIME,
+    AWAITS,
+    HAS_KEY,
+    HAS_SHARE,
+    IS_DEAD,
+    IS_DEBOUNCED,
+    IS_DERIVED,
+    IS_DONE,
+    IS_DUE,
+    IS_LATER,
+    IS_RUNNING,
+    jobs,
+    notes,
+    runners,
+    steps,
+)
+from funker.jobs.queue import concurrency_keys
+from funker.protocol.errors import Unauthorized
+from funker.protocol.messages import JSON
+from funker.protocol.retry_policy import BACKOFF_MAX_S
+
+#: Seconds from the last renewal of a lease to its end.
+LEASE_S = 10.0
+#: Jobs to mark as due at a time.
+DUE_BATCH = 1000
+#: Jobs to remove at a time, and to measure at a time.
+REMOVE_BATCH, SIZE_BATCH = 500, 10_000
+#: Approximate bytes of a job besides its body and answer.
+ROW_OVERHEAD = 1024
+#: Due jobs to read per function.
+HEAD_PER_FUNCTION = 64
+
+
+class State(StrEnum):
+    WAITING = "waiting"  # for its time, for a replica, or for its next retry
+    RUNNING = "running"  # a router has the call
+    DONE = "done"
+    CANCELLED = "cancelled"
+    DEAD = "dead"  # failed, and only retried by hand
+    LOST = "lost"  # may have run, and may not run twice
+
+
+#: States that only a user can change.
+FINAL = frozenset(map(State, FINAL_STATES))
+
+
+class NewJob(NamedTuple):
+    """A job to store.
+
+    A function has only one job per `source` (except `call`), and per caller and `idempotency_key`.
+    """
+
+    function: str
+    body: bytes = b"{}"
+    content_type: str = JSON
+    #: The earliest start; 0 for now.
+    due_at: float = 0.0
+    #: Jobs with a higher priority start first.
+    priority: int = 0
+    #: `call`, `schedule:NAME@TICK`, `event:ID` or `callback:ID`.
+    source: str = "call"
+    idempotency_key: str = ""
+    #: The name of the caller's key, or empty.
+    caller: str = ""
+    #: A function or URL to notify of the result.
+    callback: str = ""
+    #: The job's own retries. The function may then run twice.
+    retries: int | None = None
+    #: Seconds for the handler; None for the function's own limit.
+    timeout: float | None = None
+    #: Whether the function may run twice.
+    idempotent: bool = False
+    #: When the job becomes pointless.
+    expires_at: float | None = None
+    #: 32 hexadecimal digits, or empty for a new id. The same id is never added twice.
+    id: str = ""
+    #: The call's `http` as JSON, or empty.
+    http: str = ""
+    #: The id of the call whose function submitted the job, or empty.
+    parent: str = ""
+    #: Whose job this is, and how many of the function's jobs with this share may run at once.
+    share: str = ""
+    at_once: int = 0
+    #: The job replaces the caller's jobs with the same text, unless they have begun.
+    debounce: str = ""
+
+
+class Job(NamedTuple):
+    """A stored job. The fields are columns of the table."""
+
+    id: str
+    function: str
+    body: bytes
+    content_type: str
+    due_at: float
+    priority: int
+    source: str
+    idempotency_key: str | None
+    caller: str
+    callback: str
+    retries: int | None
+    timeout: float | None
+    idempotent: bool
+    expires_at: float | None
+    state: str
+    #: The number of the current call, which determines the call's id.
+    attempt: int
+    #: Failed calls since the job was submitted or restarted.
+    failures: int
+    #: JSON for the call's `routers`: the routers that may have the call.
+    routers: str
+    answer: bytes | None
+    answer_type: str
+    #: The answer's `http` as JSON, or empty.
+    answer_http: str
+    #: The fields of the last error, as JSON.
+    error: str
+    created_at: float
+    started_at: float | None
+    ended_at: float | None
+    http: str
+    parent: str = ""
+    share: str = ""
+    is_held: bool = False
+    is_paused: bool = False
+    awaits: str = ""
+    progress: str = ""
+
+
+class Due(NamedTuple):
+    """A job that may start, and the bytes of its body."""
+
+    id: str
+    function: str
+    size: int
+
+
+class Ended(NamedTuple):
+    """The state of a job after a call."""
+
+    state: State
+    #: When a waiting job is retried.
+    due_at: float = 0.0
+    failures: int = 0
+    answer: bytes | None = None
+    answer_type: str = ""
+    answer_http: str = ""
+    error: Mapping[str, Any] | None = None
+    #: Whether the handler has asked for the pause, and for which answer, if any.
+    is_paused: bool = False
+    awaits: str = ""
+
+
+_c = jobs.c
+#: The job's key wasn't allowed to call the function.
+IS_UNAUTHORIZED = _c.error.contains(f'"code": "{Unauthorized.code}"', autoescape=True)
+_of_job = [_c[name] for name in Job._fields]
+_without_bodies = [
+    sa.null().label(column.name) if column.name in ("body", "answer") else column
+    for column in _of_job
+]
+
+# Built only once, because building a statement takes as long as running it.
+_runs = (
+    _c.id == sa.bindparam("run_id"),
+    _c.attempt == sa.bindparam("run_attempt"),
+    _c.state == State.RUNNING,
+)
+_end_mine = jobs.update().where(*_runs, _c.owner == sa.bindparam("me"))
+_locked = sa.select(*_without_bodies).where(_c.id == sa.bindparam("id")).with_for_update()
+
+
+class Store(Database):
+    def __init__(self, place: str) -> None:
+        super().__init__(place)
+        self._me = secrets.token_hex(8) if self.is_shared else ""
+        self._insert = self.insert(jobs).on_conflict_do_nothing().returning(_c.id)
+
+    # Submitting
+
+    def add(
+        self, new: Sequence[NewJob], now: float, notes: Mapping[str, str] | None = None
+    ) -> list[str]:
+        """Add jobs and notes in one transaction, and return the ids. Skips existing jobs."""
+        with self.transaction():
+            for name, value in (notes or {}).items():
+                self.write_note(name, value)
+            return [self._add(job, now) for job in new]
+
+    def write_note(self, name: str, value: str) -> None:
+        self.upsert(notes, [{"name": name, "value": value}])
+
+    def read_note(self, name: str) -> str | None:
+        with self.transaction() as connection:
+            query = sa.select(notes.c.value).where(notes.c.name == name)
+            value: str | None = connection.execute(query).scalar()
+            return value
+
+    # Running
+
+    def due(self, now: float, *, limit: int, busy: Collection[str]) -> list[Due]:
+        """Return due jobs in order, except those of `busy` functions."""
+        now_due = (
+            sa.select(_c.id)
+            .where(IS_LATER, _c.due_at <= now)
+            .order_by(_c.due_at)
+            .limit(DUE_BATCH)
+            .with_for_update(skip_locked=True)
+        )
+        with self.transaction() as connection:
+            come = (
+                jobs.update().where(_c.id.in_(now_due)).values(is_due=~HAS_SHARE, is_held=HAS_SHARE)
+            )
+            for function, share in {*connection.execute(come.returning(_c.function, _c.share))}:
+                concurrency_keys.admit(self, function, share, now)
+            heads: list[Any] = []
+            for function in connection.execute(_functions_due).scalars().all():
+                if function not in busy:
+                    query = (
+                        sa.select(_c.priority, _c.due_at, _c.id, _c.function, _size_of_body)
+                        .where(IS_DUE, _c.function == function)
+                        .order_by(_c.priority.desc(), _c.due_at)
+                        .limit(min(limit, HEAD_PER_FUNCTION))
+                    )
+                    heads += connection.execute(query).all()
+        heads.sort(key=lambda row: (-row.priority, row.due_at))
+        return [Due(*row[2:]) for row in heads[:limit]]
+
+    def next_due(self) -> float | None:
+        """Return when the next waiting job is due, or None."""
+        with self.transaction() as connection:
+            query = sa.select(_c.due_at).where(IS_LATER, ANY_DUE_TIME).order_by(_c.due_at).limit(1)
+            found: float | None = connection.execute(query).scalar()
+            return found
+
+    def begin(self, ids: Sequence[str], now: float, routers: Mapping[str, int]) -> list[Job]:
+        """Mark waiting jobs as running, and return them. `routers` may have their calls."""
+        free = sa.select(_c.id).where(_c.id.in_(ids), _c.state == State.WAITING)
+        changed = {
+            "state": State.RUNNING, "started_at": now, "routers": json.dumps(routers),
+            "is_due": False, "owner": self._me,
+        }  # fmt: skip
+        with self.transaction() as connection:
+            rows = connection.execute(
+                jobs.update()
+                .where(_c.id.in_(free.with_for_update(skip_locked=True)))
+                .values(**changed)
+                .returning(*_of_job)
+            )
+            found = {row.id: Job(*row) for row in rows}
+        return [found[id] for id in ids if id in found]
+
+    def limit_retry_delays(self, now: float) -> None:
+        """Retry jobs now if they would wait longer than the maximum backoff.
+
+        This happens after the clock was set back. Jobs with a time of their own keep their time.
+        """
+        tried = (_c.attempt > 1, ~_c.is_paused, _c.due_at > now + BACKOFF_MAX_S)
+        with self.transaction() as connection:
+            connection.execute(jobs.update().where(IS_LATER, *tried).values(due_at=now))
+
+    def renew_lease(self) -> dict[str, bool]:
+        """Renew this process's lease, and take over jobs of expired leases.
+
+        Returns the ids of this process's running jobs, each with whether to cancel the job.
+        """
+        with self.transaction() as connection:
+            if self.is_shared:
+                self._renew(connection)
+            query = sa.select(_c.id, _c.unwanted).where(IS_RUNNING, _c.owner == self._me)
+            return {row.id: row.unwanted for row in connection.execute(query)}
+
+    def _renew(self, connection: sa.Connection) -> None:
+        clock = sa.cast(sa.extract("epoch", sa.func.clock_timestamp()), sa.Double)
+        name, until, latest = runners.c.name, runners.c.leased_until, clock + LEASE_S
+        insert = self.insert(runners).values(name=self._me, leased_until=latest)
+        connection.execute(
+            insert.on_conflict_do_update(index_elements=["name"], set_={"leased_until": latest})
+        )
+
+        def unlocked(which: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:
+            # Skip locked rows: their processes are renewing their leases.
+            return name.in_(sa.select(name).where(which).with_for_update(skip_locked=True))
+
+        connection.execute(runners.delete().where(unlocked(until < clock)))
+        # If the database's clock was set back, leases would last too long.
+        connection.execute(
+            runners.update().where(unlocked(until > latest)).values(leased_until=latest)
+        )
+        without_lease = _c.owner.not_in(sa.select(runners.c.name))
+        connection.execute(jobs.update().where(IS_RUNNING, without_lease).values(owner=self._me))
+
+    def release_lease(self) -> None:
+        """Let other processes take over this process's jobs at once."""
+        with self.transaction() as connection:
+            mine = runners.update().where(runners.c.name == self._me)
+            connection.execute(mine.values(leased_until=0.0))
+
+    def running(self, ids: Collection[str]) -> list[Job]:
+        """Return the jobs with these ids that this process runs."""
+        with self.transaction():
+            mine = (IS_RUNNING, _c.owner == self._me, _c.id.in_(ids))
+            return self._select(sa.select(*_of_job).where(*mine))
+
+    def last_ended(self, number: int) -> list[Job]:
+        """Return the last `number` successful or cancelled jobs, and as many failed ones.
+
+        Bodies and answers are left out.
+        """
+        ended = sa.select(*_without_bodies).where(ANY_END_TIME)
+        latest = ended.order_by(_c.ended_at.desc()).limit(number)
+        with self.transaction():
+            return [
+                job for which in (IS_DONE, IS_DEAD) for job in self._select(latest.where(which))
+            ]
+
+    def add_routers(self, ids: Sequence[str], routers: Mapping[str, int]) -> None:
+        """Record further routers that may have the calls."""
+        with self.transaction() as connection:
+            for id in ids:
+                known = connection.execute(sa.select(_c.routers).where(_c.id == id)).scalar()
+                both = {**routers, **json.loads(known or "{}")}
+                mine = (_c.id == id, _c.owner == self._me)
+                connection.execute(jobs.update().where(*mine).values(routers=json.dumps(both)))
+
+    def end(self, job: Job, ended: Ended, now: float, then: Sequence[NewJob] = ()) -> bool:
+        """Store the outcome of a job's call, and add the jobs in `then`.
+
+        Returns False if another process has taken over the job and needs the outcome.
+        """
+        values = {
+            "state": ended.state,
+            "failures": ended.failures,
+            "answer": ended.answer,
+            "answer_type": ended.answer_type,
+            "answer_http": ended.answer_http,
+            "error": json.dumps(ended.error) if ended.error else "",
+            "size": len(job.body) + len(ended.answer or b""),
+            "unwanted": False,
+            "is_paused": ended.is_paused,
+            "awaits": ended.awaits,
+        }
+        if ended.state in FINAL:
+            values["ended_at"] = now
+        else:
+            values |= {"due_at": ended.due_at, "attempt": job.attempt + 1}
+        run = {"run_id": job.id, "run_attempt": job.attempt}
+        with self.transaction() as connection:
+            if not connection.execute(_end_mine, values | run | {"me": self._me}).rowcount:
+                # A job that nobody runs was stored before, but the answer to the commit was lost.
+                return connection.execute(sa.select(_c.id).where(*_runs), run).first() is None
+            self.add(then, now)
+            concurrency_keys.admit(self, job.function, job.share, now)
+            if ended.state in FINAL:
+                self.notify(f"ended {job.id}")
+            return True
+
+    def cancel(self, id: str, now: float) -> bool:
+        """Cancel a waiting job, or request the cancellation of a running job.
+
+        Returns whether the job was waiting.
+        """
+        one = jobs.update().where(_c.id == id)
+        cancelled = {"state": State.CANCELLED, "ended_at": now, "is_due": False, "is_held": False}
+        with self.transaction() as connection:
+            waits = one.where(_c.state == State.WAITING).values(**cancelled)
+            if was := connection.execute(waits.returning(_c.function, _c.share)).first():
+                concurrency_keys.admit(self, was.function, was.share, now)
+                self.notify(f"ended {id}")
+                return True
+            if connection.execute(one.where(IS_RUNNING).values(unwanted=True)).rowcount:
+                self.notify(f"unwanted {id}")
+            return False
+
+    def is_cancel_requested(self, id: str) -> bool:
+        """Return whether to cancel a running job. The answer stays valid during the transaction."""
+        with self.transaction() as connection:
+            query = sa.select(_c.unwanted).where(_c.id == id).with_for_update()
+            return bool(connection.execute(query).scalar())
+
+    def locked(self, id: str) -> Job | None:
+        """Return a job without body and answer. No other process changes it before the commit."""
+        with self.transaction() as connection:
+            return next((Job(*row) for row in connection.execute(_locked, {"id": id})), None)
+
+    def wake_paused(self, id: str, now: float) -> None:
+        with self.transaction() as connection:
+            paused = jobs.update().where(_c.id == id, IS_LATER, _c.is_paused)
+            connection.execute(paused.values(due_at=now, awaits=""))
+
+    def note_progress(self, id: str, progress: str) -> None:
+        with self.transaction() as connection:
+            connection.execute(jobs.update().where(_c.id == id).values(progress=progress))
+
+    def restart(self, ids: Sequence[str], now: float) -> int:
+        """Run finished jobs again, and return how many.
+
+        Steps with an answer stay, and so do failures after which the handler has gone on.
+        """
+        values = {
+            "state": State.WAITING, "due_at": now, "is_due": ~HAS_SHARE, "attempt": _c.attempt + 1,
+            "failures": 0, "answer": None, "error": "", "ended_at": None, "expires_at": None,
+            "is_paused": False, "awaits": "",
+        }  # fmt: skip
+        ended = (_c.id.in_(ids), _c.state.in_(FINAL))
+        with self.transaction() as connection:
+            connection.execute(steps.delete().where(_of_jobs(*ended), _is_to_repeat))
+            return connection.execute(jobs.update().where(*ended).values(**values)).rowcount
+
+    def remove(self, ids: Sequence[str]) -> int:
+        """Remove finished jobs, and return how many."""
+        ended = (_c.id.in_(ids), _c.state.in_(FINAL))
+        with self.transaction() as connection:
+            connection.execute(steps.delete().where(_of_jobs(*ended)))
+            return connection.execute(jobs.delete().where(*ended)).rowcount
+
+    def remove_old(self, before: float, *, is_dead: bool = False) -> int:
+        """Remove up to `REMOVE_BATCH` jobs that ended before a time, and return how many.
+
+        These are successful and cancelled jobs, or failed ones if `is_dead`.
+        """
+        old = sa.select(_c.id).where(IS_DEAD if is_dead else IS_DONE, _c.ended_at < before)
+        with self.transaction() as connection:
+            # Read once: in PostgreSQL, each statement of `remove` could select other jobs.
+            ids = connection.scalars(old.order_by(_c.ended_at).limit(REMOVE_BATCH)).all()
+            return self.remove(ids)
+
+    def done_sizes(self, before: float) -> list[tuple[float, int]]:
+        """Return when the last `SIZE_BATCH` successful or cancelled jobs ended, and their bytes."""
+        query = sa.select(_c.ended_at, ROW_OVERHEAD + _c.size).where(IS_DONE, _c.ended_at < before)
+        with self.transaction() as connection:
+            found = connection.execute(query.order_by(_c.ended_at.desc()).limit(SIZE_BATCH))
+            return [(row[0], row[1]) for row in found]
+
+    def trim(self, caller: str, most: int) -> int:
+        """Remove a caller's oldest finished jobs until the caller's jobs fit into `most` bytes.
+
+        Removes up to `REMOVE_BATCH` jobs, and returns the bytes left.
+        """
+        size = ROW_OVERHEAD + _c.size
+        with self.transaction() as connection:
+            used = sa.select(sa.func.sum(size)).where(_c.caller == caller)
+            total = int(connection.execute(used).scalar() or 0)
+            old: list[Any] = []
+            for state in FINAL if total > most else ():
+                query = sa.select(_c.created_at, _c.id, size.label("bytes"))
+                query = query.where(_c.caller == caller, _c.state == state)
+                old += connection.execute(query.order_by(_c.created_at).limit(REMOVE_BATCH)).all()
+            ids = []
+            for row in sorted(old)[:REMOVE_BATCH]:
+                if total <= most:
+                    break
+                ids.append(row.id)
+                total -= row.bytes
+            self.remove(ids)
+            return total
+
+    # Reading
+
+    def get(self, id: str) -> Job | None:
+        with self.transaction():
+            found = self._select(sa.select(*_of_job).where(_c.id == id))
+            return found[0] if found else None
+
+    def with_key(self, key: str) -> list[Job]:
+        """Return the jobs with this idempotency key, of any caller and function."""
+        return self._select(
+            sa.select(*_of_job).where(HAS_KEY, _c.idempotency_key == key).limit(100)
+        )
+
+    def duplicate_of(self, job: NewJob) -> Job | None:
+        """Return the stored job because of which `add` would skip this one."""
+        found = self._select(_same(job).with_only_columns(*_of_job))
+        return found[0] if found else None
+
+    def replaced_by(self, job: NewJob) -> list[str]:
+        """Return the ids of the jobs that adding a job with `debounce` cancels."""
+        if not job.debounce:
+            return []
+        same = (_c.debounce == job.debounce, *_of(job.function, job.caller), _c.id != job.id)
+        with self.transaction() as connection:
+            self.lock()  # or two jobs at the same moment wouldn't see each other
+            query = sa.select(_c.id).where(IS_DEBOUNCED, *same, _c.started_at.is_(None))
+            return [*connection.scalars(query.with_for_update())]
+
+    def awaiting(self) -> dict[str, int]:
+        """Return how many jobs of each function wait for somebody's answer."""
+        query = sa.select(_c.function, sa.func.count()).where(AWAITS).group_by(_c.function)
+        with self.transaction() as connection:
+            return {row[0]: int(row[1]) for row in connection.execute(query)}
+
+    def ls(
+        self,
+        *,
+        function: str = "",
+        state: str = "",
+        caller: str | None = None,
+        limit: int = 100,
+        beginning: int = 0,
+    ) -> list[Job]:
+        """Return the latest jobs without answers. None: of all callers.
+
+        The jobs have the first `beginning` bytes of their bodies.
+        """
+        body = sa.func.coalesce(sa.func.substr(_c.body, 1, beginning), b"", type_=sa.LargeBinary)
+        columns = (body if beginning and each.name == "body" else each for each in _without_bodies)
+        query = sa.select(*columns).where(*_of(function, caller))
+        query = query.order_by(_c.created_at.desc()).limit(limit)
+        found = []
+        with self.transaction():
+            # One query per state, because all indexes begin with the state.
+            for each in [state] if state else State:
+                found += self._select(query.where(_c.state == each))
+        return sorted(found, key=lambda job: -job.created_at)[:limit]
+
+    def ids(self, function: str, state: str, *, caller: str | None = None) -> list[str]:
+        """Return the ids of all of a function's jobs in a state. None: of all callers."""
+        mine = (_c.function == function, _c.state == state, *_of("", caller))
+        query = sa.select(_c.id).where(*mine)
+        with self.transaction() as connection:
+            return [*connection.scalars(query)]
+
+    def count(self, *, function: str = "", caller: str | None = None) -> dict[str, int]:
+        """Return how many jobs there are in each state. None: of all callers."""
+        query = sa.select(_c.state, sa.func.count()).where(*_of(function, caller))
+        with self.transaction() as connection:
+            found = {row[0]: int(row[1]) for row in connection.execute(query.group_by(_c.state))}
+        return {state: found.get(state, 0) for state in State}
+
+    def failed_by_function(self, created: Mapping[str, float]) -> Counter[str]:
+        """Return how many of the last `SIZE_BATCH` failed jobs each function has.
+
+        `created` has the time since when the function exists. Earlier jobs are of another one.
+        """
+        # A job without the right to call the function says nothing about the function.
+        last = sa.select(_c.function, _c.ended_at).where(IS_DEAD, ANY_END_TIME, ~IS_UNAUTHORIZED)
+        last = last.order_by(_c.ended_at.desc())
+        with self.transaction() as connection:
+            rows = connection.execute(last.limit(SIZE_BATCH))
+            return Counter(name for name, at in rows if at >= created.get(name, 0.0))
+
+    def _select(self, query: sa.Select[Any]) -> list[Job]:
+        with self.transaction() as connection:
+            return [Job(*row) for row in connection.execute(query)]
+
+    def _add(self, job: NewJob, now: float) -> str:
+        due_at = job.due_at or now
+        values = job._asdict() | {
+            "id": job.id or secrets.token_hex(16), "due_at": due_at,
+            "is_due": due_at <= now and not job.share,
+            "idempotency_key": job.idempotency_key or None, "size": len(job.body),
+            "state": State.WAITING, "attempt": 1, "failures": 0, "routers": "{}",
+            "answer_type": "", "answer_http": "", "error": "", "created_at": now,
+        }  # fmt: skip
+        with self.transaction() as connection:
+            id: str | None = None
+            while id is None:  # the existing job may have been removed just now
+                id = connection.execute(self._insert, values).scalar()
+                if id and job.debounce:
+                    for replaced in self.replaced_by(job._replace(id=id)):
+                        self.cancel(replaced, now)
+                id = id or connection.execute(_same(job)).scalar()
+            return id
+
+
+def _of_jobs(*which: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:
+    return steps.c.job.in_(sa.select(_c.id).where(*which))
+
+
+def _of(function: str, caller: str | None) -> list[sa.ColumnElement[bool]]:
+    """Return the conditions for jobs of a function (empty: of all) and a caller (None: of all)."""
+    of_function = [_c.function == function] if function else []
+    return of_function if caller is None else [*of_function, _c.caller == caller]
+
+
+def _same(job: NewJob) -> sa.Select[str]:
+    key = (_c.caller == job.caller, _c.idempotency_key == job.idempotency_key, HAS_KEY)
+    return sa.select(_c.id).where(
+        sa.or_(
+            _c.id == job.id,
+            sa.and_(_c.function == job.function, *key),
+            sa.and_(_c.function == job.function, _c.source == job.source, IS_DERIVED),
+        )
+    )
+
+
+_functions_due = distinct_values(_c.function, IS_DUE)
+_size_of_body = sa.func.length(_c.body)
+_other = steps.alias()
+_has_gone_on = sa.exists().where(
+    *(_other.c.job == steps.c.job, steps.c.position > 0, _other.c.position > steps.c.position)
+)
+_is_to_repeat = (steps.c.state == State.RUNNING) | ((steps.c.state == State.DEAD) & ~_has_gone_on)

@@ -1,0 +1,88 @@
+"""Runs queries in a single thread. Queries that arrive meanwhile share the next transaction."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, TypeVar
+
+from funker.jobs.db.database import Deadlock, StoreUnreachable
+from funker.jobs.queue.store import Store
+from funker.protocol.errors import FunkerError
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+
+#: Seconds before a failed query is repeated.
+STORE_S = 1.0
+#: Maximum queries in a transaction.
+MAX_BATCH = 512
+#: Retries of a query whose transaction ends in a deadlock with another process.
+DEADLOCK_RETRIES = 3
+
+
+class StoreThread:
+    """The thread of a store. Belongs to one event loop."""
+
+    def __init__(self, store: Store) -> None:
+        self.store = store
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="funker-jobs-store")
+        self._waiting: list[tuple[Callable[[Store], Any], asyncio.Future[Any]]] = []
+        self._working: asyncio.Task[None] | None = None
+
+    async def run(self, work: Callable[[Store], T]) -> T:
+        """Run `work` in a transaction, and return the result after the commit.
+
+        Raises errors of `work` and of the store.
+        """
+        done: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+        self._waiting.append((work, done))
+        if self._working is None:
+            self._working = asyncio.create_task(self._work())
+        return await done
+
+    async def _work(self) -> None:
+        loop = asyncio.get_running_loop()
+        while self._waiting:
+            batch, self._waiting = self._waiting[:MAX_BATCH], self._waiting[MAX_BATCH:]
+            outcomes = await loop.run_in_executor(self._thread, self._commit, [w for w, _ in batch])
+            for (_, done), outcome in zip(batch, outcomes, strict=True):
+                if done.done():
+                    continue  # the caller has been cancelled
+                if isinstance(outcome, Exception):
+                    done.set_exception(outcome)
+                else:
+                    done.set_result(outcome)
+        self._working = None
+
+    def _commit(
+        self, batch: list[Callable[[Store], Any]], retries: int = DEADLOCK_RETRIES
+    ) -> list[Any]:
+        try:
+            with self.store.transaction():
+                return [work(self.store) for work in batch]
+        except StoreUnreachable as error:
+            return [error] * len(batch)
+        except Deadlock as error:
+            if len(batch) == 1:
+                return self._commit(batch, retries - 1) if retries else [error]
+        except Exception as error:  # noqa: BLE001 - it is raised where it belongs
+            if len(batch) == 1:
+                return [error]
+        # One query failed and nothing was committed, so run each by itself.
+        return [outcome for work in batch for outcome in self._commit([work])]
+
+
+async def keep_trying(attempt: Callable[[], Awaitable[T]]) -> T:
+    """Retry until the store is available again. Logs each new reason once."""
+    last_error = ""
+    while True:
+        try:
+            return await attempt()
+        except FunkerError as error:
+            if error.message != last_error:
+                log.error(error)
+            last_error = error.message
+            await asyncio.sleep(STORE_S)

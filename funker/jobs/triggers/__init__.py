@@ -1,0 +1,1 @@
+"""Creates jobs for cron schedules and events."""

@@ -1,0 +1,219 @@
+"""Creates jobs for schedules and events: one for each run, one for each subscriber.
+
+The router lists the functions with schedules and subscriptions. The last run of a schedule is
+stored in the same transaction as its job. A function has only one job per source, so that a
+repetition after a crash creates no second job.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import math
+import time
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from funker.client.transport.event_loop import LoopTransport
+from funker.jobs.queue.runner import Runner
+from funker.jobs.queue.store import NewJob, Store
+from funker.jobs.queue.store_thread import StoreThread
+from funker.jobs.triggers import event_jobs
+from funker.jobs.triggers.cron import (
+    NextCheck,
+    add_runs,
+    describe_schedules,
+    missed_runs,
+    note_name,
+)
+from funker.jobs.triggers.events import read_event, subscribers
+from funker.names.lookup import Environment, Environments
+from funker.protocol.errors import CallError, FunkerError
+from funker.protocol.messages import Call
+from funker.protocol.status import Fact, RouterStatus
+from funker.spec import SpecError, Triggers
+from funker.telemetry.function_conditions import is_stopped
+
+log = logging.getLogger(__name__)
+
+#: Maximum and minimum seconds between checks of the schedules.
+MAX_CHECK_S, MIN_CHECK_S = 60.0, 1.0
+#: Seconds for which publishers may use the router's last answer.
+FRESH_S = 0.1
+
+
+class TriggeredJobs:
+    """Creates the jobs of schedules and events. Not thread-safe."""
+
+    def __init__(self, store_thread: StoreThread, runner: Runner, router: LoopTransport) -> None:
+        self._store_thread = store_thread
+        self._runner = runner
+        self._router = router
+        self._functions: dict[str, Triggers] = {}
+        #: Environments give their functions names of their own.
+        self.environments = Environments()
+        # When the router was asked last, and the task for its answer.
+        self._asked_at = -math.inf
+        self._answer: asyncio.Task[None]
+        self._has_functions = asyncio.Event()
+        self._changed = asyncio.Event()
+
+    async def run(self) -> None:
+        """Start scheduled runs until the connection to the router is closed."""
+        following_router = asyncio.create_task(self._follow_router())
+        while not following_router.done():
+            self._changed.clear()
+            try:
+                check = await self._store_thread.run(
+                    lambda store: add_runs(store, self._functions, time.time())
+                )
+            except FunkerError as error:
+                log.error(error)
+                check = NextCheck(0.0, [])
+            self._runner.wake()
+            with contextlib.ExitStack() as stack:
+                ends = [stack.enter_context(self._runner.end_of(id)) for id in check.blocking]
+                changed = asyncio.create_task(self._changed.wait())
+                events: list[asyncio.Future[Any]] = [changed, following_router, *ends]
+                await asyncio.wait(
+                    events,
+                    timeout=min(max(check.next_at - time.time(), MIN_CHECK_S), MAX_CHECK_S),
+                    return_when=asyncio.FIRST_COMPLETED,
+                )
+                changed.cancel()
+        following_router.result()  # raises the task's error
+
+    async def full_name(self, name: str, service: str) -> str:
+        """Return the full name of a function.
+
+        `service` is the caller's own service, if any. An unknown name is returned unchanged: the
+        job then fails with the reason.
+        """
+        try:
+            answer = await self._router.query("function", function=name, id=service)
+        except CallError:
+            return name
+        return str(answer.get("function", name))
+
+    async def publish(
+        self, events: Sequence[Mapping[str, Any]], call: Call, *, environment: str = ""
+    ) -> list[dict[str, Any]]:
+        """Store a job for each subscriber of each event, all or none, and return their ids.
+
+        `call` is the publisher's. The default `environment` is the publisher's own. Raises
+        `SpecError` for an invalid event or an unknown environment.
+        """
+        now = time.time()
+        read = [
+            read_event(fields, id=f"{call.id}-{number}", source=call.caller or "funker", now=now)
+            for number, fields in enumerate(events)
+        ]
+        await self._refresh()
+        reached = self._reached(environment, call)
+        hearing = {
+            name: triggers
+            for name, triggers in self._functions.items()
+            if self.environments.hears(name, reached)
+        }
+        jobs = [
+            NewJob(
+                function,
+                event.data,
+                event.content_type,
+                source=f"event:{event.key}",
+                caller=call.caller,
+                parent=call.parent or "",
+                http=json.dumps(
+                    {"method": "POST", "path": "/", "query": "", "headers": event.headers()}
+                ),
+            )
+            for event in read
+            for function in subscribers(event.attributes["type"], hearing)
+        ]
+        ids = await self._store_thread.run(lambda store: event_jobs.add(store, jobs, now))
+        self._runner.wake()
+        ids_by_source: dict[str, dict[str, str]] = {}
+        for job, id in zip(jobs, ids, strict=True):
+            ids_by_source.setdefault(job.source, {})[job.function] = id
+        return [
+            {"id": event.attributes["id"], "jobs": ids_by_source.get(f"event:{event.key}", {})}
+            for event in read
+        ]
+
+    def _reached(self, environment: str, call: Call) -> list[Environment]:
+        """Return the environments that get a publisher's events. Raises `SpecError`."""
+        named = self.environments.named(environment)
+        if environment and not named:
+            hint = "Leave it out for production. An environment exists only with functions."
+            raise SpecError("environment", f"there is no environment {environment}", hint=hint)
+        # Only the key is certain. A caller may claim any service.
+        if (own := self.environments.of(call.caller)) and own.is_preview:
+            if named and own not in named:
+                raise SpecError("environment", f"the events of {own.name} stay there")
+            return [own]
+        if len(named) > 1 and named[0].is_preview:
+            hint = f"Name the project, too: {named[0].whole_name}."
+            raise SpecError("environment", f"several projects have {environment}", hint=hint)
+        return named or self.environments.reached_from(call.service, call.caller)
+
+    async def _refresh(self) -> None:
+        """Ask the router for new functions, since its own updates are rare."""
+        if time.monotonic() >= self._asked_at + FRESH_S:
+            self._asked_at = time.monotonic()
+            self._answer = asyncio.create_task(self._ask())
+        await asyncio.shield(self._answer)
+        await self._has_functions.wait()
+
+    async def _ask(self) -> None:
+        with contextlib.suppress(CallError):  # without a router, the last answer stays valid
+            await self._update(RouterStatus.from_json(await self._router.query("status")))
+
+    async def schedules(self) -> list[dict[str, Any]]:
+        await self._refresh()
+        functions = self._functions
+        return await self._store_thread.run(
+            lambda store: describe_schedules(store, functions, time.time())
+        )
+
+    def missed(self, store: Store, now: float) -> list[Fact]:
+        """Return the schedules that have missed their time."""
+        return [*missed_runs(store, self._functions, self._runner.stopped, now)]
+
+    async def _follow_router(self) -> None:
+        async for status in self._router.statuses():
+            await self._update(status)
+
+    async def _update(self, status: RouterStatus) -> None:
+        functions = {
+            name: _triggers(name, function.triggers)
+            for name, function in status.functions.items()
+            if function.triggers is not None
+        }
+        if not status.has_list:
+            return
+        self.environments = Environments(map(Environment.from_json, status.environments))
+        self._runner.stopped = {name for name in functions if is_stopped(status.functions[name])}
+        if functions != self._functions:
+            removed = [
+                note_name(name)
+                for name, triggers in self._functions.items()
+                if triggers.schedule and not functions.get(name, Triggers()).schedule
+            ]
+            # A schedule that is removed and added again has missed no runs.
+            with contextlib.suppress(FunkerError):
+                await self._store_thread.run(
+                    lambda store: store.add([], 0, dict.fromkeys(removed, ""))
+                )
+            self._functions = functions
+            self._changed.set()
+        self._has_functions.set()
+
+
+def _triggers(name: str, fields: Mapping[str, Any]) -> Triggers:
+    try:
+        return Triggers(**fields)
+    except SpecError as error:  # written by another version
+        log.warning("%s: %s", name, error)
+        return Triggers()

@@ -1,0 +1,53 @@
+"""Stores the jobs of events, one per event and subscriber.
+
+Publishers choose an event's `source` and `id`, so a stored job with the same key isn't always a
+duplicate.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import secrets
+from collections.abc import Sequence
+
+from funker.jobs.queue.store import Job, NewJob, State, Store
+from funker.protocol.errors import Unauthorized
+
+
+def add(store: Store, jobs: Sequence[NewJob], now: float) -> list[str]:
+    """Add the jobs that are no duplicates, all or none. Returns an id for each job."""
+    new = [job._replace(id=secrets.token_hex(16)) for job in jobs]
+    with store.transaction():
+        ids = store.add(new, now)
+        return [
+            id if id == job.id else _resolve_conflict(store, job, id, now)
+            for job, id in zip(new, ids, strict=True)
+        ]
+
+
+def _resolve_conflict(store: Store, job: NewJob, known_id: str, now: float) -> str:
+    known = store.locked(known_id)
+    if known is None:  # removed just now
+        return known_id
+    if _identity(known) != _identity(job):
+        # Source `a#b` with id `c` has the key of source `a` with id `b#c`. No key lacks a `#`.
+        digest = hashlib.sha256(json.dumps(_identity(job)).encode()).hexdigest()
+        job = job._replace(source=f"event:{digest}")
+    elif known.caller != job.caller and _is_unauthorized(known):
+        # A publisher that may not call the subscriber must not suppress the events of others.
+        store.remove([known_id])
+    else:
+        return known_id
+    return add(store, [job], now)[0]
+
+
+def _identity(job: Job | NewJob) -> tuple[str, str]:
+    headers = dict(json.loads(job.http)["headers"])
+    return headers["ce-source"], headers["ce-id"]
+
+
+def _is_unauthorized(job: Job) -> bool:
+    """Whether the router has refused the job's first call, so that nothing has run."""
+    is_dead_at_once = job.state == State.DEAD and job.attempt == 1
+    return is_dead_at_once and json.loads(job.error)["code"] == Unauthorized.code

@@ -1,0 +1,112 @@
+"""Reads events, and finds their subscribers. Pure.
+
+Events have the attributes of CloudEvents 1.0, and arrive in its JSON format. A function receives an
+event like an HTTP request: the data is the body, and the attributes are headers like `ce-type`.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import json
+import re
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from fnmatch import fnmatchcase
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+from funker.protocol.messages import BYTES, JSON
+from funker.spec import SpecError, Triggers
+from funker.spec.parse.values import rfc3339
+
+#: Maximum characters of all attributes, which become part of a call's header.
+MAX_ATTRIBUTES = 4096
+#: Maximum bytes of an event's key, which is indexed.
+MAX_KEY = 2048
+
+_is_name = re.compile(r"[a-z0-9]+").fullmatch
+#: Characters that CloudEvents doesn't escape in headers: printable ASCII except space, " and %.
+_SAFE = "".join(chr(code) for code in range(0x21, 0x7F) if chr(code) not in '"%')
+
+
+class Event(NamedTuple):
+    #: `id`, `source`, `type`, `specversion`, `time`, and the sender's own attributes.
+    attributes: Mapping[str, str]
+    content_type: str
+    data: bytes
+
+    @property
+    def key(self) -> str:
+        """Unique for each event."""
+        return f"{self.attributes['source']}#{self.attributes['id']}"
+
+    def headers(self) -> list[tuple[str, str]]:
+        return [(f"ce-{name}", quote(text, _SAFE)) for name, text in self.attributes.items()]
+
+
+def read_event(fields: Mapping[str, Any], *, id: str, source: str, now: float) -> Event:
+    """Read an event from JSON. `id`, `source` and `now` are defaults for missing attributes.
+
+    Raises `SpecError`.
+    """
+    given = {name: value for name, value in fields.items() if value is not None}
+    content_type, data = _data(given)
+    time = rfc3339(datetime.fromtimestamp(now, UTC))
+    attributes = {"specversion": "1.0", "id": id, "source": source, "time": time}
+    for name, value in given.items():
+        if not _is_name(name):
+            hint = "Use lower-case letters and digits."
+            raise SpecError(name, "invalid name for an attribute", hint=hint)
+        if not isinstance(value, str | int) or value == "":
+            raise SpecError(name, f"{value!r} is not a string")
+        attributes[name] = str(value).lower() if isinstance(value, bool) else str(value)
+    if "type" not in attributes:
+        raise SpecError(
+            "type", "the event has no type", hint="Name what happened: `orders.created`."
+        )
+    if attributes["specversion"] != "1.0":
+        raise SpecError(
+            "specversion", f"{attributes['specversion']} is not supported", hint="Use 1.0."
+        )
+    if sum(map(len, attributes.values())) > MAX_ATTRIBUTES:
+        hint = "Move long values into the data."
+        raise SpecError(
+            "event", f"the attributes have more than {MAX_ATTRIBUTES} characters", hint=hint
+        )
+    event = Event(attributes, content_type, data)
+    if len(event.key.encode()) > MAX_KEY:
+        raise SpecError("id", f"id and source have more than {MAX_KEY} bytes together")
+    return event
+
+
+def _data(fields: dict[str, Any]) -> tuple[str, bytes]:
+    """Remove the data from an event's fields, and return content type and bytes."""
+    content_type = fields.pop("datacontenttype", "")
+    if not isinstance(content_type, str):
+        raise SpecError("datacontenttype", f"{content_type!r} is not a string")
+    if "data_base64" in fields:
+        try:
+            data = base64.b64decode(fields.pop("data_base64"), validate=True)
+        except (TypeError, ValueError, binascii.Error):
+            raise SpecError("data_base64", "not valid base64") from None
+        return content_type or BYTES, data
+    if "data" not in fields:
+        return content_type or JSON, b""
+    data = fields.pop("data")
+    # A string is the data itself, unless the data is JSON.
+    is_json = not content_type or content_type.partition(";")[0].strip().lower().endswith(
+        ("/json", "+json")
+    )
+    if isinstance(data, str) and not is_json:
+        return content_type, data.encode()
+    return content_type or JSON, json.dumps(data, separators=(",", ":")).encode()
+
+
+def subscribers(type: str, functions: Mapping[str, Triggers]) -> list[str]:
+    """Return the functions that subscribe to a type of event, sorted."""
+    return sorted(
+        name
+        for name, triggers in functions.items()
+        if any(fnmatchcase(type, pattern) for pattern in triggers.subscribe)
+    )

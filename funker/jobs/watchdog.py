@@ -1,0 +1,129 @@
+"""Finds what has stopped although the jobs' process runs, and reports it to the router.
+
+- The store fails, or doesn't answer.
+- Jobs are due, and don't start.
+- A schedule has missed its time.
+
+Whoever asks the router hears of it, even if the store is broken or this process has ended.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Iterable, Mapping
+
+from funker.client.transport.event_loop import LoopTransport
+from funker.jobs.queue.runner import MAX_CALLS, Runner
+from funker.jobs.queue.store import Due, Store
+from funker.jobs.queue.store_thread import StoreThread
+from funker.jobs.triggers.dispatcher import TriggeredJobs
+from funker.protocol.errors import CallError, FunkerError
+from funker.protocol.status import Fact
+
+#: Seconds between two reports, and between two looks at the store.
+REPORT_S, LOOK_S = 5.0, 10.0
+#: Seconds for the last report of a process that can't start.
+LAST_REPORT_S = 2.0
+
+
+class StoreErrors:
+    """The errors of a store until it works again. Threads may call `add`."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        # The last error, and the times of the first one and of the last one.
+        self._last: tuple[str, float, float] | None = None
+
+    def add(self, error: FunkerError) -> None:
+        now, last = self._clock(), self._last
+        self._last = (error.message, last[1] if last else now, now)
+
+    def worked(self) -> None:
+        """Note that the store works. It may still refuse other work, as a full disk does."""
+        if self._last is not None and self._clock() > self._last[2] + LOOK_S:
+            self._last = None
+
+    def fact(self) -> Fact | None:
+        if self._last is None:
+            return None
+        why, since, _ = self._last
+        return Fact("store", why=why, age_s=self._clock() - since)
+
+
+class DueJobs:
+    """Notices jobs that stay the next ones of their functions. Pure."""
+
+    def __init__(self) -> None:
+        # By function, its next job, and since when.
+        self._next: Mapping[str, tuple[str, float]] = {}
+
+    def see(self, due: Iterable[Due], running: int, now: float) -> list[Fact]:
+        """`due` has the jobs that could start, in order, and `running` counts the others."""
+        first = {job.function: job.id for job in reversed([*due])}
+        known = self._next
+        self._next = {
+            name: known[name] if name in known and known[name][0] == id else (id, now)
+            for name, id in first.items()
+        }
+        why = f"{running} others run or wait" if running else ""
+        return [Fact("due", name, why, now - since) for name, (_, since) in self._next.items()]
+
+
+class StoppedWork:
+    """Reports to the router until the connection is closed. Belongs to one event loop."""
+
+    def __init__(self, router: LoopTransport) -> None:
+        self.store_errors = StoreErrors()
+        self._router = router
+        self._due = DueJobs()
+        #: The result of the last look, and its time.
+        self._found: tuple[float, list[Fact]] = (0.0, [])
+        #: Since when a look at the store waits for its end.
+        self._looking_since: float | None = None
+
+    async def report(self) -> None:
+        while not self._router.is_closed:
+            with contextlib.suppress(CallError):  # without a router, nobody could ask for it
+                await self._router.report_facts(self._facts())
+            await asyncio.sleep(REPORT_S)
+
+    async def report_no_start(self, error: FunkerError) -> None:
+        """Report why this process ends. The next one won't start either."""
+        with contextlib.suppress(CallError, TimeoutError):
+            async with asyncio.timeout(LAST_REPORT_S):
+                await self._router.report_facts([Fact("start", why=error.message)])
+
+    def store_works(self) -> bool:
+        return not any(each.kind == "store" for each in self._facts())
+
+    def _facts(self) -> list[Fact]:
+        # Without its store, the process can't know the rest.
+        if (error := self.store_errors.fact()) is not None:
+            return [error]
+        waits_s = time.monotonic() - (self._looking_since or time.monotonic())
+        if waits_s > LOOK_S:
+            return [Fact("store", why="the jobs' store doesn't answer", age_s=waits_s)]
+        at, found = self._found
+        return [each.older(time.monotonic() - at) for each in found]
+
+    async def look(
+        self, store_thread: StoreThread, runner: Runner, triggers: TriggeredJobs
+    ) -> None:
+        """Look for jobs and runs that should have started, and try the store."""
+
+        def find(store: Store) -> tuple[list[Due], list[Fact]]:
+            now = time.time()
+            store.write_note("looked", str(round(now)))  # a full disk may still be read
+            return store.due(now, limit=MAX_CALLS, busy=runner.busy), triggers.missed(store, now)
+
+        while True:
+            self._looking_since = time.monotonic()
+            with contextlib.suppress(FunkerError):  # `store_errors` has heard of it
+                due, missed = await store_thread.run(find)
+                self.store_errors.worked()
+                now = time.monotonic()
+                self._found = now, [*self._due.see(due, runner.running, now), *missed]
+            self._looking_since = None
+            await asyncio.sleep(LOOK_S)

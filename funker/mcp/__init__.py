@@ -1,0 +1,1 @@
+"""The Model Context Protocol: messages, tool schemas and tool calls. Pure."""

@@ -1,0 +1,128 @@
+"""Describes functions as tools for language models, and checks a model's arguments. Pure.
+
+Everything comes from the label of `parameters`. So functions of earlier releases are tools without
+a new deploy.
+"""
+
+from __future__ import annotations
+
+import json
+import operator
+import re
+from collections.abc import Iterator, Mapping
+from hashlib import sha256
+from typing import Any
+
+from funker.spec.signature import BODIES, Signature
+from funker.spec.signature_schema import Schema, of_annotation, of_value, without_null
+
+#: Characters of a tool's name. Clients put `mcp__funker__` or the like in front, and providers of
+#: models allow 64 for both.
+MAX_NAME = 48
+_BYTES = "Text, or bytes as a data URL: data:image/png;base64,…"
+#: A docstring's part about parameters, in the styles of Google, NumPy and Sphinx.
+_SECTION = re.compile(
+    r"^(?:Args|Arguments|Parameters):\n((?:[ \t]+.*\n?)+)"
+    r"|^Parameters\n-+\n((?:.+\n?)+)"
+    r"|((?:^:param .*\n?(?:[ \t]+.*\n?)*)+)",
+    re.MULTILINE,
+)
+_TYPES: Mapping[str, tuple[type, ...]] = {
+    "integer": (int,),
+    "number": (int, float),
+    "string": (str,),
+    "boolean": (bool,),
+    "array": (list,),
+    "object": (dict,),
+    "null": (type(None),),
+}
+_LIMITS = {
+    "minimum": (operator.ge, "at least"),
+    "exclusiveMinimum": (operator.gt, "more than"),
+    "maximum": (operator.le, "at most"),
+    "exclusiveMaximum": (operator.lt, "less than"),
+}
+
+
+def tool_name(function: str) -> str:
+    if len(function) <= MAX_NAME:
+        return function
+    return f"{function[: MAX_NAME - 7]}_{sha256(function.encode()).hexdigest()[:6]}"
+
+
+def described(function: str, signature: Signature, *, is_idempotent: bool) -> dict[str, Any]:
+    """Return a function as `tools/list` has it."""
+    hints = {"readOnlyHint": signature.tool == "reads", "idempotentHint": is_idempotent}
+    return {
+        "name": tool_name(function),
+        "description": _SECTION.sub("", signature.doc).strip() or f"Call the function {function}.",
+        "inputSchema": _input_schema(signature),
+        "annotations": {name: True for name, is_so in hints.items() if is_so},
+    }
+
+
+def _input_schema(signature: Signature) -> Schema:
+    parameters = signature.parameters or ()
+    docs, properties = _docs(signature.doc, [each.name for each in parameters]), {}
+    for each in parameters:
+        schema = of_annotation(each.type, signature.types) if each.type else of_value(each.default)
+        if not each.required:
+            schema = without_null(schema) | (
+                {} if each.default is None else {"default": each.default}
+            )
+        texts = (docs.get(each.name) or schema.get("description"), each.type in BODIES and _BYTES)
+        if text := " ".join(map(str, filter(None, texts))):
+            schema["description"] = text
+        properties[each.name] = schema
+    return {
+        "type": "object",
+        "properties": properties,
+        "required": [each.name for each in parameters if each.required],
+        "additionalProperties": signature.parameters is None or signature.takes_more,
+    }
+
+
+def _docs(doc: str, names: list[str]) -> dict[str, str]:
+    """Return what a docstring says about each parameter."""
+    found: dict[str, str] = {}
+    name = "|".join(map(re.escape, names))
+    for google, numpy, sphinx in _SECTION.findall(doc):
+        entry = rf"^[ \t]*(?::param (?:\S+ )?)?({name})(?: \(.*?\))?:"
+        parts = re.split(
+            rf"^({name})\b.*" if numpy else entry, google or numpy or sphinx, flags=re.M
+        )
+        found |= {
+            key: " ".join(text.split()) for key, text in zip(parts[1::2], parts[2::2], strict=True)
+        }
+    return found
+
+
+def mistakes(value: Any, schema: Schema, path: str = "") -> Iterator[str]:
+    """Yield what is wrong with a value, and what is allowed. `path` is the argument's name."""
+    if options := schema.get("anyOf"):
+        found = [[*mistakes(value, each, path)] for each in options]
+        if all(found):
+            yield "; or ".join(each[0] for each in found)
+    elif "enum" in schema and value not in schema["enum"]:
+        yield f"{path} has to be one of {', '.join(map(json.dumps, schema['enum']))}"
+    elif type(value) not in _TYPES.get(schema.get("type", ""), (type(value),)):
+        yield f"{path} has to be of the type {schema['type']}, not {json.dumps(value)[:100]}"
+    elif isinstance(value, dict):
+        yield from _of_object(value, schema, f"{path}.".lstrip("."))
+    elif isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from mistakes(item, schema.get("items", {}), f"{path}[{index}]")
+    elif type(value) in (int, float):
+        for name, (is_within, words) in _LIMITS.items():
+            if isinstance(limit := schema.get(name), int | float) and not is_within(value, limit):
+                yield f"{path} has to be {words} {limit}"
+
+
+def _of_object(value: Mapping[str, Any], schema: Schema, prefix: str) -> Iterator[str]:
+    known, required = schema.get("properties", {}), schema.get("required", ())
+    yield from (f"{prefix}{name} is missing" for name in required if name not in value)
+    for name, each in value.items():
+        if (its := known.get(name, schema.get("additionalProperties", True))) is False:
+            yield f"there is no {prefix}{name}, only {', '.join(known) or 'a call without any'}"
+        elif its is not True and (each is not None or name in required):
+            yield from mistakes(each, its, prefix + name)

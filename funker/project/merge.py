@@ -1,0 +1,60 @@
+"""Merges the settings of defaults, files, environments and options. Pure.
+
+Settings are nested by the paths of their fields: `{scale: {min: 2}}`. Mappings are merged by entry;
+otherwise the last value wins.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from funker.spec.parse.values import SpecError, parse_pair
+from funker.spec.replica_env import parse_variable
+from funker.spec.resource_limits import parse_generic_resources, parse_ulimits
+
+Fields = Mapping[str, Any]
+
+#: Setting one field of a group removes the others.
+_EXCLUSIVE = ({"replicas", "scale"}, {"source", "image"})
+
+
+def merged(*said: Fields) -> dict[str, Any]:
+    """Merge the settings. Later ones win; None restores the default."""
+    found: dict[str, Any] = {}
+    for fields in said:
+        for group in _EXCLUSIVE:
+            if given := {name for name in group if fields.get(name) is not None}:
+                for name in group - given:
+                    found.pop(name, None)
+        for name, value in fields.items():
+            if isinstance(value, Mapping):
+                before = found.get(name)
+                value = merged(before if isinstance(before, Mapping) else {}, value)
+            found[name] = value
+    return {name: value for name, value in found.items() if value is not None}
+
+
+#: By field with a mapping, what parses `NAME=VALUE`, as lists may have.
+OF_PAIRS: Mapping[str, Callable[[str], Mapping[Any, Any]]] = {
+    "env": lambda text: dict([parse_variable(text)]),
+    "labels": lambda text: dict([parse_pair(text, field="label")]),
+    "ulimits": lambda text: parse_ulimits([text]),
+    "generic_resources": lambda text: parse_generic_resources([text]),
+}
+
+
+def parse_item(field: str, item: Any) -> Mapping[str, Any] | None:
+    """Parse an item of a list where the field expects a mapping: `NAME=VALUE` or `NAME: VALUE`.
+
+    Return None if the field expects a list. Raises `SpecError`.
+    """
+    if (parse := OF_PAIRS.get(field)) is None:
+        return None
+    pairs = [*item.items()] if isinstance(item, Mapping) else [(item, None)]
+    if not all(isinstance(name, str) and isinstance(value, str | None) for name, value in pairs):
+        raise SpecError(field, "expected `NAME=VALUE` or `NAME: VALUE`")
+    found: dict[str, Any] = {}
+    for name, value in pairs:
+        found |= parse(name if value is None else f"{name}={value}")
+    return found

@@ -1,0 +1,62 @@
+"""The content of a first `funker.yaml`, from a directory and the deployed functions."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from funker.images.source.reader import name_of
+from funker.spec import FunctionSpec, SpecError, check_name
+from funker.spec.canary import LABEL
+from funker.spec.environments import PROJECT_LABEL
+from funker.spec.export import written
+
+#: Files by which a function's directory is known.
+_HANDLERS = ("handler.py", "handler.mjs", "handler.js", "handler")
+#: The deepest directories to search, and directories to skip.
+_DEPTH = 3
+_PASSED_OVER = re.compile(r"\.|node_modules$|__pycache__$|venv$|site-packages$")
+
+
+def first_file(directory: Path, running: Mapping[str, FunctionSpec]) -> dict[str, Any]:
+    """Return functions by name, with the settings of the deployed ones.
+
+    Functions of other projects and canaries are left out.
+    """
+    sources = {name: place for place in _functions(directory) if (name := _name_of(place))}
+    functions: dict[str, Any] = {}
+    ours = {name for name, spec in running.items() if not {*spec.labels} & {PROJECT_LABEL, LABEL}}
+    for name in sorted({*sources, *ours}):
+        fields: dict[str, Any] = {}
+        if name in sources:
+            fields["source"] = os.path.relpath(sources[name], directory)
+        if name in running:
+            spec = running[name]
+            if name not in sources:
+                fields["image"] = spec.image_name or spec.image
+            fields |= {name: value for name, value in written(spec).items() if name != "image"}
+        functions[name] = fields
+    name = _name_of(directory.resolve()) or "functions"
+    return {"name": name, "functions": functions}
+
+
+def _functions(directory: Path, depth: int = _DEPTH) -> Iterator[Path]:
+    """Yield the directories of functions. Functions don't contain others."""
+    if any((directory / name).is_file() for name in _HANDLERS):
+        yield directory
+        return
+    if depth:
+        for entry in sorted(directory.iterdir()):
+            if entry.is_dir() and not _PASSED_OVER.match(entry.name):
+                yield from _functions(entry, depth - 1)
+
+
+def _name_of(place: Path) -> str:
+    """Return the function's name, or "" if the directory's doesn't work."""
+    try:
+        return check_name(name_of(place))
+    except SpecError:
+        return ""

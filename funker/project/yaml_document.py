@@ -1,0 +1,172 @@
+"""A YAML file whose values are all texts, with the place of each.
+
+So `1.10` stays a version, `on` a word and `0400` a mode. As with options, each field parses its own
+text.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from ruamel.yaml import YAML
+from ruamel.yaml.error import MarkedYAMLError, YAMLError
+from ruamel.yaml.nodes import MappingNode, Node, ScalarNode
+from ruamel.yaml.scanner import Scanner
+
+from funker.protocol.errors import FunkerError
+from funker.spec.parse.text_files import MAX_SETTINGS, read_text
+from funker.spec.parse.values import SpecError
+
+#: Values of one file. Aliases of aliases could otherwise multiply without end.
+MAX_VALUES = 200_000
+#: Brackets and braces within each other. Python's stack doesn't allow as many.
+MAX_DEPTH = 500
+
+_NULL = "tag:yaml.org,2002:null"
+_MERGE = "tag:yaml.org,2002:merge"
+
+_NO_BREAK_SPACE = "\N{NO-BREAK SPACE}"
+
+#: Keys and indices from the top of a file.
+Path_ = tuple[str | int, ...]
+
+
+class FileError(FunkerError):
+    """Raised for a mistake in a file. Names file, line, column and setting."""
+
+    exit_code = 2
+
+
+class Place(NamedTuple):
+    """Counted from 1."""
+
+    line: int
+    column: int
+
+
+class _Scanner(Scanner):
+    """Stops at deep nesting, before `ruamel.yaml` spends seconds on thousands of open brackets."""
+
+    def fetch_flow_collection_start(self, TokenClass: Any, to_push: str) -> None:  # noqa: N803
+        if self.flow_level >= MAX_DEPTH:
+            raise RecursionError
+        super().fetch_flow_collection_start(TokenClass, to_push)
+
+
+class Document:
+    """A parsed file. `content` consists of mappings, lists, texts and None."""
+
+    def __init__(self, path: Path, *, change: Callable[[str], str] = str) -> None:
+        """`change` is applied to each text. Raises `FileError`, `TextError`."""
+        self.path = path
+        #: Texts with variables, as written.
+        self.templates: dict[Path_, str] = {}
+        #: Problems that aren't errors.
+        self.warnings: list[str] = []
+        self._places: dict[Path_, Place] = {}
+        self._keys: dict[Path_, Place] = {}
+        self._change = change
+        self._left = MAX_VALUES
+        text = read_text(path, limit=MAX_SETTINGS)
+        yaml = YAML(typ="safe", pure=True)
+        yaml.Scanner = _Scanner
+        try:
+            root = yaml.compose(text)
+            self.content: Any = None if root is None else self._read(root, ())
+        except MarkedYAMLError as error:
+            mark = error.problem_mark or error.context_mark
+            where = f":{mark.line + 1}:{mark.column + 1}" if mark else ""
+            problem = " ".join(str(error.problem or error.context).split())
+            hint = "Indent with spaces." if r"\t" in problem else ""
+            if "mapping values" in problem:
+                hint = "Quote values that contain a colon and a space."
+            if "'{'" in problem:
+                hint = "Within braces, quote values like `${NAME}`."
+            if mark and _has_unquoted_sign(text.splitlines()[mark.line : mark.line + 1]):
+                hint = 'Quote values that begin with a sign, like "*/5 * * * *" or "@daily".'
+            if _NO_BREAK_SPACE in text:
+                line = text.partition(_NO_BREAK_SPACE)[0].count("\n") + 1
+                hint = (
+                    f"Line {line} has a no-break space, as copied from a web page. Replace it "
+                    "with a space."
+                )
+            raise FileError(f"{path}{where}: invalid YAML: {problem}", hint=hint) from None
+        except YAMLError as error:
+            raise FileError(f"{path}: invalid YAML: {error}") from None
+        except RecursionError:
+            raise FileError(f"{path}: nested too deeply") from None
+
+    def mistake(
+        self, path: Path_, problem: str, *, hint: str = "", of_key: bool = False
+    ) -> FileError:
+        return FileError(self.placed(path, problem, of_key=of_key), hint=hint)
+
+    def placed(self, path: Path_, problem: str, *, of_key: bool = False) -> str:
+        """Return the problem with the place of the value or its key, or of the nearest parent."""
+        known = path
+        while known and known not in self._places:
+            known = known[:-1]
+        places = self._keys if of_key and known in self._keys else self._places
+        place = places.get(known, Place(1, 1))
+        what = ".".join(map(str, path))
+        return f"{self.path}:{place.line}:{place.column}: {what}{': ' if what else ''}{problem}"
+
+    def has(self, path: Path_) -> bool:
+        return path in self._places
+
+    def _read(self, node: Node, path: Path_) -> Any:
+        self._left -= 1
+        if self._left < 0:
+            raise FileError(f"{self.path}: more than {MAX_VALUES} values")
+        self._places[path] = _place(node)
+        if isinstance(node, ScalarNode):
+            if node.tag == _NULL and node.style is None:
+                return None
+            try:
+                text = self._change(node.value)
+            except SpecError as error:
+                raise self.mistake(path, error.message, hint=error.hint) from None
+            if text != node.value:
+                self.templates[path] = node.value
+            return text
+        if not isinstance(node, MappingNode):
+            return [self._read(each, (*path, index)) for index, each in enumerate(node.value)]
+        found: dict[str, Any] = {}
+        merged: dict[str, Any] = {}
+        for key, value in node.value:
+            if key.tag == _MERGE:
+                merged = self._merged(value, path) | merged
+                continue
+            if not isinstance(key, ScalarNode):
+                raise self.mistake(path, "keys must be texts")
+            name, inner = key.value, (*path, key.value)
+            self._keys[inner] = _place(key)
+            if name in found:
+                problem, hint = "given twice", "Leave one out."
+                raise self.mistake(inner, problem, hint=hint, of_key=True)
+            found[name] = self._read(value, inner)
+            if found[name] is None or isinstance(value, MappingNode):
+                self._places[inner] = _place(key)
+        return merged | found
+
+    def _merged(self, node: Node, path: Path_) -> dict[str, Any]:
+        """Return the fields that `<<:` merges. The first of several mappings wins."""
+        if isinstance(node, MappingNode):
+            return dict(self._read(node, path))
+        found: dict[str, Any] = {}
+        for each in [] if isinstance(node, ScalarNode) else node.value:
+            if isinstance(each, MappingNode):
+                found = self._read(each, path) | found
+        return found
+
+
+def _place(node: Node) -> Place:
+    return Place(node.start_mark.line + 1, node.start_mark.column + 1)
+
+
+def _has_unquoted_sign(lines: list[str]) -> bool:
+    """Whether a value begins with a character that means something else to YAML."""
+    return any(re.search(r"(?:: |- |\[|, ) *[*@`%]", line) for line in lines)

@@ -1,0 +1,54 @@
+"""Logs each event and action of callers and replicas, with FUNKER_LOG_LEVEL=debug.
+
+All callers and replicas import this module, so it imports `logging` only on demand.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from funker.protocol.messages import Message, short
+
+#: The variable with the log level.
+VARIABLE = "FUNKER_LOG_LEVEL"
+#: Frequent messages that concern no call.
+_ROUTINE = frozenset({"PING", "PONG", "QUERY", "REPLY"})
+#: The fields of events, actions and messages that are logged. Never bodies, headers or tokens.
+_SHOWN = (
+    "function", "replica", "attempt", "link", "free", "slot", "status", "how", "why", "code",
+    "message", "retry_safe",
+)  # fmt: skip
+
+
+def step_log(process: str, environ: Mapping[str, str] = os.environ) -> Callable[[Any], None] | None:
+    """Return a function that logs an event or action. None: another log level is set."""
+    if environ.get(VARIABLE, "").lower() != "debug":
+        return None
+    from funker.util import process_log
+
+    process_log.start(process)
+    return log_step
+
+
+def log_step(step: Any) -> None:
+    import logging
+
+    fields = _fields(step)
+    message = next((value for value in fields.values() if isinstance(value, Message)), None)
+    if type(step).__name__ in ("Tick", "Noted") or (message and message.kind in _ROUTINE):
+        return
+    if message is not None:
+        fields = {name: value for name, value in fields.items() if value is not message}
+        fields |= _fields(message)
+    words = [f"{name}={short(fields[name])}" for name in _SHOWN if fields.get(name)]
+    kind = [message.kind] if message is not None else []
+    call = [fields["id"]] if "id" in fields else []
+    logging.getLogger("funker.steps").debug(
+        "%s", " ".join([type(step).__name__, *kind, *call, *words]), extra={"call": "".join(call)}
+    )
+
+
+def _fields(value: Any) -> dict[str, Any]:
+    return dict(value._asdict() if hasattr(value, "_asdict") else vars(value))

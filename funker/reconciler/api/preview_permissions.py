@@ -1,0 +1,91 @@
+"""What a key for `funker.fleet:preview` may deploy. Pure.
+
+Such a key runs the code of any branch. So its functions take no name or address of others, read no
+secret of production, call only each other, and go by themselves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from funker.backends.base import DeployedFunction
+from funker.backends.errors import NameTaken
+from funker.protocol.key_permissions import JOBS
+from funker.reconciler.api.deploy_permissions import with_operators
+from funker.spec import FunctionConfig, SpecError, Triggers, check_name, previews
+from funker.spec.environments import PROJECT_LABEL, OwnNames, read
+from funker.spec.function import FunctionSettings
+
+#: The most seconds from now to the end of a preview. `expires: 90d` is rounded up.
+LONGEST_S = 97 * 86_400
+_IN_FILE = "Change it for previews, below `environments: {preview: ...}` in funker.yaml."
+
+
+def with_rights(
+    config: FunctionConfig,
+    whole_name: str,
+    *,
+    there: Iterable[DeployedFunction],
+    secrets: Collection[str],
+    domain: str,
+    now: float,
+) -> FunctionConfig:
+    """Return a function of the preview `whole_name`, if the key may deploy it.
+
+    `there` and `secrets` are all of the backend, `domain` is from `funker up --preview-host`.
+    Nothing stays of the function's present version. Raises `NameTaken`, `SpecError`.
+    """
+    own = _own_names(config, whole_name, now)
+    host = config.address.host if config.address else ""
+    if host and host not in [previews.own_host(name + own.suffix) for name in own.names]:
+        raise SpecError("http-host", "the operator chooses a preview's host names", hint=_IN_FILE)
+    for other in there:
+        whose = other.labels.get(PROJECT_LABEL, "")
+        names = (other.name, *other.names)
+        hosts = (*(other.spec.address or ())[:1], *map(previews.own_host, names))
+        is_at_host = host and (host in hosts or previews.below(domain, host) in hosts)
+        if whose != whole_name and (config.name in names or is_at_host):
+            raise NameTaken(
+                f"{config.name} would take the place of {other.name} of {whose or 'no project'}",
+                hint="Name previews by the numbers of their requests, which never collide.",
+            )
+    if foreign := {*config.may_call} - {*own.names, JOBS}:
+        problem = f"a preview calls only its own functions, not {min(foreign)}"
+        raise SpecError("may-call", problem, hint=_IN_FILE)
+    prefix = f"{own.project}-preview-"
+    for secret in config.secrets:
+        if not secret.source.startswith(prefix) or secret.source not in secrets:
+            hint = f"Previews get secrets like that of `funker secret create {prefix}NAME`."
+            raise SpecError("secrets", f"there is no {secret.source} for previews", hint=hint)
+    allowed = FunctionSettings(
+        name=config.name,
+        may_call=config.may_call,
+        triggers=Triggers(subscribe=config.triggers.subscribe),  # to the preview's own events
+        **previews.at(config.address),
+    )
+    try:
+        return with_operators(config.changed(**previews.at(config.address)), allowed, secrets)
+    except SpecError as error:
+        raise SpecError(error.field, error.problem, hint=_IN_FILE) from None
+
+
+def _own_names(config: FunctionConfig, whole_name: str, now: float) -> OwnNames:
+    """Return the label of a function, if it fits the preview. Raises `SpecError`."""
+    own = read(config.labels)
+    is_preview = own and own.branch and own.environment.partition("/")[2] == own.branch
+    if own is None or not is_preview or own.whole_name != whole_name:
+        hint = "Add `--environment preview/BRANCH`."
+        raise SpecError("environment", "this key only deploys previews", hint=hint)
+    full_names = [check_name(name) + own.suffix for name in own.names]
+    check_name(own.project)
+    if not own.suffix.endswith(f"-{previews.slug(own.branch)}") or config.name not in full_names:
+        raise SpecError("name", f"{config.name} is no name for {own.environment}")
+    if own.shared:
+        raise SpecError(
+            "shared", "only an operator can share production's functions", hint=_IN_FILE
+        )
+    if not 0 < own.expires <= now + LONGEST_S:
+        raise SpecError(
+            "expires", "only an operator can keep a preview over 90 days", hint=_IN_FILE
+        )
+    return own

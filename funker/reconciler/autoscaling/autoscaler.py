@@ -1,0 +1,384 @@
+"""Scales all functions with a policy, side by side. Pure.
+
+`scale_decision` chooses a number of replicas for one function. The autoscaler remembers these
+numbers, and shares the engine's starts among growing functions. It tells the operator when a number
+changes (though not each step), when a limit keeps calls waiting, and when a person has changed the
+number.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from funker.backends.base import DeployedFunction
+from funker.protocol.status import FunctionStatus
+from funker.reconciler.autoscaling.recommender import (
+    CHURN,
+    ScaleDecision,
+    ScaleHistory,
+    Stats,
+    decide,
+)
+from funker.reconciler.commands import Command, SetReplicas, TellOperator
+from funker.spec.scale_policy import STARTS_PER_CORE
+from funker.spec.versions import number_in
+
+#: Seconds between two messages about a number that changes in the same direction.
+SAY_GAP = 10.0
+#: Seconds until the operator hears again that a person has set a function's number.
+SAY_HAND = 60.0
+#: Seconds until the operator hears again that a limit keeps a function's calls waiting.
+SAY_LIMIT = 600.0
+#: Seconds without a working replica after which a function counts as failing. A one-shot replica is
+#: away for a moment after each call.
+FAILING = 5.0
+#: Seconds until the autoscaler tries again to set a number: the first time, and at most.
+RETRY, RETRY_MAX = 1.0, 60.0
+#: The most seconds that a rollout may wait for its first replica. A deploy gives up by then.
+FIRST_REPLICA_S = 300.0
+
+
+class Autoscaler:
+    def __init__(self) -> None:
+        self._states: dict[str, _ScaleState] = {}
+
+    @property
+    def is_short(self) -> bool:
+        """Whether calls wait for replicas, and the autoscaler may start some."""
+        return any(state.is_scaled and state.status.queued for state in self._states.values())
+
+    def see(self, function: DeployedFunction, now: float) -> list[Command]:
+        state = self._states.get(function.name)
+        if state is None:
+            self._states[function.name] = _ScaleState(function, ScaleHistory(since=now))
+            return []
+        return state.see(function, now)
+
+    def expects(self, name: str) -> int | None:
+        """Return the autoscaler's number; None for a pinned function, or without a policy."""
+        state = self._states.get(name)
+        return state.number if state is not None and state.is_scaled else None
+
+    def number(self, name: str) -> int:
+        """Return how many replicas the function should have, with or without a policy."""
+        return self._states[name].seen.wanted
+
+    def forget(self, name: str) -> None:
+        del self._states[name]
+
+    def on_new_router(self, now: float) -> None:
+        """Another router answers, which knows nothing of earlier calls."""
+        for state in self._states.values():
+            state.history.since = now
+
+    def hear(self, functions: Mapping[str, FunctionStatus], now: float) -> list[Command]:
+        """Take in the router's measurements of these functions, and return what to do."""
+        for name in functions.keys() & self._states.keys():
+            self._states[name].hear(functions[name], now)
+        rooms = room_to_start({name: state.stats() for name, state in self._states.items()})
+        for name in sorted(functions.keys() & self._states.keys()):
+            state = self._states[name]
+            if state.is_scaled:
+                state.decide(rooms[name], now)
+        self._share(max(rooms.values(), default=0))
+        return [command for _, state in sorted(self._states.items()) for command in state.next(now)]
+
+    def on_scaled(self, name: str, replicas: int, now: float) -> None:
+        if (state := self._states.get(name)) is not None:
+            state.on_scaled(replicas, now)
+
+    def on_not_scaled(self, name: str, why: str, now: float) -> None:
+        if (state := self._states.get(name)) is not None:
+            state.on_not_scaled(why, now)
+
+    def trouble(self, name: str) -> str:
+        """Return why the number can't be set, or why there should be no replica, if so."""
+        state = self._states[name]
+        if state.is_scaled and (state.history.resting or state.history.trying):
+            return (
+                state.trouble or "its replicas exit before they are ready: one starts now and then"
+            )
+        return state.trouble
+
+    def hint(self, name: str) -> str:
+        """Return what would serve the calls better, unless a limit already tells."""
+        state = self._states[name]
+        is_limited = state.decision is not None and state.decision.limit
+        return "" if is_limited else churn_hint(state.stats())
+
+    def report(self, name: str, now: float, unix: float) -> dict[str, Any] | None:
+        """Return `scaling` of the function's status; None for a fixed number of replicas.
+
+        `unix` is the wall clock, in seconds since 1970.
+        """
+        return self._states[name].report(now, unix)
+
+    def _share(self, room: int) -> None:
+        """Divide the possible starts among the growing functions."""
+        growths = {
+            name: Growth(state.choice - state.number, state.stats().starting, not state.number)
+            for name, state in self._states.items()
+            if state.is_scaled and state.choice > state.number
+        }
+        if len(growths) < 2:
+            return
+        for name, more in share_starts(growths, room).items():
+            self._states[name].choice = self._states[name].number + more
+
+
+@dataclass(slots=True)
+class _ScaleState:
+    seen: DeployedFunction
+    history: ScaleHistory
+    #: The router's last report.
+    status: FunctionStatus = field(default_factory=FunctionStatus)
+    #: How many replicas should run as last set or accepted, and how many should run now.
+    number: int = 0
+    choice: int = 0
+    decision: ScaleDecision | None = None
+    #: Why and when the number last changed.
+    reason: str = ""
+    changed_at: float = 0.0
+    #: When a replica last worked, and when the router last reported.
+    served_at: float = 0.0
+    heard_at: float = 0.0
+    #: Until when a rollout waits for its first replica, unless one works or fails before.
+    awaits_replica_until: float = 0.0
+    #: Why the number can't be set, how long to wait, and until when.
+    trouble: str = ""
+    delay: float = 0.0
+    retry_at: float = 0.0
+    #: The last number told to the operator, when, and whether the number had grown.
+    said: int = 0
+    said_at: float = float("-inf")
+    said_up: bool = True
+    said_failing: bool = False
+    limit_said_at: dict[str, float] = field(default_factory=dict)
+    hand_at: float = float("-inf")
+
+    def __post_init__(self) -> None:
+        self.accept(self.seen, self.history.since)
+        self.changed_at = self.served_at = self.history.since
+        self.awaits_replica_until = self.history.since + FIRST_REPLICA_S
+
+    @property
+    def is_scaled(self) -> bool:
+        # The router knows neither the calls nor the replicas of an unrouted function.
+        return self.seen.spec.scale is not None and not self.seen.pinned and self.seen.routed
+
+    def accept(self, function: DeployedFunction, now: float) -> None:
+        """Continue from the function's present number, as if just chosen."""
+        self.history.highest(function.wanted, now)
+        self.number = self.choice = self.said = function.wanted
+        self.decision = None
+        self.reason = ""
+
+    def see(self, function: DeployedFunction, now: float) -> list[Command]:
+        before, self.seen = self.seen, function
+        was_scaled = before.spec.scale is not None and not before.pinned
+        if deployed := _deployed(function) != _deployed(before):
+            self.history.since = self.served_at = now
+            self.awaits_replica_until = now + FIRST_REPLICA_S
+            self.history.forgive()
+        if function.wanted == self.number:
+            return []
+        if not (was_scaled and self.is_scaled):
+            self.accept(function, now)
+            return []
+        assert function.spec.scale is not None
+        # A deploy starts at least one replica to try the handler. And whoever scales to the minimum
+        # (`funker.fleet`) means it, until the next call.
+        least = function.spec.scale.min
+        if deployed or function.updating or function.wanted in (least, max(1, least)):
+            self.accept(function, now)
+            self.history.since = now
+            return []
+        was_said, self.hand_at = now < self.hand_at + SAY_HAND, now
+        if was_said:
+            return []
+        name, theirs = function.name, function.wanted
+        return [
+            TellOperator(
+                f"{name}: its number of replicas was set to {theirs}, but the autoscaler decides: "
+                f"back to {self.number}. `funker scale {name}={theirs}` pins a number",
+                name,
+            )
+        ]
+
+    def hear(self, status: FunctionStatus, now: float) -> None:
+        # While no replica can load the handler, calls end with this error.
+        has_ended_some = status.calls != self.status.calls and not status.failing
+        if serves := status.free or status.busy or status.inflight or has_ended_some:
+            self.served_at = now
+        if serves or status.failing or self.seen.failing or not self.number:
+            self.awaits_replica_until = 0.0
+        self.status, self.heard_at = status, now
+
+    def stats(self, room: int = 0) -> Stats:
+        status, seen = self.status, self.seen
+        fails = self.heard_at - self.served_at >= FAILING
+        return Stats(
+            wanted=self.number if self.is_scaled else seen.wanted,
+            ready=status.free + status.busy if seen.routed else seen.running,
+            waiting=status.queued,
+            waiting_s=status.waiting_s,
+            inflight=status.inflight,
+            arrivals=status.arrivals,
+            arrivals_fast=status.arrivals_fast,
+            service_s=status.service_s,
+            recycle_s=status.recycle_s,
+            last_call_s=status.last_call_s,
+            slots=status.slots,
+            one_shot=seen.spec.isolation == "container",
+            visits=status.visits,
+            calls=seen.spec.calls,
+            failing=fails and bool(status.failing or seen.failing),
+            ending=fails and bool(seen.failing) and not status.failing,
+            updating=seen.updating or self.heard_at < self.awaits_replica_until,
+            cores=max(1, seen.cores),
+            cores_each=status.recent.cores or 0.0,
+            missing=self._missing(),
+            room=room,
+        )
+
+    def _missing(self) -> str:
+        seen = self.seen
+        if seen.running >= seen.wanted or seen.failing or seen.has_only_warnings:
+            return ""
+        return seen.problem
+
+    def decide(self, room: int, now: float) -> None:
+        assert self.seen.spec.scale is not None
+        before, self.decision = (
+            self.decision,
+            decide(self.stats(room), self.seen.spec.scale, self.history, now),
+        )
+        self.choice = self.decision.wanted
+        if before is None or (before.cause != self.decision.cause and self.choice == self.number):
+            self.reason = self.decision.reason
+
+    def next(self, now: float) -> list[Command]:
+        if not self.is_scaled or self.decision is None:
+            return []
+        commands: list[Command] = []
+        if self.choice != self.seen.wanted and now >= self.retry_at:
+            commands.append(SetReplicas(self.seen.name, self.choice, self.decision.reason))
+        up = self.number > self.said
+        is_due = up != self.said_up or now >= self.said_at + SAY_GAP
+        # Repeated attempts with a single replica are no news.
+        is_news = self.decision.cause != "failing" or not self.said_failing
+        if self.number != self.said and is_due and is_news:
+            self.said_failing = self.decision.cause == "failing"
+            commands.append(
+                TellOperator(
+                    f"{self.seen.name}: {self.said} → {self.number} replicas: {self.reason}",
+                    self.seen.name,
+                )
+            )
+            self.said, self.said_at, self.said_up = self.number, now, up
+        limit = self.decision.limit
+        if limit and now >= self.limit_said_at.get(limit, float("-inf")) + SAY_LIMIT:
+            saturated = f"{self.seen.name} is saturated: {self.decision.saturated}"
+            commands.append(TellOperator(saturated, self.seen.name))
+        if limit:
+            self.limit_said_at[limit] = now
+        return commands
+
+    def on_scaled(self, replicas: int, now: float) -> None:
+        self.seen = dataclasses.replace(self.seen, wanted=replicas)
+        if replicas != self.number:
+            self.number, self.changed_at = replicas, now
+            self.reason = self.decision.reason if self.decision else ""
+        self.trouble, self.delay = "", 0.0
+
+    def on_not_scaled(self, why: str, now: float) -> None:
+        self.trouble = f"its number of replicas can't be set: {why}"
+        self.delay = min(max(RETRY, 2 * self.delay), RETRY_MAX)
+        self.retry_at = now + self.delay
+
+    def report(self, now: float, unix: float) -> dict[str, Any] | None:
+        policy = self.seen.spec.scale
+        if policy is None:
+            return None
+        decision = self.decision
+        return {
+            "min": policy.min,
+            "max": policy.max,
+            "pinned": self.seen.pinned,
+            "wanted": self.choice if self.is_scaled else self.seen.wanted,
+            "reason": f"pinned at {self.seen.wanted}" if self.seen.pinned else self.reason,
+            "at": round(unix - (now - self.changed_at), 3),
+            "saturated": decision.saturated if decision and self.is_scaled else "",
+            "limit": decision.limit if decision and self.is_scaled else "",
+        }
+
+
+@dataclass(frozen=True, slots=True)
+class Growth:
+    """A function that should get `more` replicas. `starting` replicas are on their way."""
+
+    more: int
+    starting: int
+    #: Whether the function has no replica at all. Its first replica never waits for other
+    #: functions.
+    is_first: bool = False
+
+
+def room_to_start(functions: Mapping[str, Stats]) -> dict[str, int]:
+    """Return how many more replicas of each function may start now.
+
+    Failing replicas don't count: some may be starting forever.
+    """
+    busy = sum(stats.starting for stats in functions.values() if not stats.failing)
+    cores = max((stats.cores for stats in functions.values()), default=1)
+    left = STARTS_PER_CORE * cores - busy
+    return {
+        name: max(0, min(left, STARTS_PER_CORE * stats.cores - stats.starting))
+        for name, stats in functions.items()
+    }
+
+
+def share_starts(growths: Mapping[str, Growth], room: int) -> dict[str, int]:
+    """Return how many replicas of each function to start, at most `room` in all.
+
+    Replicas go one by one to the function with the fewest starting replicas. So a function that
+    needs a hundred replicas doesn't hold up a function that needs two.
+    """
+    given = {name: int(growth.is_first and growth.more > 0) for name, growth in growths.items()}
+    left = room - sum(given.values())
+    level = 0
+    hungry = {name for name, growth in growths.items() if growth.more > given[name]}
+    while left > 0 and hungry:
+        level = min(growths[name].starting + given[name] for name in hungry)
+        for name in sorted(hungry):
+            if left and growths[name].starting + given[name] == level:
+                given[name] += 1
+                left -= 1
+                if given[name] == growths[name].more:
+                    hungry.discard(name)
+    return given
+
+
+def churn_hint(stats: Stats) -> str:
+    """Return what would serve a function better whose calls need nearly all possible starts, if so.
+
+    By Little's law λ·R one-shot replicas are being replaced on average. R grows with the engine's
+    load, so λ·R comes near to the possible starts only when the engine has little left to give.
+    """
+    if not stats.one_shot or stats.recycle_s is None:
+        return ""
+    if stats.arrivals * stats.recycle_s < CHURN * STARTS_PER_CORE * stats.cores:
+        return ""
+    return (
+        f"{stats.arrivals:.2g} calls a second need nearly all replicas that can start; "
+        "`funker deploy --isolation process` starts only a process for each call"
+    )
+
+
+def _deployed(function: DeployedFunction) -> tuple[object, ...]:
+    """Return what only a deploy, or a person, changes."""
+    version = number_in(function.labels)
+    return function.image, version, function.spec.scale, function.pinned, function.updating

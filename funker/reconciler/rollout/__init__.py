@@ -1,0 +1,1 @@
+"""Canary releases and automatic rollbacks."""

@@ -1,0 +1,89 @@
+"""When a canary gets all calls of the function, and when the canary is withdrawn. Pure.
+
+A canary is withdrawn by the rule for regressions: it fails more than twice as often as the present
+version, beyond chance. A canary that can't be compared yet is neither released nor withdrawn,
+unless all of its calls fail.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from funker.names.lookup import canary_of, function_of_canary
+from funker.protocol.status import FunctionStatus
+from funker.reconciler.commands import Command, ReleaseCanary, WithdrawCanary
+from funker.reconciler.rollout.regression import CallCount
+from funker.spec.canary import CALLS, PATIENCE_S
+from funker.telemetry.latency_regression import fails_more, is_failing
+
+
+@dataclass(slots=True)
+class _Trial:
+    #: Identifies this canary among later ones.
+    label: str
+    since: float
+    new: CallCount = field(default_factory=CallCount)
+    old: CallCount = field(default_factory=CallCount)
+    is_decided: bool = False
+
+    def decide(self, name: str, now: float) -> Command | None:
+        new, old = self.new, self.old
+        is_overdue = now >= self.since + PATIENCE_S
+        never_works = new.errors == new.calls and is_failing(new.errors, new.calls, old.rate)
+        is_worse = never_works or fails_more(new.calls, new.errors, old.calls, old.errors)
+        # Unlike `fails_more`, this also holds while the present version has too few calls.
+        may_be_worse = is_failing(new.errors, new.calls, 2 * old.rate)
+        if is_worse or (may_be_worse and is_overdue):
+            before = f"{old.errors} of {old.calls} in the present version"
+            return WithdrawCanary(name, f"{new.errors} of {new.calls} calls failed, {before}")
+        if new.calls >= CALLS and not may_be_worse:
+            return ReleaseCanary(name, f"{new.errors} of {new.calls} calls failed")
+        if is_overdue:
+            return WithdrawCanary(
+                name, f"it had only {new.calls} calls in {PATIENCE_S / 60:.0f} minutes"
+            )
+        return None
+
+
+class Canaries:
+    """All canaries, by the name of their function."""
+
+    def __init__(self) -> None:
+        self._trials: dict[str, _Trial] = {}
+
+    @property
+    def is_trying(self) -> bool:
+        return any(not trial.is_decided for trial in self._trials.values())
+
+    def decide_again(self, name: str) -> None:
+        """Decide again: the last decision could not be carried out."""
+        if name in self._trials:
+            self._trials[name].is_decided = False
+
+    def hear(
+        self, labels: Mapping[str, str], functions: Mapping[str, FunctionStatus], now: float
+    ) -> list[Command]:
+        """Decide about all canaries. `labels` has those with a share of the calls."""
+        self._trials = {
+            name: trial
+            for name, trial in self._trials.items()
+            if labels.get(canary_of(name)) == trial.label
+        }
+        decided = []
+        for canary, label in labels.items():
+            name = function_of_canary(canary)
+            trial = self._trials.setdefault(name, _Trial(label, now))
+            for counted, each in ((trial.new, canary), (trial.old, name)):
+                status = functions.get(each, FunctionStatus())
+                counted.hear(status.calls, status.faults)
+            loop = functions.get(canary, FunctionStatus()).crash_loop
+            if trial.is_decided:
+                continue
+            command = (
+                WithdrawCanary(name, f"crash loop: {loop}") if loop else trial.decide(name, now)
+            )
+            if command is not None:
+                trial.is_decided = True
+                decided.append(command)
+        return decided

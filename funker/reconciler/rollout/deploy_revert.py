@@ -1,0 +1,43 @@
+"""Carries out the rollback that `deploy_watch` has decided on."""
+
+from __future__ import annotations
+
+import logging
+import time
+
+from funker.backends.base import Backend
+from funker.backends.route_conflicts import require_free
+from funker.protocol.errors import FunkerError
+from funker.reconciler.commands import RevertDeploy
+from funker.reconciler.rollout.deploy_watch import AUTHOR, revert_target
+from funker.spec.versions import About, NoVersion, number_in
+
+log = logging.getLogger(__name__)
+
+
+def carry_out(backend: Backend, command: RevertDeploy) -> bool:
+    """Roll back, and log the result. Return False to try again later.
+
+    A rollback that has begun is never repeated: each attempt stops the current replicas.
+    """
+    name, number, extra = command.name, command.version, {"function": command.name}
+    try:
+        target = revert_target(name, backend.versions(name), time.time())
+        assert target.spec is not None
+        require_free(target.spec, backend.functions())
+        if number_in(backend.find(name).labels) != number:
+            return True  # somebody has deployed another version meanwhile
+    except NoVersion as error:
+        log.warning("%s stays at version %d: %s", name, number, error.message, extra=extra)
+        return True
+    except FunkerError as error:
+        log.warning("%s can't be rolled back yet: %s", name, error.message, extra=extra)
+        return False
+    log.warning("%s: rolling back version %d: %s", name, number, command.reason, extra=extra)
+    try:
+        backend.roll_back(target, about=About(by=AUTHOR, message=command.reason))
+    except FunkerError as error:
+        log.error("%s: the rollback has failed: %s", name, error, extra=extra)
+    else:
+        log.info("%s runs version %d again", name, target.number, extra=extra)
+    return True

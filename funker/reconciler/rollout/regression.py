@@ -1,0 +1,57 @@
+"""Whether a function fails more often in a new version. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from funker.telemetry.latency_regression import fails_more
+
+
+@dataclass(slots=True)
+class CallCount:
+    """Calls and errors since a start. The counts of a router begin at 0 after each restart."""
+
+    calls: int = 0
+    errors: int = 0
+    _last: tuple[int, int] | None = None
+
+    def hear(self, calls: int, errors: int) -> None:
+        before = self._last
+        if before is not None:
+            began_anew = calls < before[0]
+            self.calls += calls if began_anew else calls - before[0]
+            self.errors += errors if began_anew else errors - before[1]
+        self._last = calls, errors
+
+    @property
+    def rate(self) -> float:
+        return self.errors / self.calls if self.calls else 0.0
+
+
+class Regression:
+    """Compares the present version of a function with the previous version."""
+
+    __slots__ = ("_before", "_now", "_version")
+
+    def __init__(self) -> None:
+        self._version = ""
+        self._now = CallCount()
+        self._before = CallCount()
+
+    def hear(self, version: str, calls: int, errors: int) -> None:
+        """Take in the totals of the function's calls and errors, as counted by the router."""
+        if version != self._version:
+            if self._version:
+                self._before, self._now = self._now, CallCount()
+            self._version = version
+        self._now.hear(calls, errors)
+
+    @property
+    def problem(self) -> str:
+        now, before = self._now, self._before
+        if not fails_more(now.calls, now.errors, before.calls, before.errors):
+            return ""
+        return (
+            f"its new version fails more often: {now.errors} of {now.calls} calls, "
+            f"{before.errors} of {before.calls} before"
+        )

@@ -1,0 +1,1 @@
+"""Which functions exist, who may call them, and whether they can start. Pure."""

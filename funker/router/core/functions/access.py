@@ -1,0 +1,202 @@
+"""What the owner of a key may do at the router. Pure.
+
+- A peer's name begins with the fingerprint of its key. So nobody can take the routing id of a peer
+  with another key.
+- The reconciler sends all valid keys with each catalogue. The router also has keys of its own.
+- A gateway calls for others: it may call public functions, and what the token's owner may call.
+- The jobs process, which serves `funker.jobs`, calls for the owner of a key, by the key's name.
+- Both may call public functions for anyone.
+- A new router refuses no key too early. It knows all keys after the first catalogue, and all tokens
+  once replicas have had time to join. Until then a call with an unknown key is `UNDECIDED`, and
+  waits.
+"""
+
+from __future__ import annotations
+
+from base64 import urlsafe_b64encode
+from collections.abc import Collection, Iterable, Sequence
+from hashlib import blake2b
+
+from funker.protocol.key_permissions import (
+    ANYBODY,
+    ASYNC,
+    CALLBACK,
+    JOBS,
+    PAGE,
+    RESERVED,
+    SIGN_IN,
+    Key,
+    is_reserved,
+)
+from funker.protocol.messages import Error
+
+#: Bytes of a fingerprint, which is printable ASCII, and the fingerprint of all peers without keys.
+FINGERPRINT = 16
+NO_KEY = b"-" * FINGERPRINT
+#: The router doesn't know yet whether the call is allowed.
+UNDECIDED = Error(
+    code="router_unavailable",
+    message="the router doesn't know the valid keys yet",
+    hint="is the reconciler running?",
+    retry_safe=True,
+)
+
+
+def fingerprint(public: str) -> bytes:
+    """Return the printable fingerprint of a public key in Z85."""
+    return urlsafe_b64encode(blake2b(public.encode(), digest_size=12).digest())
+
+
+class Access:
+    """All known keys. `own` are the router's keys; None: no keys, so everything is allowed."""
+
+    def __init__(self, own: Iterable[Key] | None = None) -> None:
+        self.is_open = own is None
+        #: How many messages were refused because of the key.
+        self.refused = 0
+        # Whether the reconciler has sent this router a catalogue.
+        self._knows_keys = False
+        #: Whether the replicas of an earlier router have had time to tell this router their tokens.
+        self.knows_tokens = True
+        self._own = {fingerprint(key.public): key for key in own or ()}
+        self._keys = dict(self._own)
+        self._tokens: dict[str, Key] = {}
+        #: Tokens announced by the owners of keys, by fingerprint.
+        self._credentials: dict[bytes, str] = {}
+        self._names: dict[str, list[Key]] = {}
+        self._anybody = Key("", "")
+
+    def learn(
+        self, keys: Collection[Key], public: Collection[str], *, is_recalled: bool = False
+    ) -> None:
+        """Replace all keys except the router's own, and the list of public functions.
+
+        `is_recalled`: an earlier router received this catalogue, so newer keys may exist.
+        """
+        self._knows_keys = not is_recalled
+        self.knows_tokens = self.knows_tokens and not is_recalled
+        self._keys = {fingerprint(key.public): key for key in keys} | self._own
+        self._tokens = {key.token: key for key in keys if key.token}
+        self._credentials = {
+            key: credential for key, credential in self._credentials.items() if key in self._keys
+        }
+        for owner, credential in self._credentials.items():
+            self._tokens.setdefault(credential, self._keys[owner])
+        self._anybody = Key("", "", call=(*public, ASYNC, SIGN_IN))
+        self._names = {ANYBODY: [self._anybody]}
+        for key in keys:
+            self._names.setdefault(key.name, []).append(key)
+
+    def add_token(self, peer: bytes, credential: str) -> None:
+        """Accept a token for the peer's key. So the tokens of functions needn't be stored."""
+        key = self._keys.get(peer[:FINGERPRINT])
+        if credential and key is not None:
+            self._credentials[peer[:FINGERPRINT]] = credential
+            self._tokens.setdefault(credential, key)
+
+    def is_same_owner(self, peer: bytes, other: bytes) -> bool:
+        return self.is_open or peer[:FINGERPRINT] == other[:FINGERPRINT]
+
+    def may_connect(self, public: str) -> bool | None:
+        """Return whether the owner of a public key in Z85 may connect; None: not known yet."""
+        return fingerprint(public) in self._keys or (False if self._knows_keys else None)
+
+    def may_see(self, peer: bytes, credential: str, function: str) -> bool:
+        """Return whether the peer may see the function and its calls.
+
+        A gateway itself sees all functions. For others it sees only what they may call.
+        """
+        key = self._caller(peer, credential) if credential else self._keys.get(peer[:FINGERPRINT])
+        return self.is_open or (key is not None and key.may_call(function))
+
+    def may_serve(self, peer: bytes, function: str) -> bool:
+        key = self._keys.get(peer[:FINGERPRINT])
+        return self.is_open or (key is not None and key.may_serve(function))
+
+    def grants(self, peer: bytes, name: str) -> Sequence[str]:
+        """Return what the owner of a key may call. Only the jobs process gets an answer."""
+        if self.is_open:
+            return ("*", f"{RESERVED}*")
+        key = self._caller(peer, "", name)
+        return key.call if key is not None and self.may_serve(peer, JOBS) else ()
+
+    def caller(self, peer: bytes, credential: str, on_behalf_of: str = "") -> str:
+        """Return the name of the caller's key, for the function; empty if there is none.
+
+        `on_behalf_of` is the name of the key that the peer calls for.
+        """
+        key = self._caller(peer, credential, on_behalf_of)
+        return key.name if key is not None else ""
+
+    def may_become_known(self, peer: bytes, credential: str) -> bool:
+        """Return whether the owner of the call's token may still become known."""
+        return bool(credential) and not self.knows_tokens and not self.caller(peer, credential)
+
+    def refusal(
+        self, peer: bytes, credential: str, function: str, on_behalf_of: str = ""
+    ) -> Error | None:
+        """Return why the caller may not call the function; None if the call is allowed."""
+        if self.is_open:
+            return None
+        key = self._caller(peer, credential, on_behalf_of)
+        if key is not None and key.may_call(function):
+            return None
+        # Anyone may call public functions. A token may then be meant for the function itself.
+        is_job = self._calls_for(peer, on_behalf_of)
+        if (is_job or self._is_for_others(peer)) and self._anybody.may_call(function):
+            return None
+        if is_job and key is not None and function == CALLBACK:
+            return None
+        if function == PAGE and key is not None and key is not self._anybody:
+            return None
+        is_own = peer[:FINGERPRINT] in self._own and not is_job
+        is_known = self._knows_keys and (key is not None or not credential or self.knows_tokens)
+        if not is_own and not is_known:
+            return UNDECIDED
+        self.refused += 1
+        if key is self._anybody:
+            message = f"{function} isn't public: calls need a token"
+            hint = f"`funker keys create NAME --call {function}` makes one"
+            if not is_reserved(function):
+                hint += "; `deploy --public` needs none"
+        elif key is None:
+            message, hint = (
+                "this key is unknown or no longer valid",
+                "`funker keys ls` lists all valid keys",
+            )
+        else:
+            message = f"the key {key.name} may not call {function}"
+            hint = "`funker keys create` and `deploy --may-call` say what a key may call"
+        return Error(
+            code="unauthorized", message=message, hint=hint, function=function, retry_safe=True
+        )
+
+    def _caller(self, peer: bytes, credential: str, on_behalf_of: str = "") -> Key | None:
+        if self._is_for_others(peer):
+            return self._tokens.get(credential) if credential else self._anybody
+        if self._calls_for(peer, on_behalf_of):
+            return _common(self._names.get(on_behalf_of, ()))
+        return self._keys.get(peer[:FINGERPRINT])
+
+    def _is_for_others(self, peer: bytes) -> bool:
+        key = self._keys.get(peer[:FINGERPRINT])
+        return key is not None and key.for_others
+
+    def _calls_for(self, peer: bytes, on_behalf_of: str) -> bool:
+        """Return whether the peer calls for the owner of another key."""
+        key = self._keys.get(peer[:FINGERPRINT])
+        return (
+            bool(on_behalf_of)
+            and key is not None
+            and key.may_serve(JOBS)
+            and on_behalf_of != key.name
+        )
+
+
+def _common(keys: Sequence[Key]) -> Key | None:
+    """Return the key of this name. Of several keys, return what all of them may call."""
+    if len(keys) < 2:
+        return keys[0] if keys else None
+    first, *others = keys
+    shared = [grant for grant in first.call if all(grant in key.call for key in others)]
+    return first._replace(call=tuple(shared))

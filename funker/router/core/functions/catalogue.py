@@ -1,0 +1,233 @@
+"""The functions, as reported by the reconciler. Pure.
+
+The body of a SNAPSHOT is a JSON object: {"functions": {FULL NAME: {"names": [short names], "calls":
+{a call policy}, "scaling": object or null, ...}}, "keys": [{a `funker.protocol.key_permissions.Key`}],
+"environments": [{a `funker.names.lookup.Environment`}], "jobs_problem": {"message", "hint"} or
+null, "facts": [{a `funker.protocol.status.Fact`}]}. The other fields of a function are copied into its
+status (`funker.protocol.status.REPORTED`). Only `names` is required, and unknown fields are ignored, so
+router and reconciler may be of different releases.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from funker.names.lookup import Environment, Environments, FunctionNames
+from funker.protocol.errors import ProtocolError
+from funker.protocol.key_permissions import Key, is_reserved
+from funker.protocol.messages import Error
+from funker.protocol.retry_policy import CallPolicy
+from funker.protocol.status import REPORTED, Fact, FunctionStatus
+
+#: Seconds after which the next catalogue is overdue.
+NEXT_S = 5.0
+
+
+class Catalogue(NamedTuple):
+    """All functions: each full name with its short names.
+
+    `unrouted` are the functions with replicas that can't join this router. `wanted` is how many
+    replicas each function should have. `policies` lacks functions with the default policy. `public`
+    functions need no key over HTTP. In `environments`, functions have names of their own for each
+    other. `changed` are the functions with a new report, apart from their scaling; an empty name
+    stands for all functions. `is_recalled`: an earlier router received this catalogue.
+    `jobs_problem` is the error for calls of the jobs' process, if the process can't run.
+    `redeployed` are the functions with another version, or whose rollout has just ended.
+    """
+
+    functions: Mapping[str, Sequence[str]]
+    unrouted: Collection[str] = frozenset()
+    wanted: Mapping[str, int] = {}
+    policies: Mapping[str, CallPolicy] = {}
+    keys: Collection[Key] = ()
+    public: Collection[str] = ()
+    environments: Collection[Environment] = ()
+    changed: Collection[str] = ()
+    is_recalled: bool = False
+    jobs_problem: Error | None = None
+    redeployed: Collection[str] = ()
+
+
+class Names:
+    """Finds the function that a caller means.
+
+    Before the first catalogue any name may be right. An unknown name may belong to a function that
+    was just created, so it waits for the next catalogue. Funker's own functions are in no catalogue
+    and always exist.
+    """
+
+    def __init__(self) -> None:
+        self._known: FunctionNames | None = None
+        self._told_at = 0.0
+        #: What functions of an environment mean by the short names of their project.
+        self.environments = Environments()
+
+    def learn(
+        self,
+        functions: Mapping[str, Sequence[str]],
+        now: float,
+        environments: Collection[Environment] = (),
+    ) -> None:
+        self._known, self._told_at = FunctionNames(functions), now
+        self.environments = Environments(environments)
+
+    def may_come(self, name: str, now: float) -> bool:
+        """Return whether the next catalogue may have this unknown name."""
+        if self._known is None or self.is_overdue(now):
+            return False
+        return not self._known.meant_by(name)
+
+    def may_mean(self, name: str, function: str, service: str = "") -> bool:
+        """Return whether a caller in this service may mean the function by this name."""
+        if is_reserved(name):
+            return name == function
+        return self._known is None or function in self._known.meant_by(name, service)
+
+    def are_in_stack(self, name: str, service: str) -> bool:
+        """Return whether the name means a function in the stack of this service."""
+        return self._known is not None and bool(self._known.in_stack(name, service))
+
+    def is_overdue(self, now: float) -> bool:
+        return self._known is not None and now >= self._told_at + NEXT_S
+
+    def __contains__(self, function: object) -> bool:
+        return self._known is not None and function in self._known
+
+    def resolve(self, name: str, service: str = "") -> str | Error:
+        """Return the full name of the function, or an error.
+
+        `service` is the caller's service; empty if there is none.
+        """
+        if self._known is None or is_reserved(name):
+            return name
+        meant = self._known.meant_by(name, service)
+        if len(meant) == 1:
+            return meant[0]
+        if meant:
+            return Error(
+                code="ambiguous_function",
+                message=f"{name!r} may be {' or '.join(meant)}",
+                hint="call it by its full name",
+                function=name,
+            )
+        if own := self.environments.missing(name):
+            environment, short = own
+            return Error(
+                code="function_not_found",
+                message=f"the environment {environment} has no function {short}",
+                hint=f"`funker deploy {short} --environment {environment}` deploys it; `shared` in "
+                "the project's file gives the environment production's",
+                function=name,
+            )
+        near = self._known.nearest(name)
+        return Error(
+            code="function_not_found",
+            message=f"no function {name!r}",
+            hint=f"did you mean {near!r}?" if near else "",
+            function=name,
+        )
+
+
+class Reports:
+    """The reconciler's last report. `at` is its time; None: there is none yet."""
+
+    def __init__(self) -> None:
+        self.at: float | None = None
+        #: By function, the fields of a status that come from the reconciler.
+        self.functions: dict[str, dict[str, Any]] = {}
+        self.environments: list[Mapping[str, Any]] = []
+        self._facts: list[Fact] = []
+
+    def learn(self, body: bytes, now: float) -> Catalogue:
+        """Read a SNAPSHOT. Raises `ProtocolError`, and changes nothing, for a bad catalogue."""
+        try:
+            catalogue = json.loads(body)
+            reports = catalogue["functions"]
+            keys = [Key.from_json(fields) for fields in catalogue.get("keys", ())]
+            functions = {function: _checked(report) for function, report in reports.items()}
+            environments = list(catalogue.get("environments", ()))
+            jobs_problem = _unavailable(catalogue.get("jobs_problem"))
+            facts = [Fact.from_json(fields) for fields in catalogue.get("facts", ())]
+            own_names = tuple(Environment.from_json(fields) for fields in environments)
+        except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+            raise ProtocolError(f"SNAPSHOT: not a catalogue: {error!r}") from None
+        before = self.functions
+        changed = [
+            name
+            for name in before.keys() | functions.keys()
+            if _told(before.get(name)) != _told(functions.get(name))
+        ]
+        if self.at is None or self.environments != environments:
+            changed.append("")
+        self.at, self.functions, self.environments = now, functions, environments
+        self._facts = facts
+        return Catalogue(
+            {name: fields["names"] for name, fields in functions.items()},
+            unrouted=frozenset(name for name, fields in functions.items() if not fields["routed"]),
+            wanted={name: fields["wanted"] for name, fields in functions.items()},
+            policies={name: fields["policy"] for name, fields in functions.items()},
+            keys=keys,
+            public=frozenset(
+                name for name, each in functions.items() if each["http"].get("public")
+            ),
+            environments=own_names,
+            changed=changed,
+            jobs_problem=jobs_problem,
+            redeployed=tuple(
+                name
+                for name in changed
+                if name in before and _is_redeployed(before[name], functions.get(name))
+            ),
+        )
+
+    def recall(self, body: bytes) -> Catalogue:
+        """Read an earlier router's last catalogue, until the reconciler sends a new one."""
+        catalogue = self.learn(body, 0.0)
+        self.at = None
+        return catalogue._replace(is_recalled=True, jobs_problem=None)
+
+    def facts(self, now: float) -> list[Fact]:
+        """Return the nodes that are down."""
+        return [each.older(now - (self.at or now)) for each in self._facts]
+
+    def add_to(self, functions: Mapping[str, FunctionStatus]) -> None:
+        """Fill in the reconciler's fields. `functions` has all reported functions."""
+        for name, fields in self.functions.items():
+            vars(functions[name]).update(fields)
+
+
+def _told(fields: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
+    return fields and {**fields, "scaling": None}  # its numbers are new each time
+
+
+def _is_redeployed(before: Mapping[str, Any], after: Mapping[str, Any] | None) -> bool:
+    if after is None or (before["updating"] and not after["updating"]):
+        return True
+    return any(before[field] != after[field] for field in ("version", "image", "created"))
+
+
+def _unavailable(problem: Mapping[str, Any] | None) -> Error | None:
+    if problem is None:
+        return None
+    message, hint = str(problem["message"]), str(problem["hint"])
+    return Error(code="router_unavailable", message=message, hint=hint)
+
+
+def _names(names: object) -> tuple[str, ...]:
+    if type(names) is not list or not all(type(name) is str for name in names):
+        raise TypeError("names: not a list of texts")
+    return tuple(names)
+
+
+def _checked(report: dict[str, Any]) -> dict[str, Any]:
+    fields = {name: report.get(name, missing) for name, missing in REPORTED.items()}
+    for name, missing in REPORTED.items():
+        if type(fields[name]) is not type(missing):
+            raise TypeError(f"{name}: {fields[name]!r}")
+    scaling = report.get("scaling")
+    if scaling is not None and type(scaling) is not dict:
+        raise TypeError(f"scaling: {scaling!r}")
+    policy = CallPolicy.from_json(report.get("calls", {}))
+    return fields | {"names": _names(report["names"]), "scaling": scaling, "policy": policy}

@@ -1,0 +1,113 @@
+"""Which function a caller means by a name, and whether the caller may call the function. Pure.
+
+In an environment or a stack, a name means the function there. While a caller's environment isn't
+known yet, the answer is `UNDECIDED`, and the call waits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from funker.names.lookup import function_of_canary
+from funker.protocol.key_permissions import OF_JOBS
+from funker.protocol.messages import Error
+from funker.router.core.functions.access import UNDECIDED, Access
+from funker.router.core.functions.catalogue import Names
+from funker.router.core.state.open_calls import OpenCall
+from funker.router.core.state.replicas import FunctionPool, Replicas
+
+#: A replica seen within so many seconds proves that the function's replicas can join this router.
+ROUTED_S = 60.0
+
+
+class FunctionLookup:
+    """Finds functions for callers."""
+
+    def __init__(self, *, replicas: Replicas, names: Names, access: Access) -> None:
+        #: Functions with replicas that can't join this router.
+        self.unrouted: Collection[str] = ()
+        #: The error for calls of the jobs' process, if the process can't run.
+        self.jobs_problem: Error | None = None
+        self._replicas = replicas
+        self._names = names
+        self._access = access
+
+    def function_of(self, call: OpenCall, now: float) -> str | Error:
+        """Return the full name of the call's function, or why the caller can't call it."""
+        said, peer = call.message, call.caller.peer
+        return self.meant_by(
+            said.function, peer, said.credential, said.caller, now, service=said.service
+        )
+
+    def meant_by(
+        self,
+        name: str,
+        peer: bytes,
+        credential: str,
+        on_behalf_of: str,
+        now: float,
+        *,
+        service: str = "",
+    ) -> str | Error:
+        """Resolve a name as for a call. The caller is described as in `Access.refusal`."""
+        if self._names.environments and self._access.may_become_known(peer, credential):
+            return UNDECIDED  # the caller's environment isn't known yet
+        name = self._own_name(name, peer, credential, on_behalf_of, service)
+        pool = self._replicas.pools.get(name)
+        is_served = pool is not None and pool.joined_at is not None  # with or without a catalogue
+        if is_served and not self._names.are_in_stack(name, service):
+            function: str | Error = name
+        else:
+            function = self._names.resolve(name, service)
+        if isinstance(function, Error):
+            return function
+        refusal = self._access.refusal(peer, credential, function, on_behalf_of)
+        return refusal or self.unserved_error(function, now) or function
+
+    def _own_name(
+        self, name: str, peer: bytes, credential: str, on_behalf_of: str, service: str
+    ) -> str:
+        """Translate a name from the caller's environment to the name that all others use."""
+        if not self._names.environments:
+            return name
+        whose = self._access.caller(peer, credential, on_behalf_of)
+        return self._names.environments.full_name(name, service, whose)
+
+    def full_name(self, call: OpenCall) -> str:
+        """Return the name that all callers use for the function."""
+        said, peer = call.message, call.caller.peer
+        return self._own_name(said.function, peer, said.credential, said.caller, said.service)
+
+    def is_meant(self, call: OpenCall, function: str) -> bool:
+        """Return whether the call may mean this function, as far as the names are known."""
+        name, service = self.full_name(call), call.message.service
+        return any(
+            name == each or self._names.may_mean(name, each, service)
+            for each in filter(None, (function, function_of_canary(function)))
+        )
+
+    @property
+    def unserved(self) -> Collection[str]:
+        """Functions for which `unserved_error` may have an error."""
+        return (*self.unrouted, *(OF_JOBS if self.jobs_problem else ()))
+
+    def unserved_error(self, function: str, now: float) -> Error | None:
+        """Return why no replica will take the calls of this function, if so."""
+        pool = self._replicas.pools.get(function)
+        if self.jobs_problem and function in OF_JOBS and not (pool and pool.replicas):
+            return self.jobs_problem.replace(function=function)
+        if function not in self.unrouted or (pool is not None and _joined_lately(pool, now)):
+            return None
+        return Error(
+            code="router_unavailable",
+            message=f"the replicas of {function} can't join the router: "
+            "they lack the router's key, or aren't on its network",
+            hint=f"deploy the function again, or add the key to its service: "
+            f"`docker service update --secret-add funker-client-key {function}`",
+            function=function,
+        )
+
+
+def _joined_lately(pool: FunctionPool, now: float) -> bool:
+    """Return whether replicas have joined, in spite of the reconciler's report."""
+    return bool(pool.replicas) or (pool.joined_at is not None and now < pool.joined_at + ROUTED_S)

@@ -1,0 +1,122 @@
+"""Visits: calls during which a gateway sends requests to a replica's web server itself. Pure.
+
+To the scheduler a visit is a call like any other: it waits, takes a slot, and ends. Its requests
+are the function's load, and the gateway reports them afterwards.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import OrderedDict
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from funker.protocol.errors import ReplicaLost
+from funker.protocol.messages import Cancel, Error
+from funker.protocol.status import CallRecord
+from funker.router.core.events import Action, CountCalls, LogCall, Send
+from funker.router.core.state.open_calls import OpenCall
+from funker.router.core.state.replicas import Replica, Replicas
+from funker.telemetry.proxy_stats import NO_VISITS, SWITCHING, Receipt, ServedRequests
+
+#: How many of the last visits are remembered. The report of a visit may come after its end.
+REMEMBERED = 4096
+
+
+class _Visit(NamedTuple):
+    gateway: bytes
+    function: str
+    replica: str
+    image: str
+    caller: str
+    #: How long the visit has waited for the function's start.
+    cold_ms: int
+
+
+class Visits:
+    """Counts the requests of each visit for its function."""
+
+    def __init__(self, *, calls: Mapping[str, OpenCall], replicas: Replicas) -> None:
+        self._open = calls
+        self._replicas = replicas
+        self._begun: OrderedDict[str, _Visit] = OrderedDict()
+
+    def note(self, call: OpenCall) -> None:
+        """Note a visit that begins."""
+        if (visit := self._visit(call)) is not None:
+            self._begun[call.id] = visit
+            if len(self._begun) > REMEMBERED:
+                self._begun.popitem(last=False)
+
+    def on_served(
+        self, peer: bytes, id: str, served: ServedRequests, now: float
+    ) -> Iterator[Action]:
+        """Yield an action for each group of requests. Only the visit's gateway can report."""
+        visit = self._begun.get(id)
+        if visit is None and (call := self._open.get(id)) is not None:
+            visit = self._visit(call)
+        if visit is None or visit.gateway != peer:
+            return
+        demand = self._replicas.pool(visit.function).demand
+        for status, took_ms, number in served.all():
+            demand.arrived(now, number)
+            if status != SWITCHING:
+                demand.service.add(took_ms / 1000, now, number)
+        for (status, took_ms), number in served.counts.items():
+            code = "" if status else ReplicaLost.code
+            record = _record(visit, Receipt("", status, took_ms, code))
+            yield CountCalls(record, _header(status), number)
+        for receipt in served.receipts:
+            yield LogCall(_record(visit, receipt), _header(receipt.status))
+
+    def _visit(self, call: OpenCall) -> _Visit | None:
+        replica = self._replicas.get(call.replica) if call.replica is not None else None
+        if replica is None:
+            return None
+        ready = replica.ready
+        cold_ms = replica.pool.cold_ms(call.queued_at, math.inf) or 0
+        return _Visit(
+            call.caller.peer, call.function, ready.replica, ready.image, call.caller_name or "",
+            cold_ms,
+        )  # fmt: skip
+
+
+def ask_back(replica: Replica) -> Iterator[Action]:
+    """Ask gateways to end their visits, because the replica leaves."""
+    for call in replica.calls.values():
+        if call.message.visit:
+            yield Send(call.caller.peer, Cancel(id=call.id))
+
+
+def no_visits(call: OpenCall) -> Error:
+    return Error(
+        code=NO_VISITS,
+        message=f"{call.function} has no web server for visits",
+        retry_safe=True,
+    )
+
+
+def _record(visit: _Visit, request: Receipt) -> CallRecord:
+    return CallRecord(
+        request.id,
+        visit.function,
+        request.code or "ok",
+        replica=visit.replica,
+        queue_ms=request.waited_ms,
+        start_ms=0,
+        run_ms=max(request.took_ms - request.waited_ms, 0),
+        attempt=1,
+        message=request.message,
+        output="",
+        caller=visit.caller,
+        source="http",
+        image=visit.image,
+        body_size=request.body_size,
+        answer_size=request.answer_size,
+        cold_ms=min(visit.cold_ms, request.waited_ms) or None,
+    )
+
+
+def _header(status: int) -> bytes:
+    """Return what the statistics need of a RESULT with this status."""
+    return b'{"http":{"status":%d}}' % status if status >= 500 else b""

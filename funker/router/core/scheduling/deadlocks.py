@@ -1,0 +1,267 @@
+"""Functions that wait for each other: ends their standstill, and prevents the next. Pure.
+
+A call keeps its slot while its function waits for calls of its own. So if `order` calls `price` and
+`price` calls `order`, calls that wait for another slot may come to hold every slot of both.
+
+- A running call is *stuck* if it has made calls, and all of them are stuck. A waiting call is stuck
+  after some seconds if stuck calls hold all slots of its function.
+- Functions whose stuck calls wait for each other form a `Circle`. Its oldest chain of calls then
+  needs a slot that another chain holds. The router ends what the youngest such chain waits for, so
+  the handler fails and frees the slot. If the handler calls again, the next chain is in turn.
+- For `KEPT_S` after that, the oldest chain finds a free slot wherever it goes: other calls leave as
+  many slots as a chain has ever needed. So each chain ends in its turn, and no further call fails
+  unless a single chain needs more slots than there are.
+
+Other functions aren't affected. Jobs start chains of their own, since no slot waits for them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from funker.protocol.messages import Error
+from funker.router.core.scheduling.load_shedding import refusal
+from funker.router.core.state.liveness import SWEEP_S
+from funker.router.core.state.open_calls import OpenCall, Phase
+from funker.router.core.state.replicas import FunctionPool, Replicas
+
+#: Seconds until a waiting call may be stuck: usually, and while replicas start.
+STILL_S, STARTING_S = 5.0, 20.0
+#: The same within `STILL_S` after the router has ended a call of the circle.
+AGAIN_S = 2 * SWEEP_S
+#: Seconds for which a circle is remembered after its last standstill.
+KEPT_S = 600.0
+
+_IN_SLOT = frozenset({Phase.SENT, Phase.ASKED, Phase.RUNNING})
+
+
+class Chains(NamedTuple):
+    """Which call made which: all open calls, and those that each call has made, by its id.
+
+    Callers may name any parent, even in a ring.
+    """
+
+    calls: Mapping[str, OpenCall]
+    made: defaultdict[str, dict[str, OpenCall]]
+
+    def above(self, call: OpenCall) -> list[OpenCall]:
+        """Return the running calls that wait for this call, the nearest first."""
+        chain: dict[str, OpenCall] = {}
+        parent = self.calls.get(call.parent or "")
+        while parent is not None and parent.phase in _IN_SLOT and parent.id not in chain:
+            chain[parent.id] = parent
+            parent = self.calls.get(parent.parent or "")
+        return list(chain.values())
+
+    def down(self, first: OpenCall | None) -> list[OpenCall]:
+        """Return the call, the oldest call that it waits for, and so on."""
+        chain: dict[str, OpenCall] = {}
+        call = first
+        while call is not None and call.id not in chain:
+            chain[call.id] = call
+            made = self.made.get(call.id, {}).values() if call.phase in _IN_SLOT else ()
+            call = next((each for each in made if each.phase is not Phase.ANSWERED), None)
+        return list(chain.values())
+
+
+class Circle:
+    """Functions that have waited for each other."""
+
+    def __init__(self, pools: set[FunctionPool], chains: Chains) -> None:
+        self.pools = pools
+        self.functions = tuple(sorted(pool.function for pool in pools))
+        #: When the router last ended a call, and how many that each running call has made.
+        self.ended_at = float("-inf")
+        self.ended = Counter[str]()
+        self._chains = chains
+        self._oldest: OpenCall | None = None
+        # By function, how many slots a chain has needed at a time.
+        self._needed = Counter(self.functions)
+
+    @property
+    def oldest(self) -> OpenCall | None:
+        """The running call that began first, until its end."""
+        oldest = self._oldest
+        if oldest is None or oldest.id not in self._chains.calls or oldest.phase not in _IN_SLOT:
+            replicas = [replica for pool in self.pools for replica in pool.replicas.values()]
+            calls = [call for replica in replicas for call in replica.calls.values()]
+            running = [call for call in calls if call.phase in _IN_SLOT]
+            self._oldest = min(running, key=lambda call: call.queued_at, default=None)
+        return self._oldest
+
+    def has_made(self, call: OpenCall) -> bool:
+        """Return whether a running call of the circle waits for this call."""
+        return any(each.function in self.functions for each in self._chains.above(call))
+
+    def pop(self, pool: FunctionPool, now: float) -> OpenCall | None:
+        """Take the next call out of the queue, unless the oldest chain may need the free slots."""
+        chain, function = self._chains.down(self.oldest), pool.function
+        visits = [call for call in chain if call.function == function]
+        self._needed[function] = needed = max(self._needed[function], len(visits))
+        if chain and pool.queue.take(chain[-1].id):
+            return chain[-1]
+        if not chain:  # the call that has waited longest becomes the oldest chain
+            ready = [each for each in self.pools if each.free and each.room > 0]
+            heads = [head for each in ready if (head := each.queue.first()) is not None]
+            is_next = pool.queue.first() is min(
+                heads, key=lambda call: call.queued_at, default=None
+            )
+            return pool.queue.pop() if is_next else None
+        free = min(sum(replica.free for replica in pool.free.values()), pool.room)
+        held = sum(call.phase in _IN_SLOT for call in visits)
+        may_pass = free + held > needed and now >= self.ended_at + STILL_S
+        return pool.queue.pop() if may_pass else None
+
+
+class Circles:
+    def __init__(self, *, calls: Mapping[str, OpenCall], replicas: Replicas) -> None:
+        self._chains = Chains(calls, defaultdict(dict))
+        self._replicas = replicas
+
+    def add(self, call: OpenCall, parent: str) -> None:
+        """Note an open call. Its parent may come later, or be over."""
+        self._chains.made[parent][call.id] = call
+
+    def remove(self, call: OpenCall, parent: str) -> None:
+        made = self._chains.made[parent]
+        del made[call.id]
+        if not made:
+            del self._chains.made[parent]
+        if (waits := self._chains.calls.get(parent)) is not None:
+            pool = self._replicas.pools.get(waits.function)
+            if pool is not None and pool.circle is not None:
+                self._replicas.unblocked |= pool.circle.pools
+
+    def break_up(self, now: float) -> Iterator[tuple[OpenCall, Error]]:
+        """Yield a waiting call of each circle that stands still, with an error."""
+        for pool in self._replicas.pools.values():
+            if pool.circle is not None:
+                self._replicas.unblocked.add(pool)  # another chain may be the oldest now
+                if now >= pool.circle.ended_at + KEPT_S:
+                    pool.circle = None
+        stuck = self._stuck(now)
+        waiting = [call for call in stuck.values() if call.phase is Phase.QUEUED]
+        chains = [(call, above) for call in waiting if (above := self._chains.above(call))]
+        waits_for: defaultdict[str, set[str]] = defaultdict(set)
+        for call, above in chains:
+            for each in above:
+                if each.id in stuck:
+                    waits_for[each.function].add(call.function)
+            if (known := self._replicas.pools[call.function].circle) is not None:
+                # Free slots wait for the circle's oldest chain.
+                waits_for[call.function] |= {*known.functions}
+        for functions in _circles(waits_for):
+            circle = self._circle(functions)
+            if (last := self._in_the_way(circle, stuck)) is not None:
+                circle.ended_at = now
+                yield last, _error(last, circle.functions)
+
+    def _in_the_way(self, circle: Circle, stuck: Mapping[str, OpenCall]) -> OpenCall | None:
+        """Return the waiting call to end, so that the oldest chain finds a free slot.
+
+        None: that chain can go on, or waits for another circle.
+        """
+        oldest = self._chains.down(circle.oldest)
+        if not oldest or oldest[-1].id not in stuck or oldest[-1].function not in circle.functions:
+            return None
+        replicas = self._replicas.pools[oldest[-1].function].replicas.values()
+        running = {id for row in replicas if not row.leaving for id in row.running & stuck.keys()}
+        others = running - {call.id for call in oldest}
+        if not others:
+            return oldest[-1]  # the chain needs more slots than there are
+
+        def turn(id: str) -> tuple[int, float]:
+            first = [stuck[id], *self._chains.above(stuck[id])][-1]
+            return -circle.ended[id], first.queued_at
+
+        last = max(sorted(others), key=turn)
+        circle.ended = Counter({id: n for id, n in circle.ended.items() if id in stuck})
+        circle.ended[last] += 1
+        return self._chains.down(stuck[last])[-1]
+
+    def _circle(self, functions: frozenset[str]) -> Circle:
+        """Return the circle with these functions, and with all that they waited for earlier."""
+        pools = {self._replicas.pools[function] for function in functions}
+        for circle in [pool.circle for pool in pools if pool.circle is not None]:
+            pools |= circle.pools
+        known = next(iter(pools)).circle
+        if known is not None and known.pools == pools:
+            return known
+        circle = Circle(pools, self._chains)
+        for pool in pools:
+            pool.circle = circle
+        return circle
+
+    def _stuck(self, now: float) -> dict[str, OpenCall]:
+        """Return the stuck calls by id: all but those that can go on, or wait for these."""
+        pools, stuck, going = self._replicas.pools, dict[str, OpenCall](), list[OpenCall]()
+        full = {pool for pool in pools.values() if self._is_full(pool)}
+        for call in self._chains.calls.values() if full else ():
+            if call.phase is Phase.QUEUED and call.parent is None:
+                continue  # no call waits for this one
+            if self._may_be_stuck(call, full, now):
+                stuck[call.id] = call
+            else:
+                going.append(call)
+        while going:
+            call = going.pop()
+            waiting = [call.parent]
+            pool = pools.get(call.function)
+            if pool is not None and call.phase in _IN_SLOT:
+                freed = {pool}
+                if pool.circle is not None and pool.circle.oldest is call:
+                    freed = pool.circle.pools  # their other calls only wait for this chain
+                for each in full & freed:
+                    full.remove(each)
+                    waiting += [queued.id for queued in each.queue.awaited()]
+            going += [stuck.pop(id) for id in waiting if id in stuck]
+        return stuck
+
+    def _is_full(self, pool: FunctionPool) -> bool:
+        """Return whether calls wait, and only for running calls that have made others."""
+        replicas = [replica for replica in pool.replicas.values() if not replica.leaving]
+        if not pool.queue or not replicas:
+            return False
+        if any(
+            replica.orphans or replica.running - self._chains.made.keys() for replica in replicas
+        ):
+            return False
+        is_held_back = pool.circle is not None or pool.room <= 0
+        return is_held_back or all(len(replica.running) >= replica.slots for replica in replicas)
+
+    def _may_be_stuck(self, call: OpenCall, full: set[FunctionPool], now: float) -> bool:
+        if call.phase is not Phase.QUEUED:
+            return call.phase in _IN_SLOT and call.id in self._chains.made
+        pool = self._replicas.pools.get(call.function)
+        if pool is None or pool not in full:
+            return False
+        patience = STARTING_S if pool.starting else STILL_S
+        if pool.circle is not None and now < pool.circle.ended_at + STILL_S:
+            patience = AGAIN_S
+        return now >= call.queued_at + patience
+
+
+def _circles(waits_for: Mapping[str, set[str]]) -> set[frozenset[str]]:
+    """Return the groups of functions that wait for each other, directly or not."""
+    reached = {}
+    for function in waits_for:
+        reached[function], ahead = set[str](), [function]
+        while ahead:
+            new = waits_for.get(ahead.pop(), set()) - reached[function]
+            reached[function] |= new
+            ahead += new
+    return {
+        frozenset(other for other in others if function in reached.get(other, ()))
+        for function, others in reached.items()
+        if function in others
+    }
+
+
+def _error(call: OpenCall, functions: Sequence[str]) -> Error:
+    who = f"{functions[0]} waits for itself"
+    if len(functions) > 1:
+        who = f"{', '.join(functions[:-1])} and {functions[-1]} wait for each other"
+    hint = "add replicas (`funker scale`, `--max`), or let these functions call each other less"
+    return refusal(call, f"{who}: calls that wait hold all replicas", hint)

@@ -1,0 +1,57 @@
+"""Refuses waiting calls that can't start before their deadline. Pure.
+
+After half of a call's time the pace of the queue decides, so the caller needn't wait in vain.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from funker.protocol.messages import Error
+from funker.router.core.state.liveness import SWEEP_S
+from funker.router.core.state.open_calls import OpenCall
+from funker.router.core.state.replicas import FunctionPool
+
+#: The largest share of a call's time reserved for the run.
+RUN_SHARE = 0.1
+
+
+def hopeless(pools: Iterable[FunctionPool], now: float) -> Iterator[tuple[OpenCall, Error]]:
+    """Yield the waiting calls that can't start in time, each with an error.
+
+    At half of a call's time the queue may still become twice as fast, since replicas are added.
+    Towards the end the estimate assumes the present pace.
+    """
+    for pool in [pool for pool in pools if pool.queue]:
+        run_s, ahead = (pool.demand.service.value or 0.0) + SWEEP_S, 0
+        for call in list(pool.queue.awaited()):
+            waited, served = now - call.queued_at, pool.queue.served - call.served_before
+            left = call.deadline - now
+            left -= min(run_s, (waited + left) * RUN_SHARE)
+            is_clear = served > 0 and waited > left
+            if is_clear and ahead * waited / served >= left * (1 + left / waited):
+                yield call, too_many_waiting(call, pool, now)
+            else:
+                ahead += 1
+
+
+def too_many_waiting(call: OpenCall, pool: FunctionPool, now: float) -> Error:
+    served, waited = pool.queue.served - call.served_before, now - call.queued_at
+    message = (
+        f"{pool.function}: too many calls wait; {served} have started in {waited:.3g} s, and "
+        "this call can't start before its deadline"
+    )
+    hint = "call more slowly, add replicas (`funker scale`), or raise the deadline"
+    return refusal(call, message, hint)
+
+
+def refusal(call: OpenCall, message: str, hint: str) -> Error:
+    """Return a `queue_full` error for the call."""
+    return Error(
+        id=call.id,
+        code="queue_full",
+        message=message,
+        hint=hint,
+        function=call.message.function,
+        retry_safe=not call.may_have_started,
+    )

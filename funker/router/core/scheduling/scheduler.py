@@ -1,0 +1,209 @@
+"""Which waiting call is next, which replica gets the call, and which calls needn't wait. Pure.
+
+The scheduler keeps the queues and answers questions. Only `call_state` changes a call's phase.
+
+- Each function has a queue of its own, first come, first served. Calls that go on without their
+  caller, like jobs, come last. Returned calls go to the head, and calls that already waited under
+  an earlier router come before new calls.
+- Functions never wait for each other unless they call each other. Then `circles` chooses their next
+  calls.
+- A call waits in its function's queue, or in `Caller.stalled` if its caller was silent when the
+  call was next; never in both.
+- The router hands out a call only while the caller is attached (`Caller`) and the function runs
+  fewer than `max_inflight` calls. The call goes to a replica with a free slot that isn't suspect.
+- If no replica can serve a call, its caller hears why at once. An unknown name waits for the next
+  catalogue.
+"""
+
+from __future__ import annotations
+
+from zlib import crc32
+
+from funker.names.lookup import canary_of
+from funker.protocol.errors import QueueFull
+from funker.protocol.key_permissions import is_reserved
+from funker.protocol.messages import Error
+from funker.router.core.functions.access import UNDECIDED
+from funker.router.core.functions.catalogue import Names
+from funker.router.core.functions.function_lookup import FunctionLookup
+from funker.router.core.scheduling.load_shedding import refusal, too_many_waiting
+from funker.router.core.state.liveness import LOST_S, Caller
+from funker.router.core.state.open_calls import OpenCall
+from funker.router.core.state.queue import Limits
+from funker.router.core.state.replicas import FunctionPool, Replica, Replicas
+
+
+class Scheduler:
+    """The order in which the queues of all functions empty."""
+
+    def __init__(
+        self, *, replicas: Replicas, names: Names, lookup: FunctionLookup, limits: Limits
+    ) -> None:
+        #: Functions with more waiting calls than the starting replicas can take.
+        self.demanding: set[str] = set()
+        self._replicas = replicas
+        self._names = names
+        self._lookup = lookup
+        self._limits = limits
+
+    def next(self, pool: FunctionPool, now: float) -> tuple[OpenCall, Replica | None] | None:
+        """Take the next call out of the queue, and choose a replica.
+
+        The replica is None if none of the free replicas may have the call. Return None if no call
+        can go.
+        """
+        free, queue = pool.free, pool.queue
+        while free and pool.room > 0:
+            replica = next(iter(free.values()))
+            if replica.is_suspect(now):
+                self._replicas.set_aside(replica)  # until the replica speaks again
+                continue
+            call = queue.pop() if pool.circle is None else pool.circle.pop(pool, now)
+            if call is None:
+                return None
+            if not call.caller.is_attached(now):
+                call.caller.stalled[call.id] = call
+                continue
+            return call, self._replica_without_question(
+                call, pool, now
+            ) if call.questions else replica
+        return None
+
+    @staticmethod
+    def _replica_without_question(call: OpenCall, pool: FunctionPool, now: float) -> Replica | None:
+        """Return a free replica without unanswered questions about the call.
+
+        A BUSY to an earlier question would look like a BUSY to the call, while the call runs.
+        """
+        for replica in pool.free.values():
+            open_ones, asked_at = call.questions.get(replica.peer, (0, now))
+            if not replica.is_suspect(now) and (open_ones <= 0 or now > asked_at + LOST_S):
+                return replica
+        return None
+
+    # Queues
+
+    def admit(self, call: OpenCall, now: float) -> FunctionPool | Error:
+        """Queue a new call and set its `function`, or return the reason why not."""
+        function = self._lookup.function_of(call, now)
+        if function is UNDECIDED:
+            return UNDECIDED
+        if isinstance(function, Error):
+            is_unknown = function.code == "function_not_found"
+            name = self._lookup.full_name(call)
+            if not is_unknown or not self._names.may_come(name, now):
+                return function.replace(id=call.id, retry_safe=not call.may_have_started)
+            function = name
+        function = self._present_or_canary(function, call)
+        pool = self._replicas.pools.get(function)
+        if pool is None:
+            known = len(self._replicas.pools)
+            if known >= self._limits.names and function not in self._names:
+                message = f"calls wait for {known} unknown functions, which is the limit"
+                hint = "the router has no list of functions: is the reconciler running?"
+                return refusal(call, message, hint)
+            pool = self._replicas.pool(function)
+        call.function = function
+        is_old, call.served_before = call.message.resend, pool.queue.served
+        try:
+            is_first = is_old or (pool.circle is not None and pool.circle.has_made(call))
+            pool.queue.push(call.id, call, call.size, returned=is_first, patient=call.is_patient)
+        except QueueFull as full:
+            return refusal(call, f"{function}: {full}", full.hint)
+        if not is_old:  # else the call arrived long ago, and may be running
+            pool.demand.arrived(now, 0 if call.message.visit else 1)
+        return pool
+
+    def _present_or_canary(self, function: str, call: OpenCall) -> str:
+        """Return the function or its canary, if the canary has a free replica.
+
+        The call's id decides, so that all routers choose alike. For a job, the job's id decides.
+        """
+        tried = self._replicas.pools.get(canary_of(function))
+        if tried is None or not tried.free or not tried.policy.share:
+            return function
+        id = call.message.source if ":" in call.message.source else call.id
+        return tried.function if crc32(id.encode()) < tried.policy.share * 2**32 else function
+
+    def requeue(self, call: OpenCall, *, at_head: bool) -> FunctionPool:
+        """Queue a call again, before all new calls."""
+        pool = self._replicas.pool(call.function)
+        call.served_before = pool.queue.served
+        if at_head:
+            pool.queue.push_front(call.id, call, call.size, patient=call.is_patient)
+        else:
+            pool.queue.push_back(call.id, call, call.size, returned=True, patient=call.is_patient)
+        return pool
+
+    def remove(self, call: OpenCall) -> None:
+        """Remove the call from the queue, or from the stalled calls."""
+        call.caller.stalled.pop(call.id, None)
+        if (pool := self._replicas.pools.get(call.function)) is not None:
+            pool.queue.remove(call.id)
+
+    def unstall(self, caller: Caller, now: float) -> set[FunctionPool]:
+        """Queue an attached caller's stalled calls first. Return their functions."""
+        if not caller.stalled or not caller.is_attached(now):
+            return set()
+        stalled, caller.stalled = caller.stalled, {}
+        return {self.requeue(call, at_head=True) for call in reversed(stalled.values())}
+
+    def note_demand(self, pool: FunctionPool) -> None:
+        """Remember the function if its starting replicas can't take all waiting calls."""
+        is_short = len(pool.queue) > pool.starting * pool.slots and not pool.free
+        if is_short and pool.room > 0 and pool.function in self._names:
+            self.demanding.add(pool.function)
+
+    # Errors, and when to try again
+
+    def loading_error(self, pool: FunctionPool, now: float) -> Error | None:
+        """Return why no replica can load the function's handler, if so."""
+        failure = pool.load_failures.current(now)
+        if failure is None or pool.replicas:
+            return None
+        return Error(
+            code="init_failed",
+            message=failure.message,
+            traceback=failure.traceback,
+            replica=failure.replica,
+        )
+
+    def next_try(self, call: OpenCall, error: Error, now: float) -> float | None:
+        """Return when to try a failed call again; None: the error is final.
+
+        No attempt starts after the deadline.
+        """
+        if call.cancelled or not call.has_message or call.message.seen:
+            return None
+        wait = self._replicas.policy(call.function).next_try(
+            error, id=call.id, attempt=call.attempt, idempotent=call.message.idempotent
+        )
+        if wait is None or (wait and now + wait >= call.deadline):
+            return None
+        return now + wait
+
+    def expired_error(self, call: OpenCall, now: float) -> Error:
+        """Return the error for a call after the deadline has passed in the queue."""
+        if self._lookup.function_of(call, now) is UNDECIDED:
+            return UNDECIDED.replace(retry_safe=not call.may_have_started)
+        pool = self._replicas.pools.get(call.function)
+        served = pool.queue.served - call.served_before if pool and call.id in pool.queue else 0
+        if pool and served and not call.is_patient:
+            return too_many_waiting(call, pool, now)
+        waited, replicas = now - call.queued_at, len(pool.replicas) if pool else 0
+        if not replicas and isinstance(missing := self._names.resolve(call.function), Error):
+            # No catalogue came in time.
+            return missing.replace(retry_safe=not call.may_have_started)
+        message = f"waited {waited:.3g} s in the queue; {replicas} replicas"
+        hint = "raise the deadline or the number of replicas"
+        if is_reserved(call.function):
+            message = f"waited {waited:.3g} s for {call.function}, a part of the controller"
+            hint = "`funker ls` says what is wrong with the controller"
+        if (failure := call.failure) is not None:
+            message += f"; attempt {call.attempt - 1} failed: {failure.code}: {failure.message}"
+        return Error(
+            code="deadline_exceeded",
+            message=message,
+            hint=hint,
+            retry_safe=not call.may_have_started,
+        )

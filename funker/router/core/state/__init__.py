@@ -1,0 +1,1 @@
+"""The router's state: calls, replicas, queues and their deadlines. Pure."""

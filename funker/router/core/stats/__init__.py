@@ -1,0 +1,1 @@
+"""What the router records about calls. Pure."""

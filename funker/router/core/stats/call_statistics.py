@@ -1,0 +1,219 @@
+"""How many calls of a function failed, and how long they took: in all, and in the last minutes.
+Pure.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterator, Mapping
+from math import ceil
+
+from funker.protocol.errors import (
+    BadRequest,
+    Cancelled,
+    FunctionCrashed,
+    FunctionError,
+    FunctionNotFound,
+    FunctionTimeout,
+    InitFailed,
+)
+from funker.protocol.status import CallRecord, RecentCalls
+from funker.router.core.fast_codec import server_error
+from funker.router.core.state.demand import Histogram
+from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, START, CallMinute, place_of, quantile_ms
+
+#: How many versions of a function are remembered.
+VERSIONS = 8
+#: In place of an image: the version that the reconciler has named.
+_NAMED = ""
+_NOTHING: Mapping[str, int] = {}
+#: Longest error message in characters.
+_MESSAGE = 200
+#: Outcomes that are the function's own fault, rather than a node's or a caller's.
+_FAULTS = frozenset(
+    error.code for error in (FunctionCrashed, FunctionError, FunctionTimeout, InitFailed)
+)
+
+
+class Totals:
+    """All ended calls of a function."""
+
+    def __init__(self) -> None:
+        self.outcomes: Counter[str] = Counter()
+        #: Calls that failed because of the function, by an error or an HTTP status.
+        self.faults = 0
+        #: Seconds in the queue, and by outcome the seconds with a replica.
+        self.queued = Histogram()
+        self.runs: defaultdict[str, Histogram] = defaultdict(Histogram)
+        # The present version's calls of this minute and of the last ones; their last error, and the
+        # calls since that error. The reconciler may be late in naming a new version. So the calls
+        # of an image that isn't known to be older count here, too, under that image.
+        self._now: defaultdict[str, Minute] = defaultdict(Minute)
+        self._before: deque[tuple[int, Mapping[str, Minute]]] = deque(maxlen=RECENT_MIN)
+        self._error, self._good = "", 0
+        # These fields tell when the version or the function changes.
+        self._image: str | None = None
+        self._created: float | None = None
+        #: The number of the version. 0: unknown.
+        self.version = 0
+        #: What replicas of the present version call their image. Empty: unknown.
+        self._digest = ""
+        # The last versions by their image, and the other calls of this minute by version.
+        self._versions: dict[str, int] = {}
+        self._others: defaultdict[int, Minute] = defaultdict(Minute)
+        # The images of earlier versions that no replica has joined with since.
+        self._older: set[str] = set()
+
+    def add(
+        self,
+        record: CallRecord,
+        header: bytes = b"",
+        number: int = 1,
+        others: Mapping[str, int] = _NOTHING,
+    ) -> None:
+        """Add an ended call, or several alike. `header` comes from the call's RESULT, `others` are
+        the milliseconds in calls of other functions."""
+        outcome, queue_ms = record.outcome, record.queue_ms or 0
+        run_ms = (record.start_ms or 0) + (record.run_ms or 0)
+        self.outcomes[outcome] += number
+        self.queued.add(queue_ms / 1000, number)
+        if record.replica:
+            self.runs[outcome].add(run_ms / 1000, number)
+        if outcome in ("ok", Cancelled.code, BadRequest.code):  # not the function's failure
+            error = server_error(header) or None
+        else:
+            error = record.message or outcome
+        if error is not None and (outcome == "ok" or outcome in _FAULTS):
+            self.faults += number
+        if outcome != FunctionNotFound.code:  # the call came before the function
+            image = record.image
+            if not image or not self._digest or image == self._digest:
+                image = _NAMED
+            if image in self._older:
+                # After a deploy, replicas of the version before still end their calls.
+                minute = self._others[self._versions[image]]
+            else:
+                minute = self._now[image]
+                if error is None:
+                    self._good += number
+                else:
+                    self._error, self._good = error, 0
+            minute.calls += number
+            minute.errors += number if error is not None else 0
+            minute.queue_ms += queue_ms * number
+            minute.run_ms += run_ms * number
+            took = minute.took if outcome == "ok" and error is None else minute.unanswered
+            took[place_of(queue_ms + run_ms)] += number
+            if record.cold_ms:
+                minute.others[START] += record.cold_ms * number
+            for name, ms in others.items():
+                minute.others[name] += ms
+
+    def is_now(
+        self, image: str, created: float | None, version: int | None = None, digest: str | None = ""
+    ) -> None:
+        """Start the recent calls anew if the version or the function itself is another one.
+
+        `digest` is what the version's replicas call their image.
+        """
+        created, version = created or self._created, version or self.version
+        before = (self._image, image), (self._created, created), (self.version or None, version)
+        if any(old is not None and old != new for old, new in before):
+            self._keep_only(digest or "")
+        self._image, self._created, self.version = image, created, version
+        if digest:
+            self._versions.pop(digest, None)
+            self._versions[digest] = version
+            if len(self._versions) > VERSIONS:
+                del self._versions[next(iter(self._versions))]
+        if (digest or "") != self._digest:
+            self._digest = digest or ""
+            self._older = self._versions.keys() - {digest}
+
+    def on_joined(self, image: str) -> None:
+        """A replica with this image has started, so the image may be back after a rollback."""
+        self._older.discard(image)
+
+    def _keep_only(self, digest: str) -> None:
+        """Forget the recent calls, except those of the new version from before it was named."""
+        early = self._now.pop(digest, None) if digest else None
+        self._end_minute()
+        if early is not None:
+            self._now[_NAMED] = early
+        kept = [(at, {_NAMED: old[digest]}) for at, old in self._before if digest and digest in old]
+        self._before = deque(kept, maxlen=RECENT_MIN)
+
+    def is_namesake(self, created: float | None) -> bool:
+        """Whether this is another function than the one counted."""
+        return created is not None and self._created is not None and created != self._created
+
+    def take_minutes(self, function: str, minute: int) -> Iterator[CallMinute]:
+        """Yield the calls of each version since the last time, and start anew."""
+        self._before.append((minute, self._now))
+        self._end_minute()
+        minutes, self._others = self._others, defaultdict(Minute)
+        first = minute * MINUTE_S
+        # A removed function of the same name may have had the minute until then.
+        at = min(max(first, ceil(self._created or 0)), first + MINUTE_S - 1)
+        for version, each in minutes.items():
+            counts = each.calls, each.errors, each.queue_ms, each.run_ms, each.took, each.others
+            yield CallMinute(function, version, at, *counts)
+
+    def _end_minute(self) -> None:
+        """Put the present version's calls beside those of other versions."""
+        for image, counts in self._now.items():
+            self._others[self._versions.get(image, self.version)].include(counts)
+        self._now = defaultdict(Minute)
+
+    def recent(self, minute: int) -> RecentCalls:
+        """Sum up the present version's calls of this minute and of the `RECENT_MIN` before."""
+        errors, took = 0, dict[int, int]()
+        for at, by_image in (*self._before, (minute, self._now)):
+            if not 0 <= minute - at <= RECENT_MIN:  # the clock may have been set back
+                continue
+            for counts in by_image.values():
+                errors += counts.errors
+                for place, number in (*counts.took.items(), *counts.unanswered.items()):
+                    took[place] = took.get(place, 0) + number
+        calls = sum(took.values())
+        median, p95 = (quantile_ms(took, share) for share in (0.5, 0.95))
+        return RecentCalls(
+            calls=calls,
+            errors=errors,
+            good=min(calls, self._good),
+            median_s=None if median is None else median / 1000,
+            p95_s=None if p95 is None else p95 / 1000,
+            error=self._error.strip().partition("\n")[0][:_MESSAGE] if errors else "",
+        )
+
+    @property
+    def calls(self) -> int:
+        return self.outcomes.total()
+
+    @property
+    def errors(self) -> int:
+        return self.calls - self.outcomes["ok"]
+
+    def to_json(self) -> dict[str, object]:
+        runs = {outcome: times.to_json() for outcome, times in self.runs.items()}
+        return {"outcomes": self.outcomes, "queued": self.queued.to_json(), "runs": runs}
+
+
+class Minute:
+    """The counters behind a `CallMinute`."""
+
+    def __init__(self) -> None:
+        self.calls = self.errors = self.queue_ms = self.run_ms = 0
+        #: Calls by duration: those with an answer, and those without.
+        self.took: Counter[int] = Counter()
+        self.unanswered: Counter[int] = Counter()
+        self.others: Counter[str] = Counter()
+
+    def include(self, other: Minute) -> None:
+        self.calls += other.calls
+        self.errors += other.errors
+        self.queue_ms += other.queue_ms
+        self.run_ms += other.run_ms
+        self.took.update(other.took)
+        self.unanswered.update(other.unanswered)
+        self.others.update(other.others)

@@ -1,0 +1,34 @@
+"""What the jobs' processes report: that they run, and what has stopped there. Pure."""
+
+from __future__ import annotations
+
+import json
+
+from funker.protocol.errors import ProtocolError
+from funker.protocol.status import Fact
+
+#: Seconds for which a report counts while another process reports, too.
+GOOD_FOR_S = 30.0
+
+
+class ReportedFacts:
+    def __init__(self) -> None:
+        # By process, when it last reported, and what.
+        self._reports: dict[bytes, tuple[float, list[Fact]]] = {}
+
+    def learn(self, peer: bytes, text: str, now: float) -> None:
+        """Read a report. Raises `ProtocolError`."""
+        try:
+            facts = [Fact.from_json(each) for each in json.loads(text)]
+        except (ValueError, TypeError, AttributeError, RecursionError) as error:
+            raise ProtocolError(f"QUERY: no list of facts: {error!r}") from None
+        recent = {one: each for one, each in self._reports.items() if now < each[0] + GOOD_FOR_S}
+        self._reports = {**recent, peer: (now, facts)}
+
+    def age_s(self, now: float) -> float | None:
+        """Return the seconds since the last report. None: there is none yet."""
+        ages = [now - at for at, _ in self._reports.values()]
+        return round(min(ages), 1) if ages else None
+
+    def facts(self, now: float) -> list[Fact]:
+        return [fact.older(now - at) for at, facts in self._reports.values() for fact in facts]

@@ -1,0 +1,1 @@
+"""The standby router, and the state that survives a failover."""

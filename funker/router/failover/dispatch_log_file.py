@@ -1,0 +1,180 @@
+"""Notes on which replica got which call, in a ring file for each router.
+
+The files belong on a tmpfs that outlives the routers: adding a note copies some ninety bytes, and
+never waits for a disk. A restarted node has lost all notes, so incomplete notes are never taken for
+complete ones. `remote_handouts` fetches the notes of routers on other nodes.
+"""
+
+from __future__ import annotations
+
+import mmap
+import os
+import re
+import struct
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT, Handout
+
+#: The call's id, the replica's routing id, the time, the router's stamp, and whether the outcome
+#: was passed on. A longer routing id is cut and matches no replica, which is safe.
+_ENTRY = struct.Struct("=32s40sdQ?")
+#: Notes in a ring. Older notes are overwritten, and nobody can tell whether a call was among them.
+ENTRIES = 1 << 16
+_COUNT = struct.Struct("=Q")
+#: How many files are kept, each of 5.5 MiB.
+KEPT = 8
+_is_epoch = re.compile(r"[0-9a-f]{32}").fullmatch
+
+
+class RemoteNotes(NamedTuple):
+    """The notes of a router on another node, copied at `at`. Add `shift` to their times."""
+
+    notes: bytes
+    at: float
+    shift: float
+
+
+class RemoteSource(Protocol):
+    """Fetches notes from other nodes."""
+
+    def fetch(self, epoch: str, after: float) -> RemoteNotes | None:
+        """Return a router's notes, copied after the given time; None while they are missing."""
+
+
+class HandoutRing:
+    """The notes of this router and of earlier ones, below `directory`.
+
+    Raises `OSError` if the directory can't hold the notes.
+    """
+
+    def __init__(self, directory: Path, epoch: str, remote: RemoteSource | None = None) -> None:
+        self._directory = directory
+        self._remote = remote
+        directory.mkdir(parents=True, exist_ok=True)
+        notes = [path for path in directory.iterdir() if _is_epoch(path.name)]
+        old = sorted(notes, key=lambda path: path.stat().st_mtime_ns)
+        for path in old[: 1 - KEPT]:
+            path.unlink(missing_ok=True)
+        self._previous = old[-1].name if old else ""
+        descriptor = os.open(directory / epoch, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
+        with open(descriptor, "r+b") as file:
+            # Fill the file now: writing to the map without free memory would kill the router.
+            file.write(bytes(_size(ENTRIES)))
+            file.flush()
+            self._map = mmap.mmap(file.fileno(), 0)
+        self._count = 0
+        self._read: dict[str, _Notes] = {}
+        self._fetched: dict[str, tuple[RemoteNotes, _Notes]] = {}
+
+    def note(self, id: str, peer: bytes, stamp: int, *, answered: bool = False) -> None:
+        """Note that the router is about to send the call to `peer`.
+
+        `answered`: the router is about to pass the outcome on. With the peer of `NOT_HANDED_OUT`
+        the call waits again.
+        """
+        at = _size(self._count % ENTRIES)
+        _ENTRY.pack_into(self._map, at, id.encode(), peer, time.monotonic(), stamp, answered)
+        self._count += 1
+        _COUNT.pack_into(self._map, 0, self._count)
+
+    def find(self, routers: Mapping[str, int], id: str, after: float) -> Handout | None:
+        notes = [self._notes(epoch, after) for epoch in routers]
+        stamps = routers.values()
+        found = [n.find(id, at) if n else None for n, at in zip(notes, stamps, strict=True)]
+        if GIVEN_UP in found:
+            return GIVEN_UP
+        known = [given for given in found if given is not None]
+        away = [given for given in known if given != NOT_HANDED_OUT]
+        # The clocks of two nodes can't tell which of two hand-outs came later.
+        if len(known) < len(found) or (len(away) > 1 and any(n and n.shift for n in notes)):
+            return None
+        latest = max(away, key=lambda given: given.at, default=NOT_HANDED_OUT)
+        return latest if latest.peer else NOT_HANDED_OUT
+
+    def is_answered(self, id: str) -> bool:
+        notes = self._notes(self._previous, 0.0)
+        given = notes.find(id, 0) if notes is not None else None
+        return given is not None and given.answered
+
+    def _notes(self, epoch: str, after: float) -> _Notes | None:
+        if not _is_epoch(epoch):
+            return None
+        if epoch not in self._read:
+            if (notes := _Notes.of(self._directory / epoch)) is None:
+                return self._fetch(epoch, after)
+            self._read[epoch] = notes
+        return self._read[epoch]
+
+    def _fetch(self, epoch: str, after: float) -> _Notes | None:
+        if self._remote is None or (notes := self._remote.fetch(epoch, after)) is None:
+            return None
+        if epoch not in self._fetched or self._fetched[epoch][0] is not notes:
+            while len(self._fetched) >= KEPT:
+                del self._fetched[next(iter(self._fetched))]
+            self._fetched[epoch] = (notes, _Notes(notes.notes, notes.shift))
+        return self._fetched[epoch][1]
+
+
+def written(directory: Path, epoch: str) -> bytes:
+    """Return a router's notes so far, for another node; nothing if this node has none."""
+    if not _is_epoch(epoch):
+        return b""
+    try:
+        with (directory / epoch).open("rb", buffering=0) as file:
+            notes = bytearray(file.readall())
+            if len(notes) != _size(ENTRIES):
+                return b""
+            (count,) = _COUNT.unpack_from(notes)
+            # Read the oldest note again, last of all: the router overwrites that note first, and
+            # the new stamp then tells that notes are missing.
+            oldest = _size(count % ENTRIES)
+            file.seek(oldest)
+            notes[oldest : oldest + _ENTRY.size] = file.read(_ENTRY.size)
+    except FileNotFoundError:
+        return b""
+    return bytes(notes[: _size(min(count, ENTRIES))])
+
+
+def _size(entries: int) -> int:
+    """Return the size of a file with so many notes."""
+    return _COUNT.size + entries * _ENTRY.size
+
+
+class _Notes:
+    """The notes of one router, which may still be adding notes."""
+
+    def __init__(self, ring: mmap.mmap | bytes, shift: float = 0.0) -> None:
+        #: Seconds from the router's clock to this node's; 0 on the same node.
+        self.shift = shift
+        self._ring, self._seen = ring, 0
+        self._given: dict[bytes, Handout] = {}
+
+    @classmethod
+    def of(cls, path: Path) -> _Notes | None:
+        """Open a file; None if it is missing or incomplete."""
+        try:
+            with path.open("rb") as file:
+                ring = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
+        except (OSError, ValueError):
+            return None
+        return cls(ring) if len(ring) == _size(ENTRIES) else None
+
+    def find(self, id: str, stamp: int) -> Handout | None:
+        (count,) = _COUNT.unpack_from(self._ring, 0)
+        if len(self._given) > 2 * ENTRIES:  # mostly overwritten notes
+            self._given, self._seen = {}, 0
+        for n in range(max(self._seen, count - ENTRIES), count):
+            entry = self._entry(n)
+            self._given[entry[0]] = Handout(entry[1].rstrip(b"\0"), entry[2] + self.shift, entry[4])
+        self._seen = count
+        if (given := self._given.get(id.encode())) is not None:
+            return GIVEN_UP if given.peer == GIVEN_UP.peer else given
+        # Complete, if all overwritten notes are from before this stamp.
+        is_whole = count <= ENTRIES or self._entry(count - ENTRIES)[3] < stamp
+        return NOT_HANDED_OUT if is_whole else None
+
+    def _entry(self, n: int) -> tuple[bytes, bytes, float, int, bool]:
+        return _ENTRY.unpack_from(self._ring, _size(n % ENTRIES))

@@ -1,0 +1,120 @@
+"""Fetches the notes of routers that ran on other nodes, from the anchors there.
+
+A killed router may restart on any node, and its notes (`handout_ring`) stay behind.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+import struct
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+
+import zmq
+
+from funker.protocol.errors import ProtocolError
+from funker.protocol.key_files import Keys, RouterKeys, secure
+from funker.protocol.messages import Query, Reply, decode, encode
+from funker.router.failover.dispatch_log_file import KEPT, RemoteNotes
+
+log = logging.getLogger(__name__)
+
+#: The question for an anchor.
+HANDOUTS = "handouts"
+#: Seconds to wait for an answer. The times in the notes may be too early by as much.
+PATIENCE_S = 2.0
+#: Seconds between two rounds of questions.
+PAUSE_S = 0.1
+#: How many routers' notes may be wanted at a time. Callers name the routers, so there is a limit.
+WANTED = 64
+#: The anchor's clock, sent before the notes.
+CLOCK = struct.Struct("=d")
+
+
+class RemoteHandouts:
+    """Asks the anchors from a thread, so that the router never waits.
+
+    `address` is the name of all anchors, with their port.
+    """
+
+    def __init__(self, address: str, keys: RouterKeys | None) -> None:
+        host, _, port = address.rpartition(":")
+        self._address = (host, int(port))
+        # For the anchor the router is a client, and the anchor has the callers' key pair.
+        self._keys = keys and Keys(keys.client, keys.public, keys.secret)
+        self._wanted: set[str] = set()
+        self._notes: dict[str, RemoteNotes] = {}
+        self._changed = threading.Condition()
+        threading.Thread(target=self._work, name="remote-handouts", daemon=True).start()
+
+    def fetch(self, epoch: str, after: float) -> RemoteNotes | None:
+        with self._changed:
+            notes = self._notes.get(epoch)
+            if notes is not None and notes.at >= after:
+                return notes
+            if len(self._wanted) < WANTED:
+                self._wanted.add(epoch)
+                self._changed.notify()
+            return None
+
+    def _work(self) -> None:
+        context = zmq.Context()
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._wanted)
+                epochs, self._wanted = self._wanted, set()
+            for epoch in epochs:
+                try:
+                    notes = self._ask(context, epoch)
+                except (zmq.ZMQError, struct.error) as error:  # no free descriptors, for example
+                    log.error("notes of %s: %s", epoch, error)
+                    continue
+                if notes is not None:
+                    with self._changed:
+                        self._notes.pop(epoch, None)
+                        self._notes[epoch] = notes
+                        while len(self._notes) > KEPT:
+                            del self._notes[next(iter(self._notes))]
+            time.sleep(PAUSE_S)
+
+    def _ask(self, context: zmq.Context[zmq.Socket[bytes]], epoch: str) -> RemoteNotes | None:
+        """Return the first answer with notes; None if no reachable anchor has them."""
+        asked_at, question = time.monotonic(), Query(number=0, what=HANDOUTS, id=epoch)
+        answer = self._first_answer(context, question)
+        if not answer:
+            return None
+        (clock,) = CLOCK.unpack_from(answer)
+        return RemoteNotes(answer[CLOCK.size :], asked_at, asked_at - clock)
+
+    def _anchors(self) -> Iterator[str]:
+        host, port = self._address
+        with suppress(socket.gaierror):
+            *_, addresses = socket.gethostbyname_ex(host)
+            yield from (f"tcp://{address}:{port}" for address in addresses)
+
+    def _first_answer(self, context: zmq.Context[zmq.Socket[bytes]], question: Query) -> bytes:
+        """Return the first answer with a body; nothing if none comes in time."""
+        until = time.monotonic() + PATIENCE_S
+        poller, sockets = zmq.Poller(), []
+        try:
+            for endpoint in self._anchors():
+                sock = context.socket(zmq.DEALER)
+                sockets.append(sock)
+                secure(sock, self._keys)
+                sock.connect(endpoint)
+                sock.send_multipart(encode(question))
+                poller.register(sock, zmq.POLLIN)
+            while poller.sockets and (left := until - time.monotonic()) > 0:
+                for sock, _ in poller.poll(int(left * 1000) + 1):
+                    poller.unregister(sock)
+                    with suppress(ProtocolError):
+                        answer = decode(sock.recv_multipart())
+                        if isinstance(answer, Reply) and answer.body:
+                            return answer.body
+        finally:
+            for sock in sockets:
+                sock.close(linger=0)
+        return b""

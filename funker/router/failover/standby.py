@@ -1,0 +1,276 @@
+"""A router on standby, and a serving router with a rival.
+
+FUNKER_ROUTERS is the number of routers. They find each other by the name that callers use, and look
+at each other's control port, which only a serving router opens. `core.takeover_decision` decides
+from these looks. A standby copies the last catalogue, and forwards the connections of clients that
+dial any router.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import socket
+import threading
+import time
+from collections.abc import Callable, Collection
+from pathlib import Path
+from typing import NamedTuple, Self
+
+import zmq
+
+from funker.protocol import dns
+from funker.protocol.connection import incoming
+from funker.protocol.key_files import CONTROL_PORT, ROUTER_NAME, ROUTER_PORT, RouterKeys, secure
+from funker.protocol.messages import Query, Reply, encode
+from funker.protocol.router_discovery import replies
+from funker.router.core.takeover import (
+    CATALOGUE,
+    STANDING,
+    ControlPort,
+    ServingRouter,
+    Standby,
+    should_leave,
+)
+from funker.router.failover import catalogue_cache
+
+log = logging.getLogger(__name__)
+
+#: Seconds between two looks of a standby, and of a serving router.
+STANDBY_LOOK_S, SERVING_LOOK_S = 0.25, 1.0
+#: Seconds for a node to take or refuse a connection. The node's kernel does that, not the router.
+_PATIENCE_S = 0.3
+#: Seconds until a question is repeated: its connection may have broken.
+_REPEAT_S = 5.0
+_CHUNK = 2**18
+
+
+class View(NamedTuple):
+    """The result of a look at all routers."""
+
+    #: By address. An empty address stands for routers that DNS may know while it doesn't answer.
+    ports: dict[str, ControlPort]
+    #: This router's own address; empty if the look didn't show the address.
+    own: str = ""
+    #: The serving routers with an answer since the previous look.
+    answers: tuple[ServingRouter, ...] = ()
+
+    @property
+    def serving(self) -> str:
+        """The address of a serving router; empty if the look shows none."""
+        by_port = {port: address for address, port in self.ports.items()}
+        return by_port.get(ControlPort.ANSWERS) or by_port.get(ControlPort.LISTENS) or ""
+
+    @property
+    def ahead(self) -> int:
+        """The number of other standbys that go first."""
+        closed = [address for address, port in self.ports.items() if port is ControlPort.CLOSED]
+        return sum(address < self.own for address in closed)
+
+
+class OtherRouters:
+    """Looks at the other routers. Only one thread at a time may use it."""
+
+    def __init__(self, keys: RouterKeys | None, find: Callable[[], Collection[str] | None]) -> None:
+        """`find` returns the addresses of all routers, or None while DNS doesn't answer."""
+        self._keys = keys
+        self._find = find
+        self._context = zmq.Context()
+        self._links: dict[str, _ControlLink] = {}
+        self._found: Collection[str] | None = None
+
+    def look(self) -> View:
+        """Look at all routers. The answer to a question may come with a later look."""
+        found = self._find()
+        self._found = self._found if found is None else found
+        # Include routers that served before: DNS leaves out the containers of a node that is too
+        # busy to vouch for them.
+        addresses = {*(self._found or ()), *self._links}
+        ports, own, answers = dict.fromkeys(addresses, ControlPort.SILENT), "", []
+        if self._found is None:
+            ports[""] = ControlPort.SILENT
+        for reply in replies(addresses, CONTROL_PORT, _PATIENCE_S):
+            address, own = reply.address, reply.own
+            if not reply.is_open:
+                ports[address] = ControlPort.CLOSED
+                if address in self._links:
+                    self._links.pop(address).close()
+                continue
+            if address not in self._links:
+                self._links[address] = _ControlLink(self._context, address, self._keys)
+            answer = self._links[address].ask(STANDING)
+            ports[address] = ControlPort.LISTENS if answer is None else ControlPort.ANSWERS
+            if answer is not None:
+                answers.append(_serving_router(**json.loads(answer)))
+        return View(ports, own, tuple(answers))
+
+    def catalogue(self, address: str) -> bytes:
+        """Ask the router for its last catalogue. Return an earlier question's answer, if any."""
+        return self._links[address].ask(CATALOGUE) or b""
+
+
+class _ControlLink:
+    """A lasting connection to a serving router's control port.
+
+    With a new handshake for each question, a busy router would never answer in time.
+    """
+
+    def __init__(
+        self, context: zmq.Context[zmq.Socket[bytes]], address: str, keys: RouterKeys | None
+    ) -> None:
+        # When each question without an answer was sent.
+        self._asked_at: dict[str, float] = {}
+        self._answers: dict[str, bytes] = {}
+        self._socket = context.socket(zmq.DEALER)
+        secure(self._socket, keys.as_client if keys else None)
+        self._socket.connect(f"tcp://{address}:{CONTROL_PORT}")
+
+    def ask(self, what: str) -> bytes | None:
+        """Send the question, unless an answer is pending. Return a new answer, if any."""
+        for message in incoming(self._socket):
+            if isinstance(message, Reply) and message.number < len(_QUESTIONS):
+                self._asked_at.pop(_QUESTIONS[message.number], None)
+                self._answers[_QUESTIONS[message.number]] = message.body or b""
+        now = time.monotonic()
+        if now >= self._asked_at.get(what, float("-inf")) + _REPEAT_S:
+            self._asked_at[what] = now
+            self._socket.send_multipart(encode(Query(number=_QUESTIONS.index(what), what=what)))
+        return self._answers.pop(what, None)
+
+    def close(self) -> None:
+        self._socket.close(linger=0)
+
+
+#: The number of a question is its index.
+_QUESTIONS = (STANDING, CATALOGUE)
+
+
+def _serving_router(epoch: str, told_s: float | None) -> ServingRouter:
+    return ServingRouter(epoch, float("inf") if told_s is None else told_s)
+
+
+def all_routers() -> list[str] | None:
+    """Return the addresses behind the router's name; None if DNS doesn't answer."""
+    return dns.look_up(ROUTER_NAME)
+
+
+def stand_by(others: OtherRouters, directory: str, is_stopping: Callable[[], bool]) -> bool:
+    """Return True when this router takes over, False when it is to stop.
+
+    The standby keeps the last catalogue in `directory`.
+    """
+    standby, copied_at = Standby(), float("-inf")
+    with Forwarder() as forwarder:
+        while not is_stopping():
+            view, now = others.look(), time.monotonic()
+            if standby.takes_over(view.ports.values(), now, ahead=view.ahead):
+                return True
+            forwarder.forward_to(view.serving)
+            if directory and view.serving and now >= copied_at + SERVING_LOOK_S:
+                copied_at = now
+                if catalogue := others.catalogue(view.serving):
+                    catalogue_cache.keep(Path(directory), catalogue)
+            time.sleep(STANDBY_LOOK_S)
+    return False
+
+
+def watch_for_rivals(
+    others: OtherRouters, own: Callable[[], tuple[str, float | None]], leave: Callable[[], None]
+) -> None:
+    """In a thread, look for other serving routers. Call `leave` if this router is the worse one."""
+
+    def watch() -> None:
+        while True:
+            answers, this = others.look().answers, _serving_router(*own())
+            if should_leave(this, [other for other in answers if other.epoch != this.epoch]):
+                break
+            time.sleep(SERVING_LOOK_S)
+        log.warning("another router serves as well: this one leaves")
+        leave()
+
+    threading.Thread(target=watch, name="other-routers", daemon=True).start()
+
+
+class Forwarder:
+    """Forwards connections to the serving router, for clients that dial any router.
+
+    While the serving router can't be reached, the forwarder holds connections. It closes them when
+    another router serves: then the clients choose again. If it closed them at once, a client would
+    dial again and again, and conclude that the router has another key.
+
+    Needed until 0.3: only clients of 0.1.0 dial any router.
+    """
+
+    def __init__(self, host: str | None = None, port: int = ROUTER_PORT) -> None:
+        """Without a host, listen on all addresses."""
+        self._host, self._port = host, port
+        #: Connections that wait for a serving router.
+        self.held = 0
+        self._serving = ""
+        self._changed = asyncio.Event()
+        self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+        self._loop = self._runner.get_loop()
+        self._server: asyncio.Server | None = None
+        self._thread = threading.Thread(
+            target=self._loop.run_forever, name="forwarder", daemon=True
+        )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._server is not None:
+            self._loop.call_soon_threadsafe(self._loop.stop)
+            self._thread.join()
+            self._server.close()
+        self._runner.close()  # closes all connections
+
+    def forward_to(self, serving: str) -> None:
+        """Set the serving router's address; empty if no router serves.
+
+        The first call opens the port, and raises `OSError` if the port is taken.
+        """
+        if self._server is None:
+            log.info("%s serves: this router waits for its end", serving)
+            opening = asyncio.start_server(
+                self._forward, self._host, self._port, family=socket.AF_INET
+            )
+            self._server = self._loop.run_until_complete(opening)
+            self._thread.start()
+        self._loop.call_soon_threadsafe(self._set_serving, serving)
+
+    def _set_serving(self, serving: str) -> None:
+        if serving and serving != self._serving:
+            self._changed.set()
+            self._changed = asyncio.Event()
+        self._serving = serving
+
+    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        changed = self._changed  # set when another router serves
+        with contextlib.closing(writer):
+            while not changed.is_set():
+                if (serving := await self._connect()) is not None:
+                    there, back = serving
+                    await asyncio.gather(_copy(reader, back), _copy(there, writer))
+                    return
+                self.held += 1
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(changed.wait(), _PATIENCE_S)
+                self.held -= 1
+
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | None:
+        """Connect to the serving router; None if unreachable."""
+        with contextlib.suppress(OSError):
+            if self._serving:
+                opening = asyncio.open_connection(self._serving, self._port)
+                return await asyncio.wait_for(opening, _PATIENCE_S)
+        return None
+
+
+async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    with contextlib.suppress(OSError), contextlib.closing(writer):
+        while data := await reader.read(_CHUNK):
+            writer.write(data)
+            await writer.drain()

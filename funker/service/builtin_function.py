@@ -1,0 +1,178 @@
+"""Serves a function inside a process of the control plane, like `funker.fleet`.
+
+Clients call it through the router, like any function. `platform_function_session` decides what to
+answer; this module has the connection, the clock, and a task for each call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import logging
+import secrets
+import socket
+import traceback
+from collections.abc import Awaitable, Callable, Iterable
+
+import zmq
+
+from funker.client.call_encoding import encode_value
+from funker.client.transport.event_loop import LoopWatcher
+from funker.protocol.connection import Connection
+from funker.protocol.errors import CallError, FunkerError
+from funker.protocol.heartbeat import Connected
+from funker.protocol.key_files import Keys
+from funker.protocol.messages import MAX_BODY, Call, Error, Result
+from funker.service.builtin_session import (
+    Action,
+    CancelHandler,
+    PlatformFunctionSession,
+    Redial,
+    StartHandler,
+)
+
+log = logging.getLogger(__name__)
+
+#: Answers a call with a JSON value, bytes or a `Result`. A `CallError` reaches the caller with its
+#: own code, any other exception as `function_error`. The task is cancelled with the call, and when
+#: the call's time is up.
+Handler = Callable[[Call], Awaitable[object]]
+
+
+class PlatformFunction:
+    """Serves one function from the running event loop, over its own connection."""
+
+    def __init__(
+        self,
+        function: str,
+        handler: Handler,
+        *,
+        router: str,
+        keys: Keys | None,
+        slots: int,
+        max_body: int = MAX_BODY,
+    ) -> None:
+        """`router` is "host:port" or a ZeroMQ endpoint, `slots` limits concurrent calls.
+
+        Raises `FunkerError` for an invalid address.
+        """
+        self._function = function
+        self._handler = handler
+        self._session = PlatformFunctionSession(
+            function,
+            replica=socket.gethostname(),
+            session=secrets.token_hex(16),
+            slots=slots,
+            max_body=max_body,
+        )
+        self._loop = asyncio.get_running_loop()
+        self._tasks: dict[str, asyncio.Task[Result | Error]] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._said = ""
+        self._done = asyncio.Event()
+        self._closed = False
+        # A secret that only the router knows. With the name, others could impersonate the function.
+        name = b"R" + secrets.token_hex(8).encode()
+        self._connection = Connection(router, name=name, keys=keys, immediate=True)
+        self._connection.watch(LoopWatcher(self._read))
+
+    async def close(self, patience: float) -> None:
+        """Take no more calls. Returns when all are answered, or after `patience` seconds."""
+        self._do(self._session.close(self._loop.time()))
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(patience):
+                await self._done.wait()
+        self._closed = True
+        if self._timer is not None:
+            self._timer.cancel()
+        for task in self._tasks.values():
+            task.cancel()
+        self._connection.close(linger=0)
+
+    def _read(self, sock: zmq.Socket[bytes]) -> None:
+        changes = self._connection.changes() if sock is self._connection.monitor else []
+        self._complain(self._connection.refusal)
+        # Handle the messages of the earlier connection first.
+        self._do([])
+        if Connected() in changes:
+            self._do(self._session.connected(self._loop.time()))
+
+    def _do(self, actions: Iterable[Action]) -> None:
+        """Carry actions out, and handle messages that arrived meanwhile: ZeroMQ doesn't signal them
+        after a send."""
+        self._carry_out(actions)
+        while self._connection.is_readable():
+            for message in self._connection.messages():
+                if isinstance(message, Error):
+                    self._complain(message.message)
+                self._carry_out(self._session.heard(message, self._loop.time()))
+        if self._session.is_done:
+            self._done.set()
+        # Keep an earlier timer: it only looks at the clock.
+        due = min(self._session.due(), self._connection.dial_at)
+        if due < (self._timer.when() if self._timer is not None else float("inf")):
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer = self._loop.call_at(due, self._on_time)
+
+    def _carry_out(self, actions: Iterable[Action]) -> None:
+        for action in actions:
+            match action:
+                case StartHandler(call):
+                    task = self._tasks[call.id] = self._loop.create_task(self._outcome(call))
+                    task.add_done_callback(functools.partial(self._on_ended, call.id))
+                case CancelHandler(id):
+                    self._tasks[id].cancel()
+                case Redial():
+                    self._connection.redial()
+                case message:
+                    if not self._connection.send(message):
+                        self._session.disconnected()
+
+    def _on_time(self) -> None:
+        self._timer = None
+        now = self._loop.time()
+        if now >= self._connection.dial_at:
+            self._connection.redial()
+        self._do(self._session.on_time(now))
+
+    def _on_ended(self, id: str, task: asyncio.Task[Result | Error]) -> None:
+        del self._tasks[id]
+        if self._closed:
+            return
+        cancelled = Error(id=id, code="cancelled", message="the caller cancelled it")
+        outcome = cancelled if task.cancelled() else task.result()
+        self._do(self._session.ended(id, outcome, self._loop.time()))
+
+    async def _outcome(self, call: Call) -> Result | Error:
+        limits = [ms / 1000 for ms in (call.timeout_ms, call.deadline_ms) if ms is not None]
+        try:
+            async with asyncio.timeout(min(limits, default=None)) as limit:
+                answer = await self._handler(call)
+                if isinstance(answer, Result):
+                    return answer.replace(id=call.id)
+                content_type, body = encode_value(answer)
+        except CallError as error:
+            return Error(**error.fields() | {"id": call.id, "retry_safe": False})
+        except Exception as error:
+            if isinstance(error, TimeoutError) and limit.expired():
+                message = f"the call ran longer than the {min(limits):g} s that it had"
+                return Error(id=call.id, code="deadline_exceeded", message=message)
+            is_mistake_of_ours = not isinstance(error, FunkerError)
+            if is_mistake_of_ours:
+                log.exception("%s: a call has failed", self._function)
+            return Error(
+                id=call.id,
+                code="function_error",
+                message=str(error),
+                hint=getattr(error, "hint", ""),
+                exception_type=type(error).__name__,
+                traceback=traceback.format_exc() if is_mistake_of_ours else "",
+            )
+        return Result(id=call.id, content_type=content_type, body=body)
+
+    def _complain(self, why: str) -> None:
+        if why and why != self._said:
+            log.warning("%s isn't served: %s", self._function, why)
+        self._said = why or self._said

@@ -1,0 +1,34 @@
+"""Requests to platform functions: `{"do": "ls", …}`. Pure.
+
+Each request is a class whose fields are its parameters.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, ClassVar, TypeVar
+
+from funker.client.call_encoding import decode_value
+from funker.protocol.messages import Call
+from funker.spec.attachments import Value
+from funker.spec.parse.values import SpecError
+
+
+class Request(Value):
+    """A request. `do` is its name."""
+
+    do: ClassVar[str]
+
+
+R = TypeVar("R", bound=Request)
+
+
+def read_request(call: Call, kinds: Mapping[str, type[R]]) -> tuple[type[R], dict[str, Any]]:
+    """Return the kind of request and its fields, which aren't checked yet. Raises `SpecError`."""
+    given = decode_value(call.content_type, call.body or b"")
+    if not isinstance(given, dict):
+        raise SpecError("body", "expected a JSON object", hint='Send {"do": "ls"}, for example.')
+    do = given.pop("do", None)
+    if not isinstance(do, str) or do not in kinds:
+        raise SpecError("do", f"{do!r} isn't one of {', '.join(kinds)}")
+    return kinds[do], given

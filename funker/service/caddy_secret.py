@@ -1,0 +1,37 @@
+"""The secret that proves a request to come from the gateway's own Caddy.
+
+The key file is a line of Caddy's configuration, which sets a header. Caddy imports the file, and
+the gateway reads the last word.
+"""
+
+from __future__ import annotations
+
+import secrets
+from pathlib import Path
+
+from funker.protocol.errors import FunkerError
+
+HEADER = "funker-proxy"
+
+
+def make_caddy_key() -> str:
+    """Return the text of a new key file."""
+    return f"header_up {HEADER} {secrets.token_hex(32)}\n"
+
+
+def caddy_secret(path: str) -> bytes:
+    """Return the value of the header, or b"" without a path.
+
+    Raises `FunkerError` for a file without a key.
+    """
+    if not path:
+        return b""
+    try:
+        words = Path(path).read_bytes().split()
+    except OSError as error:
+        raise FunkerError(f"Caddy's key can't be read: {error}") from None
+    if len(words) != 3:
+        raise FunkerError(
+            f"{path} isn't the key of Caddy", hint="`funker keys init` makes the key."
+        )
+    return words[2]

@@ -1,0 +1,129 @@
+"""A function's settings as people write them, for files and comparisons. Pure.
+
+Defaults are left out; durations and sizes are written like `30s` and `64m`.
+`FunctionConfig(**settled(fields))` reads them back.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any, NamedTuple
+
+from funker.spec.attachments import Config, Mount, Network, Secret, Value
+from funker.spec.function import FunctionSettings
+from funker.spec.labels import is_own
+from funker.spec.reserved_names import check_user_labels
+from funker.spec.settings_table import SETTINGS
+from funker.spec.web_defaults import with_server_defaults, without_server_defaults
+
+_UNITS = {each.field.rpartition(".")[2]: each.unit for each in SETTINGS.values()}
+#: Parts of a value, like a mount's.
+_SIZES = {"as", "fsize", "tmpfs_size"}
+_MODES = {"mode", "tmpfs_mode"}
+
+
+class Difference(NamedTuple):
+    """A setting with two values. None: not set."""
+
+    path: str
+    before: Any
+    after: Any
+
+
+def settled(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields for a `FunctionConfig`: without a number of replicas the function scales,
+    and a web server has the defaults of servers. Raises `SpecError` for a reserved label."""
+    if isinstance(labels := fields.get("labels"), Mapping):
+        check_user_labels(labels)
+    scale = fields.get("scale")
+    if fields.get("replicas") is None:
+        scale = scale or {}
+    # Without a network, the function's key needs no rights either.
+    is_offline = str(fields.get("internet")).lower() == "false"
+    return {
+        **({"may_call": ()} if is_offline else {}),
+        **with_server_defaults(fields),
+        "scale": scale,
+    }
+
+
+def written(function: FunctionSettings) -> dict[str, Any]:
+    """Return the settings by the paths of their fields, without the name."""
+    found = _fields(function, but={"name", "replicas", "scale", "image_name", "platform", "labels"})
+    if function.port is not None:
+        for name in ("isolation", "read_only", "cap_add"):
+            found.pop(name, None)
+        chosen = without_server_defaults(dict(function))
+        found |= {name: _plain(name, value) for name, value in chosen.items()}
+    if labels := {k: v for k, v in function.labels.items() if not is_own(k)}:
+        found["labels"] = labels
+    if function.scale is None:
+        return {"replicas": function.replicas, **found}
+    scale = _fields(function.scale)
+    return {"scale": scale, **found} if scale else found
+
+
+def differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[Difference]:
+    """Compare two functions, as returned by `written`. Mappings are compared by entry."""
+    old, new = dict(_leaves(before)), dict(_leaves(after))
+    paths = [*old, *(path for path in new if path not in old)]
+    return [
+        Difference(path, old.get(path), new.get(path))
+        for path in paths
+        if old.get(path) != new.get(path)
+    ]
+
+
+def _leaves(fields: Mapping[str, Any], start: str = "") -> Iterator[tuple[str, Any]]:
+    for name, value in fields.items():
+        if isinstance(value, Mapping) and value:
+            yield from _leaves(value, f"{start}{name}.")
+        else:
+            yield f"{start}{name}", value
+
+
+def _fields(value: Value, but: Collection[str] = ()) -> dict[str, Any]:
+    given = value.non_defaults()
+    return {name: _plain(name, given[name]) for name in given if name not in but}
+
+
+def _plain(name: str, value: Any) -> Any:
+    if _UNITS.get(name) == "duration":
+        return _duration(value)
+    if _UNITS.get(name) == "size" or name in _SIZES:
+        return _size(value)
+    if name in _MODES:
+        return f"{value:04o}"
+    if isinstance(value, Secret | Config | Network | Mount):
+        return _attachment(value)
+    if isinstance(value, Value):
+        return _fields(value)
+    if isinstance(value, Mapping):
+        return {key: _plain(key, one) if name == "ulimits" else one for key, one in value.items()}
+    return [_plain("", one) for one in value] if isinstance(value, tuple) else value
+
+
+def _attachment(value: Secret | Config | Network | Mount) -> Any:
+    """Return only the name, if all else is the default."""
+    if not isinstance(value, Mount):
+        name = value.name if isinstance(value, Network) else value.source
+        if not re.search("[=,]", name) and type(value).parse(name) == value:
+            return name
+    return _fields(value)
+
+
+def _duration(seconds: float) -> str:
+    for unit, length in (("h", 3600), ("m", 60)):
+        if seconds >= length and seconds % length == 0:
+            return f"{seconds // length:.0f}{unit}"
+    if seconds < 1:
+        return f"{seconds * 1000:g}ms"
+    return f"{seconds:g}s"
+
+
+def _size(count: int) -> str:
+    for unit, length in (("g", 1 << 30), ("m", 1 << 20), ("k", 1 << 10)):
+        if count >= length and count % length == 0:
+            return f"{count // length}{unit}"
+    return str(count)

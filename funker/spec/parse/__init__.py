@@ -1,0 +1,1 @@
+"""Parsers for the text of flags, labels and files."""

@@ -1,0 +1,85 @@
+"""Parses a project's `.env` like Docker Compose. Pure.
+
+NAME=text # comment        a comment begins after a space; variables like ${OTHER} are filled in
+NAME="text\\n${OTHER}"      may have several lines, escapes and variables
+NAME='text'                may have several lines, and stays as it is, but for \\'
+NAME: text                 the same as with `=`
+export NAME=text           the same as without `export`
+
+python-dotenv has other rules: it fills in variables between single quotes, and leaves `$NAME` and
+`$$` as they are.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import ChainMap
+from collections.abc import Callable, Mapping
+
+from funker.spec.parse.interpolation import substituted
+from funker.spec.parse.values import SpecError
+
+_SKIPPED = re.compile(r"(?:\s+|#[^\n]*)*")
+_NAME = re.compile(r"(?:export[^\S\n]+)?([\w.\[\]-]+)[^\S\n]*(?:([=:])[^\S\n]*|(?=\n)|$)")
+_QUOTED = re.compile(r""""((?:\\.|[^"\\])*)"|'((?:\\.|[^'\\])*)'""", re.DOTALL)
+_LINE = re.compile(r"[^\n]*")
+_ESCAPE = re.compile(r"""\\(?:([abfnrtv$"\\])|0([0-3][0-7]{2}))""")
+#: By escape, the text before variables are filled in.
+_ESCAPED = {**dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True)), "$": "$$"}
+
+
+def parse_dotenv(
+    text: str,
+    environ: Mapping[str, str],
+    *,
+    where: object,
+    missing: Callable[[str], object] = str,
+) -> dict[str, str]:
+    """Return the file's variables. In references, `environ` comes before the file.
+
+    `missing` gets the names that aren't set. Raises `SpecError` with the line.
+    """
+    found: dict[str, str] = {}
+    known = ChainMap(dict(environ), found)
+    place = _end(_SKIPPED, text, 0)
+    while place < len(text):
+        start = place
+        try:
+            name = _NAME.match(text, place)
+            if name is None:
+                entry = _LINE.match(text, place)
+                hint = "Write NAME=VALUE, with a \\ before quotes within quotes."
+                raise SpecError(entry[0] if entry else "", "expected a variable", hint=hint)
+            place = name.end()
+            if name[2]:  # a name alone refers to `environ`, which has its value
+                template, place = _value(text, place)
+                found[name[1]] = substituted(template, known, missing=missing)
+        except SpecError as error:
+            line = text.count("\n", 0, start) + 1
+            raise SpecError(f"{where}:{line}", error.message, hint=error.hint) from None
+        place = _end(_SKIPPED, text, place)
+    return found
+
+
+def _value(text: str, place: int) -> tuple[str, int]:
+    """Return the value at this place, before variables are filled in, and where the value ends."""
+    if text[place : place + 1] not in ("'", '"'):
+        end = _end(_LINE, text, place)
+        return text[place:end].partition(" #")[0].rstrip(), end
+    quoted = _QUOTED.match(text, place)
+    if quoted is None:
+        raise SpecError(
+            text[place], "the closing quote is missing", hint="Put one at the end of the value."
+        )
+    if quoted[2] is not None:
+        return quoted[2].replace("\\'", "'").replace("$", "$$"), quoted.end()
+    return _ESCAPE.sub(_unescaped, quoted[1]), quoted.end()
+
+
+def _unescaped(escape: re.Match[str]) -> str:
+    return _ESCAPED.get(escape[1], escape[1]) if escape[1] else chr(int(escape[2], 8))
+
+
+def _end(pattern: re.Pattern[str], text: str, place: int) -> int:
+    found = pattern.match(text, place)
+    return found.end() if found else place

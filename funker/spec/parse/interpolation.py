@@ -1,0 +1,69 @@
+"""Fills variables into texts, like Docker Compose. Pure.
+
+${NAME}  $NAME      the variable's value, or nothing if it isn't set
+${NAME:-default}    the default if it isn't set or empty; with `-` alone, if it isn't set
+${NAME:?message}    an error if it isn't set or empty
+${NAME:+text}       the text if it is set and not empty
+$$                  a `$`
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+
+from funker.spec.parse.values import SpecError
+
+_EXPRESSION = re.compile(r"\$(?:(\$)|\{([^{}]*(?:\{[^{}]*\}[^{}]*)*)\}|([A-Za-z_]\w*)|(\{))", re.A)
+_VARIABLE = re.compile(r"(\w+)(?:(:?)([-=?+])(.*))?", re.DOTALL | re.A)
+
+
+def substituted(
+    text: str,
+    variables: Mapping[str, str],
+    *,
+    bare: bool = True,
+    missing: Callable[[str], object] = str,
+) -> str:
+    """Return the text with the variables' values. Raises `SpecError` for unknown expressions.
+
+    Without `bare`, `$NAME` stays in the text. `missing` gets the names of unset variables.
+    """
+
+    def value(found: re.Match[str]) -> str:
+        sign, braced, name, unclosed = found.groups()
+        if unclosed and bare:
+            raise SpecError(
+                found[0], "the closing } is missing", hint="For a literal `${`, write `$${`."
+            )
+        if unclosed:
+            return found[0]
+        if sign:
+            return "$"
+        if name:
+            return _plain(name) if bare else found[0]
+        expression = _VARIABLE.fullmatch(braced)
+        if expression is None:
+            hint = "Write ${NAME} or ${NAME:-default}."
+            raise SpecError(found[0], "unknown expression", hint=hint)
+        name, colon, operator, other = expression.groups()
+        if operator is None:
+            return _plain(name)
+        is_set = bool(variables.get(name)) if colon else name in variables
+        if operator == "+":
+            return _nested(other) if is_set else ""
+        if is_set:
+            return variables[name]
+        if operator == "?":
+            raise SpecError(name, _nested(other) or "it isn't set", hint="Set this variable.")
+        return _nested(other)
+
+    def _plain(name: str) -> str:
+        if name not in variables:
+            missing(name)
+        return variables.get(name, "")
+
+    def _nested(other: str) -> str:
+        return substituted(other, variables, bare=bare, missing=missing)
+
+    return _EXPRESSION.sub(value, text)

@@ -1,0 +1,66 @@
+"""Reads text files in the encodings that people use.
+
+On Windows, editors and spreadsheets write UTF-16, or UTF-8 with a byte order mark, and end lines
+with CR LF.
+"""
+
+from __future__ import annotations
+
+import codecs
+from pathlib import Path
+
+from funker.protocol.errors import FunkerError
+
+_MIB = 1024 * 1024
+#: Bytes of the largest file that a deploy parses, like a lock file or a module.
+MAX_PARSED = 16 * _MIB
+#: Bytes of the largest file of settings. Parsing YAML takes seconds for each MiB.
+MAX_SETTINGS = _MIB
+
+#: By byte order mark, the longest first: UTF-32's begins like UTF-16's.
+_MARKS = (
+    (codecs.BOM_UTF32_LE, "utf-32"),
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF8, "utf-8-sig"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+)
+
+
+class TextError(FunkerError):
+    """Raised for an unreadable or too large file, or an invalid encoding."""
+
+    exit_code = 2
+
+
+def decoded(content: bytes, where: object) -> str:
+    """Decode a file, without its byte order mark. Raises `TextError`."""
+    encoding = next((name for mark, name in _MARKS if content.startswith(mark)), "utf-8")
+    try:
+        return content.decode(encoding)
+    except UnicodeDecodeError as error:
+        line = content[: error.start].count(b"\n") + 1
+        raise TextError(
+            f"{where}:{line}: the byte 0x{content[error.start]:02x} isn't valid {encoding.upper()}",
+            hint="Save the file as UTF-8. It may be in an older encoding, like Windows-1252.",
+        ) from None
+
+
+def read_text(path: Path, *, limit: int = MAX_PARSED) -> str:
+    """Read a text file. Every line ends in LF. Raises `TextError`."""
+    text = decoded(read_bytes(path, limit=limit), path).replace("\r\n", "\n")
+    return (
+        text if "\n" in text else text.replace("\r", "\n")
+    )  # some editors for the Mac write CR alone
+
+
+def read_bytes(path: Path, *, limit: int = MAX_PARSED) -> bytes:
+    """Read a file of at most `limit` bytes. Raises `TextError`."""
+    try:
+        with path.open("rb") as file:
+            content = file.read(limit + 1)
+    except OSError as error:
+        raise TextError(f"can't read {path}: {error.strerror}") from error
+    if len(content) > limit:
+        raise TextError(f"{path} has more than {limit // _MIB} MiB")
+    return content

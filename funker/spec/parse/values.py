@@ -1,0 +1,230 @@
+"""Parses the texts of flags, labels and files: names, durations, sizes, pairs.
+
+Spellings are Docker's: anything that `docker service create` accepts works here, too. Other texts
+raise `SpecError` with the field's name and the right spelling.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+from funker.protocol.errors import FunkerError
+
+if TYPE_CHECKING:
+    from ipaddress import IPv4Network, IPv6Network
+
+#: A function's name is a DNS label, which has at most 63 octets.
+MAX_NAME = 63
+#: Seconds in a year. Limits in years find mistakes, such as a time since 1970 for a duration.
+YEAR_S = 365.25 * 86400
+#: The longest wait for a job or the next run of a schedule, and the longest life of anything.
+MAX_WAIT_S, MAX_LIFE_S = 50 * YEAR_S, 1000 * YEAR_S
+
+_NAME = re.compile(r"[a-z0-9](?:[-_]*[a-z0-9])*")
+#: After a colon stands one operation of a platform function: `funker.fleet:deploy`.
+_PATTERN = re.compile(r"[A-Za-z0-9_.*?-]+(?::[a-z_]+(?::[A-Za-z0-9_*?-]+)?)?")
+_DURATION_PART = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(d|h|ms|m|s|us|µs|ns)")
+_SECONDS = {
+    "d": 86400.0,
+    "h": 3600.0,
+    "m": 60.0,
+    "s": 1.0,
+    "ms": 1e-3,
+    "us": 1e-6,
+    "µs": 1e-6,
+    "ns": 1e-9,
+}
+#: Not the very first and last day, so that both exist in every time zone.
+_FIRST_DAY, _LAST_DAY = (
+    datetime(*day, tzinfo=UTC).timestamp() for day in ((1, 1, 2), (9999, 12, 30))
+)
+_SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*(?:([kmgtp])i?)?b?", re.IGNORECASE)
+_CONSTRAINT = re.compile(r"\s*[A-Za-z_][\w.\-]*\s*(?:==|!=)\s*[A-Za-z0-9:\-_\s.*()?+\[\]\\^$|/]+")
+
+
+class SpecError(FunkerError):
+    """Raised when a setting can't be used as written.
+
+    `field` is the setting's name as users write it: `timeout`, `secret`, `limit-memory`.
+    """
+
+    exit_code = 2
+
+    def __init__(self, field: str, problem: str, *, hint: str = "") -> None:
+        super().__init__(f"{field}: {problem}", hint=hint)
+        self.field = field
+        self.problem = problem
+
+
+def check_name(name: str) -> str:
+    """Return the name if a function can have it. Services, DNS names and images have the same name.
+
+    Raises `SpecError` with a similar valid name.
+    """
+    if len(name) <= MAX_NAME and _NAME.fullmatch(name):
+        return name
+    if not name:
+        raise SpecError("name", "a function needs a name", hint="Give a name like `add`.")
+    if len(name) > MAX_NAME:
+        problem = f'"{name}" has {len(name)} characters; at most {MAX_NAME} are allowed'
+    else:
+        problem = f'"{name}" can\'t be the name of a function'
+    suggestion = re.sub(r"[^a-z0-9_-]+", "-", name.lower())[:MAX_NAME].strip("-_")
+    rule = "Use lower-case letters, digits, - and _; begin and end with a letter or digit"
+    hint = f"{rule}, like `{suggestion}`." if suggestion else f"{rule}."
+    raise SpecError("name", problem, hint=hint)
+
+
+def parse_patterns(patterns: str | Iterable[str], *, field: str) -> tuple[str, ...]:
+    """Return patterns of function names, from `add,shop_*` or several such texts."""
+    texts = [patterns] if isinstance(patterns, str) else patterns
+    found = [word.strip() for text in texts for word in text.split(",") if word.strip()]
+    for pattern in found:
+        if not _PATTERN.fullmatch(pattern):
+            raise SpecError(
+                field,
+                f'"{pattern}" can\'t be a pattern of function names',
+                hint="Write names; * stands for any characters: `add,shop_*`.",
+            )
+    return tuple(dict.fromkeys(found))
+
+
+def parse_duration(text: str | float, *, field: str = "duration", most: float = math.inf) -> float:
+    """Return the seconds in `90`, `1.5`, `500ms`, `1m30s`, `2h` or `30d`, up to `most`.
+
+    Plain numbers are seconds.
+    """
+    if (seconds := _duration(text, field)) <= most:
+        return seconds
+    raise SpecError(
+        field,
+        f"{text} is {seconds / YEAR_S:,.0f} years",
+        hint="Write a duration, not a time. Plain numbers are seconds; 500 milliseconds are "
+        "`500ms`.",
+    )
+
+
+def _duration(text: str | float, field: str) -> float:
+    if isinstance(text, int | float) and not isinstance(text, bool):
+        return _finite(float(text), text, field)
+    written = str(text).strip()
+    if re.fullmatch(r"\d+(?:\.\d+)?|\.\d+", written):
+        return _finite(float(written), written, field)
+    parts = _DURATION_PART.findall(written)
+    if not parts or "".join(number + unit for number, unit in parts) != written:
+        raise SpecError(
+            field,
+            f'"{written}" isn\'t a duration',
+            hint="Write seconds (`90`) or numbers with units, like `500ms`, `1m30s` or `30d`.",
+        )
+    return _finite(sum(float(number) * _SECONDS[unit] for number, unit in parts), written, field)
+
+
+def parse_positive_duration(text: str | float, *, field: str) -> float:
+    seconds = parse_duration(text, field=field)
+    if not seconds:
+        raise SpecError(field, "must be more than zero", hint="Write it like `500ms`.")
+    return seconds
+
+
+def date_and_time(seconds: float) -> datetime:
+    """Return a Unix time in UTC. Times outside of the calendar become its first or last day."""
+    return datetime.fromtimestamp(min(max(_FIRST_DAY, seconds), _LAST_DAY), UTC)
+
+
+def rfc3339(moment: datetime, timespec: str = "auto") -> str:
+    """Format a time in UTC. `timespec` is the one of `datetime.isoformat`."""
+    return moment.astimezone(UTC).isoformat(timespec=timespec).replace("+00:00", "Z")
+
+
+def parse_address(text: str, *, field: str) -> tuple[str, int]:
+    """Return host and port from `127.0.0.1:8080`; from `8080` an empty host."""
+    host, _, port = text.strip().rpartition(":")
+    if not is_port(port):
+        raise SpecError(
+            field, f'"{text}" isn\'t an address', hint="Write `8080` or `127.0.0.1:8080`."
+        )
+    return host.strip("[]"), int(port)
+
+
+def parse_networks(text: str, *, field: str) -> list[IPv4Network | IPv6Network]:
+    """Return the networks in `192.0.2.7,10.1.0.0/16`. A single address is a network, too."""
+    from ipaddress import ip_network  # few commands need it
+
+    try:
+        return [ip_network(word) for word in text.replace(",", " ").split()]
+    except ValueError as error:
+        hint = "Write addresses or networks, like `192.0.2.7,10.1.0.0/16`."
+        raise SpecError(field, str(error), hint=hint) from None
+
+
+def parse_count(text: str, *, field: str) -> int:
+    if not re.fullmatch(r"\d+", text, re.ASCII) or not int(text):
+        raise SpecError(field, f'"{text}" isn\'t a number above 0', hint="Write it like `1000`.")
+    return int(text)
+
+
+def parse_port(text: str, *, field: str) -> int:
+    if not is_port(text):
+        raise SpecError(field, f'"{text}" isn\'t a port', hint="Write a number like `8080`.")
+    return int(text)
+
+
+def is_port(text: str) -> bool:
+    return bool(re.fullmatch(r"\d{1,5}", text, re.ASCII)) and 0 < int(text) < 65536
+
+
+def parse_size(text: str | int, *, field: str = "size") -> int:
+    """Return the bytes in `512`, `64m`, `1.5g`, `40Mi` or `100KiB`. Units are powers of 1024."""
+    written = str(text).strip()
+    match = _SIZE.fullmatch(written)
+    if match is None or isinstance(text, bool):
+        raise SpecError(
+            field,
+            f'"{written}" isn\'t a size',
+            hint="Write bytes or a number with a unit, like `64m` or `1.5g`.",
+        )
+    number, unit = match.groups()
+    return int(float(number) * 1024.0 ** " kmgtp".index((unit or " ").lower()))
+
+
+def parse_capabilities(items: Iterable[str]) -> tuple[str, ...]:
+    """Return `CAP_NET_RAW` for `NET_RAW` or `cap_net_raw`. `ALL` stays as it is."""
+    names = []
+    for item in items:
+        name = item.upper().removeprefix("CAP_")
+        if not re.fullmatch(r"[A-Z_]+", name):
+            raise SpecError(
+                "cap-add", f'"{item}" isn\'t a capability', hint="Write it like `NET_RAW`."
+            )
+        names.append(name if name == "ALL" else f"CAP_{name}")
+    return tuple(dict.fromkeys(names))
+
+
+def parse_pair(text: str, *, field: str) -> tuple[str, str]:
+    """Split `name=value` at the first `=`."""
+    name, sign, value = text.partition("=")
+    if not name.strip() or not sign:
+        raise SpecError(field, f'"{text}" isn\'t NAME=VALUE', hint=f"Write `--{field} NAME=VALUE`.")
+    return name.strip(), value
+
+
+def check_constraint(text: str) -> str:
+    """Return the constraint without extra spaces."""
+    if not _CONSTRAINT.fullmatch(text):
+        raise SpecError(
+            "constraint",
+            f'"{text}" isn\'t a placement constraint',
+            hint="Write it like `node.labels.disk==ssd`, with == or !=.",
+        )
+    return re.sub(r"\s*(==|!=)\s*", r"\1", text.strip())
+
+
+def _finite(value: float, written: str | float, field: str) -> float:
+    if 0 <= value < float("inf"):
+        return value
+    raise SpecError(field, f"{written} isn't a duration", hint="Give zero or more seconds.")

@@ -1,0 +1,158 @@
+"""The variables of a function's replicas: the user's, and one for each setting.
+
+`funker_runtime.settings` reads the latter. Each backend adds the replica's name and node,
+and the way to the router.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from funker.spec.parse.text_files import MAX_SETTINGS, TextError, read_text
+from funker.spec.parse.values import SpecError
+from funker.spec.settings_table import SETTINGS
+
+if TYPE_CHECKING:
+    from funker.spec.function import FunctionSettings
+
+#: Receipts of calls name this image.
+IMAGE_VARIABLE = "FUNKER_FUNCTION_IMAGE"
+#: Users may also set this variable themselves, without the other defaults that `--port` brings.
+PORT_VARIABLE = "FUNKER_SERVER_PORT"
+_OF_SETTINGS = {each.variable: f"use `{each.flag}`" for each in SETTINGS.values() if each.variable}
+#: Variables that only a deploy sets, and what to do instead.
+RESERVED = {
+    "FUNKER_FUNCTION": "the function's name is the name of its service",
+    "FUNKER_FUNCTION_IMAGE": "each deploy sets it to the function's image",
+    "FUNKER_NODE": "each replica gets the name of its node",
+    "FUNKER_REPLICA": "each replica gets its own name",
+    "FUNKER_OWN_NAMES": "use an environment with a `suffix` in funker.yaml",
+    "FUNKER_ALIASES": "use `--network name=NETWORK,alias=NAME`",
+    **{name: instead for name, instead in _OF_SETTINGS.items() if name != PORT_VARIABLE},
+}
+
+
+def check_variables(variables: Mapping[str, str]) -> None:
+    """Raises `SpecError` for reserved variables and impossible names."""
+    for name, value in variables.items():
+        if name in RESERVED:
+            raise SpecError("env", f"{name} is reserved", hint=RESERVED[name])
+        if not name or "=" in name or "\0" in name + value:
+            raise SpecError("env", f"{name!r} can't be the name of a variable")
+
+
+def environment(spec: FunctionSettings) -> dict[str, str]:
+    """Return the user's variables, and one for each setting with another value than the default.
+
+    Defaults are left out: a new variable would restart every function at its next deploy.
+    """
+    variables = {**spec.env, "FUNKER_TIMEOUT": f"{spec.timeout:g}"}
+    if spec.aliases:
+        variables["FUNKER_ALIASES"] = ",".join(spec.aliases)
+    values = spec.non_defaults()
+    for setting in SETTINGS.values():
+        if setting.variable and setting.field in values:
+            variables[setting.variable] = _text(setting.field, values[setting.field])
+    if spec.port is not None:  # a server's image may have another isolation in its environment
+        variables["FUNKER_ISOLATION"] = spec.isolation
+    return variables
+
+
+def _text(field: str, value: Any) -> str:
+    if isinstance(value, Mapping):
+        value = [f"{name}={limit}" for name, limit in value.items()]
+    if field in _SEPARATORS:
+        return _SEPARATORS[field].join(sorted(value))
+    return f"{value:g}" if isinstance(value, float) else str(value)
+
+
+#: Separate the values of one variable.
+_SEPARATORS = {"ulimits": ",", "writable": ":"}
+
+
+def settings_of(variables: Mapping[str, str]) -> dict[str, Any]:
+    """The reverse of `environment`: return the fields for these variables."""
+    own = RESERVED.keys() | _OF_SETTINGS.keys()
+    fields: dict[str, Any] = {
+        "env": {name: text for name, text in variables.items() if name not in own}
+    }
+    for setting in SETTINGS.values():
+        if setting.variable and (text := variables.get(setting.variable)):
+            separator = _SEPARATORS.get(setting.field)
+            fields[setting.field] = text.split(separator) if separator else text
+    return fields
+
+
+def parse_env(
+    items: Iterable[str],
+    environ: Mapping[str, str] = os.environ,
+    *,
+    warn: Callable[[str], object] = str,
+) -> dict[str, str]:
+    """Parse `NAME=VALUE`. A bare `NAME` takes its value from `environ`.
+
+    `warn` is told of each name that `environ` lacks: the result lacks it, too.
+    """
+    variables: dict[str, str] = {}
+    for item in items:
+        name, value = parse_variable(item)
+        if value is None and name not in environ:
+            warn(f"the variable {name} isn't set and is left out")
+        else:
+            variables[name] = environ[name] if value is None else value
+    return variables
+
+
+def parse_env_file(
+    path: Path,
+    environ: Mapping[str, str] = os.environ,
+    *,
+    warn: Callable[[str], object] = str,
+) -> dict[str, str]:
+    """Read a file with one `NAME=VALUE` or `NAME` on each line. `#` starts a comment line.
+
+    Quotes belong to the value, as in `docker run --env-file`. An `export` before a name is ignored,
+    so that shells can read the file, too. `warn` is told of missing variables, and of values that
+    Compose reads differently.
+    """
+    try:
+        text = read_text(path, limit=MAX_SETTINGS)
+    except TextError as error:
+        hint = error.hint or "Give a readable file with one NAME=VALUE on each line."
+        raise SpecError("env-file", error.message, hint=hint) from error
+    variables: dict[str, str] = {}
+    for number, line in enumerate(text.split("\n"), start=1):  # values may contain other line ends
+        entry = line.lstrip()
+        if entry and not entry.startswith("#"):
+            entry = re.sub(r"^export\s+(?=[^\s=]+(?:=|$))", "", entry)
+            try:
+                variables |= parse_env([entry], environ, warn=lambda text: warn(f"{path}: {text}"))
+            except SpecError as error:
+                where = f"env-file: {path}:{number}"
+                raise SpecError(where, error.problem, hint=error.hint) from None
+    if names := [name for name, value in variables.items() if differs_in_compose(value)]:
+        warn(
+            f"{path}: {', '.join(names)}: quotes, $, # and spaces stay in the value, as in "
+            "`docker run`. Compose reads the file differently"
+        )
+    return variables
+
+
+def differs_in_compose(value: str) -> bool:
+    """Whether Compose would read another value from the same line of a file.
+
+    Compose removes quotes and trailing spaces, fills in variables, and ends a value before ` #`.
+    """
+    return value[:1] in ("'", '"') or "$" in value or " #" in value or value != value.strip()
+
+
+def parse_variable(text: str) -> tuple[str, str | None]:
+    """Split `NAME=VALUE`. A bare `NAME` has no value. Raises `SpecError`."""
+    name, sign, value = text.partition("=")
+    if not name or any(character.isspace() for character in name):
+        raise SpecError("env", f'"{text}" isn\'t a variable', hint="Write NAME=VALUE or NAME.")
+    return name, value if sign else None

@@ -1,0 +1,51 @@
+"""The address at which the gateway serves a function: a host name and a path. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
+
+from funker.spec.parse.values import SpecError
+
+_is_origin = re.compile(
+    r"\*|[a-z][-+.a-z0-9]*://([-.\w]+|\[[\da-f:]+\])(:\d{1,5})?", re.ASCII
+).fullmatch
+
+
+class Address(NamedTuple):
+    """Two equal addresses get the same requests, however people have written them."""
+
+    host: str
+    #: Only requests below this path. Empty: all.
+    path: str = ""
+
+    @classmethod
+    def read(cls, http: Mapping[str, Any]) -> Address | None:
+        """Return the address for a function's `host` and `path`, or None without a host."""
+        host = host_name(str(http.get("host") or ""))
+        return cls(host, str(http.get("path") or "").rstrip("/")) if host else None
+
+    def __str__(self) -> str:
+        return self.host + self.path
+
+
+def host_name(text: str) -> str:
+    """Return the host name in a label or a `Host` header: in lower case, without a port."""
+    return re.sub(r":\d+$", "", text).rstrip(".").lower()
+
+
+def parse_origins(origins: str | Iterable[str]) -> tuple[str, ...]:
+    """Return sites as browsers name them in `Origin`. Commas separate several in one text."""
+    texts = [origins] if isinstance(origins, str) else origins
+    words = [word.strip() for text in texts for word in str(text).split(",") if word.strip()]
+    for word in words:
+        if not _is_origin(_origin(word)):
+            hint = "Write the beginning of the page's address, without a path: https://example.com."
+            raise SpecError("allow-origin", f'"{word}" isn\'t a site', hint=hint)
+    return tuple(dict.fromkeys(map(_origin, words)))
+
+
+def _origin(word: str) -> str:
+    plain = word.lower().removesuffix("/")
+    return plain.removesuffix(":443" if plain.startswith("https:") else ":80")

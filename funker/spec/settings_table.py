@@ -1,0 +1,281 @@
+"""Every setting of a function, one row each: option, help text, field, variable, label.
+
+To add a setting, write a row here and a typed field with the default in `funker.spec.function`, or
+in `scale_policy`, `call_policy` or `trigger_settings`. The row takes the value to the place that
+obeys the setting: as a label to the controller, as a resource to Docker, and as a variable to
+replicas (`funker_runtime.settings`).
+
+Plain data without imports, because every command loads this table.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple, get_args
+
+Isolation = Literal["container", "process", "none"]
+Tool = Literal["on", "reads", "off"]
+Missed = Literal["one", "all", "none"]
+
+Unit = Literal["text", "texts", "files", "switch", "count", "number", "duration", "size"]
+#: The option groups, in the order of `--help`.
+Group = Literal[
+    "Source and build",
+    "HTTP and web apps",
+    "Environment and storage",
+    "Scaling",
+    "Timeouts, retries and calls",
+    "Schedules and events",
+    "Rollout",
+    "Project",
+    "Isolation and concurrency",
+    "Resources and placement",
+    "Network and security",
+    "MCP tools",
+]
+
+
+class Setting(NamedTuple):
+    #: `max_stream` for `--max-stream`.
+    option: str
+    unit: Unit
+    help: str
+    group: Group
+    #: What a key for `funker.fleet:deploy` may do: `set` any value; set its `own` secrets and
+    #: labels, and keep an operator's; or only `keep` what an operator has set.
+    deployers: Literal["set", "own", "keep"]
+    #: Needed where the unit doesn't imply a placeholder such as DURATION.
+    metavar: str = ""
+    short: str = ""
+    minimum: int | None = None
+    choices: tuple[str, ...] = ()
+    #: Sets the option from the shell's environment.
+    envvar: str | None = None
+    #: The path in `FunctionConfig` and `funker.yaml`. Default: the option's name.
+    field: str = ""
+    #: Tells replicas the value. A new value restarts replicas.
+    variable: str = ""
+    #: Stores the value at the service. A changed label restarts nothing.
+    label: str = ""
+    #: Where Docker's API has the value, under `Resources` of a task.
+    resource: str = ""
+    #: The name in files of Docker and of other function platforms, for hints.
+    elsewhere: str = ""
+    #: For settings that need a swarm: what to do on the local backend.
+    without_swarm: str = ""
+
+    @property
+    def flag(self) -> str:
+        return f"--{self.option.replace('_', '-')}"
+
+
+_ROWS = (
+    Setting("env", "texts",
+        "Set an environment variable. NAME alone takes the value from this shell.",
+        group="Environment and storage", metavar="NAME=VALUE", short="-e", elsewhere="environment",
+        deployers="set"),
+    Setting("env_file", "files", "Read environment variables from a file.",
+        group="Environment and storage", metavar="FILE", deployers="set"),
+    Setting("secret", "texts", "Mount a secret: NAME, or source=...,target=...",
+        group="Environment and storage", metavar="SECRET", field="secrets", deployers="own"),
+    Setting("config", "texts", "Mount a config: NAME, or source=...,target=...",
+        group="Environment and storage", metavar="CONFIG", field="configs", deployers="keep"),
+    Setting("mount", "texts",
+        "Mount a volume or path: type=bind|volume|tmpfs,source=...,target=...",
+        group="Environment and storage", metavar="MOUNT", field="mounts", elsewhere="volumes",
+        without_swarm="Leave it out: a local function sees this machine's files. `--writable` lets "
+        "calls write to them.",
+        deployers="keep"),
+    Setting("network", "texts", "Join another network: NAME, or name=...,alias=...",
+        group="Network and security", metavar="NETWORK", field="networks",
+        without_swarm="Leave it out: a local function uses this machine's network.",
+        deployers="keep"),
+    Setting("constraint", "texts", "Placement constraint, such as node.labels.disk==ssd.",
+        group="Resources and placement", metavar="CONSTRAINT", field="constraints",
+        deployers="set", without_swarm="Leave it out: this machine is the only node."),
+    Setting("label", "texts", "Set a service label.",
+        group="Environment and storage", metavar="NAME=VALUE", short="-l", field="labels",
+        deployers="own"),
+    Setting("limit_cpu", "number", "CPU limit per replica, such as 0.5.",
+        group="Resources and placement", metavar="CPUS", resource="Limits.NanoCPUs",
+        elsewhere="cpus", deployers="set",
+        without_swarm="Leave it out: the local backend can't enforce it."),
+    Setting("limit_memory", "size", "Memory limit per replica, such as 64m.",
+        group="Resources and placement", resource="Limits.MemoryBytes", elsewhere="memory",
+        deployers="set", without_swarm="Leave it out: the local backend can't enforce it."),
+    Setting("reserve_cpu", "number", "Reserve this many CPUs per replica.",
+        group="Resources and placement", metavar="CPUS", resource="Reservations.NanoCPUs",
+        deployers="set", without_swarm="Leave it out."),
+    Setting("reserve_memory", "size", "Reserve this much memory per replica.",
+        group="Resources and placement", resource="Reservations.MemoryBytes", deployers="set",
+        without_swarm="Leave it out."),
+    Setting("generic_resource", "texts", "Reserve a generic resource per replica, such as gpu=1.",
+        group="Resources and placement", metavar="NAME=N", field="generic_resources",
+        without_swarm="Leave it out: a local function can use all that your user can.",
+        deployers="keep"),
+
+    Setting("replicas", "count", "Run a fixed number of replicas instead of autoscaling.",
+        group="Scaling", minimum=0, deployers="set"),
+    Setting("min", "count", "Minimum number of replicas (default: 1). 0 enables scale to zero.",
+        group="Scaling", minimum=0, field="scale.min", label="funker.scale.min", deployers="set"),
+    Setting("max", "count", "Maximum number of replicas (default: 20).",
+        group="Scaling", minimum=1, field="scale.max", label="funker.scale.max", deployers="set"),
+    Setting("idle", "duration",
+        "With --min 0: scale to zero after this long without a call (default: 5m).",
+        group="Scaling", field="scale.idle", label="funker.scale.idle", deployers="set"),
+    Setting("headroom", "number",
+        "Spare capacity for bursts (default: 1). With 0, calls often queue; with 2, rarely.",
+        group="Scaling", metavar="K", minimum=0, field="scale.headroom",
+        label="funker.scale.headroom", deployers="set"),
+
+    Setting("watch", "duration",
+        "Roll back automatically if a new version crash-loops or fails to load within this time "
+        "after its deploy (default: 5m). `off` disables this.",
+        group="Rollout", label="funker.watch", deployers="set"),
+
+    Setting("retries", "count",
+        "Retry a call up to N times if it didn't run; with --idempotent, after any failure "
+        "(default: 0).",
+        group="Timeouts, retries and calls", minimum=0, field="calls.retries",
+        label="funker.retries", deployers="set"),
+    Setting("retry_backoff", "duration",
+        "Delay before the first retry, doubled for each further retry (default: 200ms).",
+        group="Timeouts, retries and calls", field="calls.backoff", label="funker.retry-backoff",
+        deployers="set"),
+    Setting("idempotent", "switch",
+        "Calls are safe to run twice: retry them even if they may have run.",
+        group="Timeouts, retries and calls", field="calls.idempotent", label="funker.idempotent",
+        deployers="set"),
+    Setting("max_inflight", "count",
+        "Limit concurrent calls across all replicas to N. Further calls queue.",
+        group="Timeouts, retries and calls", minimum=1, field="calls.max_inflight",
+        label="funker.max-inflight", deployers="set"),
+
+    Setting("record", "switch",
+        "Record the start of each call's request, response and traceback for `funker calls`. They "
+        "may contain secrets. On by default on the local backend.",
+        group="Timeouts, retries and calls", field="calls.record", label="funker.record",
+        deployers="keep"),
+
+    Setting("schedule", "text",
+        "Call the function on a cron schedule, such as '*/5 * * * *', @daily or '@every 30s'.",
+        group="Schedules and events", metavar="WHEN", field="triggers.schedule",
+        label="funker.schedule", elsewhere="cron", deployers="keep"),
+    Setting("schedule_overlap", "switch",
+        "Start a scheduled run even if the previous one hasn't finished.",
+        group="Schedules and events", field="triggers.overlap", label="funker.schedule-overlap",
+        deployers="keep"),
+    Setting("schedule_missed", "text",
+        "After missed runs, catch up with one run, with all of them, or with none (default: one).",
+        group="Schedules and events", choices=get_args(Missed), field="triggers.missed",
+        label="funker.schedule-missed", deployers="keep"),
+    Setting("subscribe", "texts", "Call the function for events of this type, such as 'orders.*'.",
+        group="Schedules and events", metavar="PATTERN", field="triggers.subscribe",
+        label="funker.subscribe", elsewhere="events", deployers="keep"),
+    Setting("may_call", "text",
+        "Allow the function to call only these functions, such as 'add,shop_*'.",
+        group="Network and security", metavar="PATTERNS", label="funker.may-call",
+        deployers="keep"),
+
+    Setting("port", "count",
+        "Run a web server that listens on this port. With --image, any image works.",
+        group="HTTP and web apps", metavar="PORT", minimum=1, variable="FUNKER_SERVER_PORT",
+        label="funker.port", deployers="set"),
+    Setting("isolation", "text",
+        "Give each call a fresh container, a fresh process, or neither (default: container). Web "
+        "servers keep running: with --port the default is none.",
+        group="Isolation and concurrency", choices=get_args(Isolation),
+        variable="FUNKER_ISOLATION", label="funker.isolation", deployers="set"),
+    Setting("slots", "count",
+        "Concurrent calls per replica. Default: one per CPU with --isolation process; with none, "
+        "1, or 100 for async functions, JavaScript and web servers.",
+        group="Isolation and concurrency", minimum=1, variable="FUNKER_SLOTS", deployers="set"),
+    Setting("max_calls", "count",
+        "With --isolation none: restart the worker process after N calls.",
+        group="Isolation and concurrency", minimum=1, variable="FUNKER_MAX_CALLS", deployers="set"),
+    Setting("max_memory", "size",
+        "With --isolation none: restart the worker process when it uses this much memory.",
+        group="Isolation and concurrency", variable="FUNKER_MAX_MEMORY", deployers="set"),
+    Setting("ulimit", "texts",
+        "Set a resource limit for each call's process: as, cpu, fsize, nofile or nproc.",
+        group="Isolation and concurrency", metavar="NAME=VALUE", field="ulimits",
+        variable="FUNKER_ULIMITS", deployers="set"),
+    Setting("writable", "texts",
+        "With --isolation process: make this path writable for calls, like a mount.",
+        group="Isolation and concurrency", metavar="PATH", variable="FUNKER_WRITABLE",
+        deployers="keep"),
+    Setting("internet", "switch",
+        "--no-internet blocks all network access, including calls to other functions.",
+        group="Network and security", variable="FUNKER_INTERNET", deployers="set"),
+
+    Setting("tool", "text",
+        "Whether `funker mcp` exposes the function as a tool (default: on). `reads` marks the "
+        "tool as read-only.",
+        group="MCP tools", choices=get_args(Tool), deployers="set"),
+    Setting("description", "text", "What the function does. Default: the handler's docstring.",
+        group="MCP tools", metavar="TEXT", deployers="set"),
+    Setting("parameter", "texts",
+        "Declare a parameter in Python syntax, such as 'days: int = 3'. Default: the signature of "
+        "a Python handler.",
+        group="MCP tools", metavar="PARAMETER", field="parameters", deployers="set"),
+
+    Setting("timeout", "duration", "Execution timeout of a call (default: 60s).",
+        group="Timeouts, retries and calls", envvar="FUNKER_TIMEOUT", variable="FUNKER_TIMEOUT",
+        deployers="set"),
+    Setting("max_stream", "duration",
+        "Idle timeout for a web server's streaming response (default: 15m). Handlers use "
+        "--timeout.",
+        group="HTTP and web apps", variable="FUNKER_MAX_STREAM", deployers="set"),
+    Setting("max_body", "size", "Maximum size of a request or response body (default: 16m).",
+        group="Timeouts, retries and calls", variable="FUNKER_MAX_BODY", deployers="set"),
+
+    Setting("limit_pids", "count",
+        "Limit each replica to this many processes and threads (default: 4096). 0: no limit.",
+        group="Resources and placement", minimum=0, resource="Limits.Pids",
+        without_swarm="Leave it out. `--ulimit nproc=N` limits the processes of your user.",
+        deployers="keep"),
+    Setting("read_only", "switch",
+        "Make the filesystem read-only, except /tmp. This is the default without --port.",
+        group="Network and security", deployers="set"),
+    Setting("user", "text",
+        "Run as NAME|UID[:GROUP]. Default: the image's user, unless it's root. With --port, root "
+        "has Docker's default capabilities.",
+        group="Network and security", metavar="USER",
+        without_swarm="Leave it out: a local function runs as your user.", deployers="keep"),
+    Setting("cap_add", "texts",
+        "Add a Linux capability, such as NET_RAW. By default replicas have none.",
+        group="Network and security", metavar="CAP",
+        without_swarm="Leave it out: a local function has your user's rights.", deployers="keep"),
+
+    Setting("public", "switch", "Allow anyone to call the function over HTTP, without a token.",
+        group="HTTP and web apps", label="funker.http.public", deployers="set"),
+    Setting("http_host", "text", "Serve the function on a custom domain, such as shop.example.com.",
+        group="HTTP and web apps", metavar="HOST", label="funker.http.host", deployers="keep"),
+    Setting("http_path", "text", "Serve only this path prefix of the domain, such as /cart.",
+        group="HTTP and web apps", metavar="PATH", label="funker.http.path", deployers="keep"),
+    Setting("allow_origin", "texts",
+        "Allow CORS requests from this origin, such as https://example.com, or * for all. They "
+        "still need a token unless the function is public.",
+        group="HTTP and web apps", metavar="ORIGIN", field="allow_origins",
+        label="funker.http.origins", elsewhere="cors", deployers="set"),
+
+    Setting("handler", "text", "The callable to serve (default: handler:handle).",
+        group="Source and build", metavar="MODULE:CALLABLE", variable="FUNKER_HANDLER",
+        deployers="set"),
+    Setting("runtime", "text", "The runtime. Default: detected from the source files.",
+        group="Source and build", metavar="python|exec|node", deployers="keep"),
+    Setting("command", "text", "The program to run, as a command line or a JSON array.",
+        group="Source and build", metavar="COMMAND", deployers="keep"),
+    Setting("base", "text", "The base image to build on.",
+        group="Source and build", metavar="IMAGE", envvar="FUNKER_BASE", deployers="keep"),
+    Setting("registry", "text", "Push the image to this registry, so that every node can run it.",
+        group="Source and build", metavar="HOST[/PATH]", envvar="FUNKER_REGISTRY",
+        deployers="keep"),
+)  # fmt: skip
+
+#: By option. Within a group, `--help` has this order.
+SETTINGS = {row.option: row._replace(field=row.field or row.option) for row in _ROWS}
+
+
+def field_of(option: str) -> str:
+    """Return the path of the option's field, or other names unchanged."""
+    return SETTINGS[option].field if option in SETTINGS else option

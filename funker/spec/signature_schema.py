@@ -1,0 +1,165 @@
+"""JSON schemas for Python's annotations, as they are written. Nothing is imported or run. Pure."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from funker.spec.parse.python_syntax import parse_expression
+
+Schema = dict[str, Any]
+#: By name, the schemas of a module's own classes and aliases.
+Types = Mapping[str, Schema]
+
+_KINDS = {
+    "integer": "int",
+    "number": "float Decimal",
+    "boolean": "bool",
+    "string": "str bytes Path BinaryIO IO",
+    "array": "list List tuple Tuple set Set frozenset Sequence Iterable Collection",
+    "object": "dict Dict Mapping MutableMapping",
+}
+_PLAIN: dict[str, Schema] = {
+    **{name: {"type": kind} for kind, names in _KINDS.items() for name in names.split()},
+    **{name: {"type": "string", "format": name.lower()} for name in ("date", "time", "UUID")},
+    "datetime": {"type": "string", "format": "date-time"},
+}
+_NULL = {"type": "null"}
+#: Keywords of pydantic's `Field` that mean the same in a schema.
+_KEYWORDS = {
+    "ge": "minimum",
+    "gt": "exclusiveMinimum",
+    "le": "maximum",
+    "lt": "exclusiveMaximum",
+    "pattern": "pattern",
+    "description": "description",
+}
+#: How deep classes may contain each other.
+_DEPTH = 4
+
+
+def of_annotation(written: str, types: Types) -> Schema:
+    """Return the schema for an annotation. Empty: any value will do."""
+    try:
+        return _of(parse_expression(written), types)
+    except (SyntaxError, ValueError, IndexError, RecursionError):
+        return {}
+
+
+def of_value(value: object) -> Schema:
+    return dict(_PLAIN.get(type(value).__name__, {}))
+
+
+def without_null(schema: Schema) -> Schema:
+    """Return the schema of an optional argument, which a model can just leave out."""
+    rest = [each for each in schema.get("anyOf", ()) if each != _NULL]
+    others = {name: each for name, each in schema.items() if name != "anyOf"}
+    return {**rest[0], **others} if len(rest) == 1 else schema
+
+
+def own_types(module: ast.Module, written: Sequence[str]) -> dict[str, Schema]:
+    """Return the schemas of the module's classes and aliases that these annotations name."""
+    types: dict[str, Schema] = {}
+    for node in module.body * _DEPTH:  # a class may name a later one
+        match node:
+            case ast.ClassDef(name):
+                types[name] = _of_class(node, {n: each for n, each in types.items() if n != name})
+            case ast.Assign([ast.Name(name)], ast.Subscript() | ast.BinOp()):
+                types[name] = of_annotation(ast.unparse(node.value), types)
+    words = "".join(one if one.isidentifier() or one.isdigit() else " " for one in str(written))
+    return {name: types[name] for name in words.split() if types.get(name)}
+
+
+def _of_class(node: ast.ClassDef, types: Types) -> Schema:
+    """Dataclasses, pydantic's models, TypedDicts and NamedTuples all have annotated fields."""
+    if any("Enum" in _name(base) for base in node.bases):
+        values = [each.value for each in node.body if isinstance(each, ast.Assign)]
+        is_plain = all(isinstance(each, ast.Constant) for each in values)
+        return _one_of(values) if is_plain else {}
+    parents = [types.get(_name(base), {}) for base in node.bases]
+    fields = {name: each for one in parents for name, each in one.get("properties", {}).items()}
+    required = [name for one in parents for name in one.get("required", ())]
+    for each in node.body:
+        match each:
+            case ast.AnnAssign(ast.Name(name), annotation, value) if "ClassVar" not in ast.unparse(
+                annotation
+            ):
+                fields[name] = of_annotation(ast.unparse(annotation), types)
+                fields[name] |= _of_note(value) if isinstance(value, ast.Call) else {}
+                is_optional = "NotRequired" in ast.unparse(annotation) or node.keywords
+                required += [] if is_optional or _has_default(value) else [name]
+    return {"type": "object", "properties": fields, "required": required} if fields else {}
+
+
+def _has_default(value: ast.expr | None) -> bool:
+    if isinstance(value, ast.Call) and _name(value.func).lower() == "field":
+        given = [each for each in value.args if ast.unparse(each) != "..."]
+        return bool(given) or any(str(each.arg).startswith("default") for each in value.keywords)
+    return value is not None
+
+
+def _of(node: ast.expr, types: Types) -> Schema:
+    match node:
+        case ast.Constant(None):
+            return dict(_NULL)
+        case ast.Constant(str(text)):  # a forward reference
+            return of_annotation(text, types)
+        case ast.BinOp(left, ast.BitOr(), right):
+            return _any_of([_of(left, types), _of(right, types)])
+        case ast.Subscript(generic, inner):
+            items = inner.elts if isinstance(inner, ast.Tuple) else [inner]
+            return _of_generic(_name(generic), items, types)
+    return dict(types.get(_name(node)) or _PLAIN.get(_name(node), {}))
+
+
+def _of_generic(name: str, items: Sequence[ast.expr], types: Types) -> Schema:
+    if name == "Literal":
+        return _one_of(items)
+    inner, schema = [_of(each, types) for each in items], dict(_PLAIN.get(name, {}))
+    if name in ("Optional", "Union"):
+        return _any_of(inner + [_NULL] * (name == "Optional"))
+    if name in ("Annotated", "Required", "NotRequired"):
+        return inner[0] | {key: each for note in items[1:] for key, each in _of_note(note).items()}
+    is_even = len(items) == 1 or ast.unparse(items[1]) == "..."
+    if schema.get("type") == "array":  # some providers of models refuse an array without `items`
+        schema["items"] = inner[0] if is_even else {}
+    elif schema.get("type") == "object" and inner[-1]:
+        schema["additionalProperties"] = inner[-1]
+    return schema
+
+
+def _of_note(note: ast.expr | None) -> Schema:
+    """Return what a text or a `Field(ge=1)` says about a value."""
+    if isinstance(note, ast.Constant) and isinstance(note.value, str):
+        return {"description": note.value}
+    if not isinstance(note, ast.Call):
+        return {}
+    return {
+        _KEYWORDS[each.arg]: ast.literal_eval(each.value)
+        for each in note.keywords
+        if each.arg in _KEYWORDS and _is_literal(each.value)
+    }
+
+
+def _is_literal(node: ast.expr) -> bool:
+    inner = node.operand if isinstance(node, ast.UnaryOp) else node
+    return isinstance(inner, ast.Constant) and isinstance(inner.value, str | int | float | None)
+
+
+def _one_of(nodes: Sequence[ast.expr]) -> Schema:
+    if not nodes or not all(map(_is_literal, nodes)):
+        return {}
+    values = [ast.literal_eval(each) for each in nodes]
+    is_even = len({type(each) for each in values}) == 1
+    return {**(of_value(values[0]) if is_even else {}), "enum": values}
+
+
+def _any_of(schemas: Sequence[Schema]) -> Schema:
+    flat = [one for each in schemas for one in each.get("anyOf", [each])]
+    return {"anyOf": flat} if all(schemas) else {}
+
+
+def _name(node: ast.expr) -> str:
+    """Return the last part of a dotted name, because modules are imported in many ways."""
+    return ast.unparse(node).rpartition(".")[2]

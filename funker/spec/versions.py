@@ -1,0 +1,278 @@
+"""The versions of a function, and the choice of a version to roll back to. Pure.
+
+Each deploy adds a version. A rollback adds a version too, with the numbers of the repeated version
+and of the version given up. Stored versions never change.
+
+A version is stored when its replicas are up. The running function describes its version, too, so
+`with_running` completes the stored versions after a deploy that was killed.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from funker import __version__
+from funker.protocol.errors import FunkerError
+from funker.spec.function import FunctionSpec
+from funker.spec.labels import is_own
+from funker.spec.parse.values import SpecError
+
+#: Stored versions of a function.
+KEPT = 10
+#: The version of the stored JSON, raised for changes that older releases would misread.
+FORMAT = 1
+#: Stored characters of a message.
+MAX_MESSAGE = 500
+#: On the service: the number of the version that runs. Looks like a user's label: earlier releases
+#: keep such labels.
+NUMBER_LABEL = "io.funker.version"
+#: Beside the number: the version's other fields as JSON, without the spec.
+DEPLOY_LABEL = "io.funker.deploy"
+#: The end of the name of an image built by Funker: a hash of the contents.
+_BUILT = re.compile(r":[0-9a-f]{12}$")
+
+
+class NoVersion(FunkerError):
+    """The version doesn't exist, or no version is left to roll back to."""
+
+    exit_code = 2
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class About:
+    """Who deployed, and why."""
+
+    #: For example `ann@laptop`.
+    by: str = ""
+    message: str = ""
+    #: The Git commit of the source, if any.
+    commit: str = ""
+
+
+NOTHING_SAID = About()
+#: For a version that no deploy has described.
+_FOUND = About(message="found running")
+#: The fields of a version in `DEPLOY_LABEL`.
+_DESCRIPTION = ("at", "by", "message", "commit", "repeats", "gives_up")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Version:
+    """The result of one deploy."""
+
+    number: int
+    #: Unix time in seconds.
+    at: float
+    #: None if only a later release can read the spec.
+    spec: FunctionSpec | None
+    about: About = NOTHING_SAID
+    #: For a rollback: the version repeated and the version given up. Otherwise 0.
+    repeats: int = 0
+    gives_up: int = 0
+
+    def to_json(self) -> dict[str, Any]:
+        spec = self.spec
+        return {
+            "format": FORMAT,
+            "funker": __version__,
+            "number": self.number,
+            "at": self.at,
+            "by": self.about.by,
+            "message": self.about.message[:MAX_MESSAGE],
+            "commit": self.about.commit,
+            "repeats": self.repeats,
+            "gives_up": self.gives_up,
+            "spec": None if spec is None else spec.model_dump(mode="json"),
+        }
+
+    @classmethod
+    def from_json(cls, stored: Mapping[str, Any]) -> Version:
+        """Raises `KeyError`, `ValueError` or `TypeError` for invalid fields."""
+        about = {name: str(stored.get(name) or "") for name in ("by", "message", "commit")}
+        spec = None
+        if stored.get("format") == FORMAT and stored.get("spec"):
+            try:
+                spec = FunctionSpec(**stored["spec"])
+            except SpecError:
+                spec = None
+        return cls(
+            number=int(stored["number"]),
+            at=float(stored["at"]),
+            spec=spec,
+            about=About(**about),
+            repeats=int(stored.get("repeats") or 0),
+            gives_up=int(stored.get("gives_up") or 0),
+        )
+
+
+def is_same(one: FunctionSpec | None, other: FunctionSpec | None) -> bool:
+    """Whether a user would call both the same version.
+
+    Ignores the autoscaler's number of replicas and Funker's own labels.
+    """
+    if one is None or other is None:
+        return one is other
+    return _essence(one) == _essence(other)
+
+
+def _essence(spec: FunctionSpec) -> FunctionSpec:
+    labels = {name: text for name, text in spec.labels.items() if not is_own(name)}
+    # Building the same source again makes another image with the same name.
+    is_built = _BUILT.search(spec.image_name)
+    image = f"sha256:{spec.image_name}" if is_built else spec.image
+    replicas = spec.replicas if spec.scale is None else 1
+    return spec.changed(labels=labels, image=image, replicas=replicas, platform="")
+
+
+def numbered(
+    spec: FunctionSpec, versions: Sequence[Version], about: About, *, back_to: int = 0
+) -> FunctionSpec:
+    """Return the spec with labels that describe its version.
+
+    The version is new unless the newest one has the same spec. `back_to` is the number of the
+    version to repeat in a rollback.
+    """
+    if versions and not back_to and is_same(versions[0].spec, spec):
+        version = versions[0]
+    else:
+        version = next_version(versions, spec, about, back_to=back_to)
+    fields = version.to_json()
+    text = json.dumps({name: fields[name] for name in _DESCRIPTION}, separators=(",", ":"))
+    labels = {NUMBER_LABEL: str(version.number), DEPLOY_LABEL: text}
+    return spec.changed(labels={**spec.labels, **labels})
+
+
+def version_in(spec: FunctionSpec, changed: float) -> Version:
+    """Return the version that the labels of a running function describe.
+
+    `changed` is the Unix time of the function's last change, for functions without such labels.
+    """
+    if version := described_in(spec.labels):
+        return replace(version, spec=spec)
+    return Version(number=number_in(spec.labels) or 1, at=changed, spec=spec, about=_FOUND)
+
+
+def described_in(labels: Mapping[str, str]) -> Version | None:
+    """Return the version that a deploy has described in these labels, without its spec."""
+    try:
+        fields = json.loads(labels[DEPLOY_LABEL])
+        return Version.from_json({**fields, "number": number_in(labels) or 1})
+    except (KeyError, ValueError, TypeError):  # from an earlier release, or edited by hand
+        return None
+
+
+def with_running(
+    versions: Sequence[Version], runs: FunctionSpec, changed: float
+) -> Sequence[Version]:
+    """Return the versions, and before them the one that runs if no deploy has stored that one.
+
+    `changed` is the Unix time of the function's last change.
+    """
+    newest, number = (versions[0] if versions else None), number_in(runs.labels)
+    if newest is None or number > newest.number:  # its deploy was killed, or goes on
+        return [version_in(runs, changed), *versions]
+    if newest.spec is None or _is_same_but_scaled(newest.spec, runs):
+        return versions
+    # The function was changed without a deploy, perhaps back to an earlier version.
+    back = next((v.number for v in versions if _is_same_but_scaled(v.spec, runs)), 0)
+    return [replace(next_version(versions, runs, _FOUND, back_to=back), at=changed), *versions]
+
+
+def _is_same_but_scaled(one: FunctionSpec | None, other: FunctionSpec) -> bool:
+    return one is not None and is_same(one.changed(replicas=other.replicas), other)
+
+
+def unnumbered(spec: FunctionSpec) -> FunctionSpec:
+    """Return the spec as it was deployed."""
+    own = (NUMBER_LABEL, DEPLOY_LABEL)
+    return spec.changed(
+        labels={name: text for name, text in spec.labels.items() if name not in own}
+    )
+
+
+def number_in(labels: Mapping[str, str]) -> int:
+    """Return the number of the version that runs. 0: unknown."""
+    text = labels.get(NUMBER_LABEL, "")
+    return int(text) if text.isdecimal() else 0
+
+
+def next_version(
+    versions: Sequence[Version], spec: FunctionSpec, about: About, *, back_to: int = 0
+) -> Version:
+    """Return the version after `versions`, which are newest first.
+
+    `back_to` is the number of the version to repeat in a rollback.
+    """
+    newest = versions[0].number if versions else 0
+    return Version(
+        number=newest + 1,
+        at=time.time(),
+        spec=spec,
+        about=about,
+        repeats=back_to,
+        gives_up=newest if back_to else 0,
+    )
+
+
+def given_up(versions: Sequence[Version]) -> set[int]:
+    """Return the numbers of versions given up by a rollback, with the versions repeated in them."""
+    left = {version.gives_up for version in versions}
+    return (left | {version.repeats for version in versions if version.number in left}) - {0}
+
+
+def rollback_target(name: str, versions: Sequence[Version], number: int | None = None) -> Version:
+    """Return the version with this number, by default the last good version before the current.
+
+    Raises `NoVersion`.
+    """
+    known = ", ".join(str(version.number) for version in versions)
+    if number is not None:
+        found = next((version for version in versions if version.number == number), None)
+        if found is None:
+            hint = f"There are {known}." if known else ""
+            raise NoVersion(f"{name} has no version {number}", hint=hint)
+    else:
+        found = _before(versions)
+        if found is None:
+            hint = "`funker versions` shows what there is; each deploy makes one."
+            raise NoVersion(f"{name} has no version to go back to", hint=hint)
+    if found.spec is None:
+        hint = "Use that release, or a later one."
+        raise NoVersion(f"version {found.number} of {name} needs a later funker", hint=hint)
+    return found
+
+
+def _before(versions: Sequence[Version]) -> Version | None:
+    """Return the last good version before the current one, or before the version repeated there.
+
+    A rollback stands for the version that it repeats, which may be too old to be stored.
+    """
+    if not versions:
+        return None
+    present, bad = versions[0], given_up(versions)
+    place = present.repeats or present.number
+    stored = {version.number: version for version in versions}
+    for version in versions[1:]:
+        number = version.repeats or version.number
+        is_older = number < place and not bad & {number, version.number}
+        if is_older and not is_same(version.spec, present.spec):
+            return stored.get(number, version)
+    return None
+
+
+def find_given_up(versions: Sequence[Version], spec: FunctionSpec) -> Version | None:
+    """Return the version equal to `spec` if the last rollbacks gave up that version."""
+    left: set[int] = set()
+    for version in versions:
+        if version.number in left and is_same(version.spec, spec):
+            return version
+        if version.gives_up:
+            left.add(version.gives_up)
+        elif version.number not in left:  # a newer deploy
+            break
+    return None

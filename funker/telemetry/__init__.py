@@ -1,0 +1,1 @@
+"""Call metrics, and the conditions that are diagnosed from them. Pure."""

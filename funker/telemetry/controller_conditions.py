@@ -1,0 +1,77 @@
+"""The sentences that say what is wrong with the controller. Pure.
+
+A part that has stopped can't say so itself. So the parts report to the router, and whoever asks the
+router notices their silence. Without a router, the asker notices that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
+
+from funker.protocol.status import Fact, RouterStatus
+from funker.telemetry.function_conditions import STOPPED_S, one_line
+
+
+class Problem(NamedTuple):
+    #: `router`, `reconciler`, `gateway`, `jobs`, `store` or `node`.
+    kind: str
+    says: str
+    #: What to do.
+    remedy: str
+    #: For how long. 0: unknown.
+    age_s: float = 0.0
+
+    def to_json(self) -> dict[str, Any]:
+        return self._asdict()
+
+
+def silent_router(why: str) -> Problem:
+    remedy = "`funker up` starts it again, or says what is wrong"
+    return Problem("router", f"the controller doesn't answer: {one_line(why)}", remedy)
+
+
+def problems(status: RouterStatus) -> list[Problem]:
+    """Return what is wrong with the controller, according to its router."""
+    found = [
+        *_silence("reconciler", status.snapshot_age_s, status),
+        # There may be no gateway. Only a gateway that has been there can be silent.
+        *(_silence("gateway", status.gateway_age_s, status) if status.gateway_age_s else ()),
+        *_silence("jobs", status.jobs_age_s, status),
+        *(problem for fact in status.facts if (problem := _about(fact))),
+    ]
+    return [*dict.fromkeys(found)]
+
+
+#: What a silent part no longer does, and what to do.
+_SILENT: Mapping[str, tuple[str, str]] = {
+    "reconciler": (
+        "the reconciler is silent, so replicas neither start nor stop",
+        "`funker up` restarts it",
+    ),
+    "gateway": ("the gateway is silent, so functions have no URLs", "`funker up` restarts it"),
+    "jobs": (
+        "the jobs' process is silent, so jobs and schedules don't run",
+        "`funker up` restarts it, or says what is wrong",
+    ),
+}
+
+
+def _silence(part: str, age_s: float | None, status: RouterStatus) -> Iterator[Problem]:
+    """`age_s`: seconds since the part's last report. None: none since the router's start."""
+    silent_s = status.uptime_s if age_s is None else age_s
+    if silent_s > STOPPED_S:
+        yield Problem(part, *_SILENT[part], silent_s)
+
+
+def _about(fact: Fact) -> Problem | None:
+    why = one_line(fact.why)
+    if fact.kind == "start":
+        return Problem("jobs", f"the jobs' process can't start: {why}", "see its log")
+    if fact.kind == "store" and fact.age_s >= STOPPED_S:
+        remedy = "check the disk or the database that has the jobs"
+        return Problem("store", f"jobs aren't stored, and don't run: {why}", remedy, fact.age_s)
+    if fact.kind == "node" and fact.age_s >= STOPPED_S:
+        says = f"the node {why} is down, and its replicas don't count"
+        return Problem("node", says, f"start it, or forget it: `docker node rm {why}`", fact.age_s)
+    return None

@@ -1,0 +1,1 @@
+"""Decodes request bodies into arguments, and encodes results and errors."""

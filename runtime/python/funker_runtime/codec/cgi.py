@@ -1,0 +1,52 @@
+"""Reads the headers at the beginning of a program's output, as in CGI (RFC 3875). Pure.
+
+Status: 404 Not Found
+Content-Type: text/html
+
+<h1>No such page</h1>
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from funker_runtime.codec.results import permanent, text_type
+
+#: Bytes within which the headers must end.
+LIMIT = 64 * 1024
+
+
+def split(output: bytes) -> tuple[dict[str, Any], bytes] | None:
+    """Return an answer's head and the beginning of the body; None until the headers have ended.
+
+    Raises `ValueError` for invalid headers.
+    """
+    head: dict[str, list[str]] = {}
+    at = 0
+    while (end := output.find(b"\n", at)) >= 0:
+        line = output[at:end].rstrip(b"\r")
+        at = end + 1
+        if not line:
+            return _told(head, output[at:]), output[at:]
+        name, colon, value = line.decode("latin-1").partition(":")
+        if not colon or not name.isprintable() or " " in name:
+            raise permanent(
+                ValueError(f"its output has to begin with headers, and {line[:100]!r} is none")
+            )
+        head.setdefault(name.lower(), []).append(value.strip())
+    if len(output) > LIMIT:
+        raise permanent(
+            ValueError(f"its output has to begin with headers, of at most {LIMIT} bytes")
+        )
+    return None
+
+
+def _told(head: dict[str, list[str]], body: bytes) -> dict[str, Any]:
+    kind = head.pop("content-type", [text_type(body.decode(errors="replace"))])[-1]
+    status = head.pop("status", ["302" if "location" in head else "200"])[-1].partition(" ")[0]
+    if not status.isdecimal():
+        raise permanent(
+            ValueError(f"its header Status has to begin with a number, and is {status!r}")
+        )
+    headers = [(name, value) for name, values in head.items() for value in values]
+    return {"content_type": kind, "http": {"status": int(status), "headers": headers}}

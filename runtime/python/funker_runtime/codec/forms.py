@@ -1,0 +1,57 @@
+"""Reads forms: from browsers, and everything that `curl -d` labels as a form."""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import unquote_plus
+
+from funker.protocol.arguments import from_form
+from funker_runtime.codec.arguments import Parameters, from_json
+
+
+def read(body: bytes, takes: Parameters) -> Any:
+    """Return the arguments by name in a form, or the value of JSON labelled as a form.
+
+    None: the body is neither, or lacks the only required parameter, and is a single argument.
+    Raises `ValueError` for a broken form or broken JSON.
+    """
+    only = takes.only
+    try:
+        text = body.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        if takes.takes_value:
+            return None
+        raise ValueError("the form isn't UTF-8") from None
+    if text.lstrip()[:1] in ("{", "["):  # forms never begin like this
+        try:
+            value = from_json(body)
+        except ValueError:
+            if only:
+                return None
+            raise
+        return None if only and isinstance(value, dict) and only not in value else value
+    names = _names(text)
+    if not takes.takes_value:
+        is_form = True
+    elif "=" in text:
+        is_form = bool(names) and (not only or only in names)
+    else:  # a single word may be a flag, or text
+        is_form = bool(names) and names <= {*takes.names}
+    return from_form(text, takes.largest) if is_form else None
+
+
+def flags(body: bytes) -> dict[str, Any]:
+    """Return the arguments in text without values, such as `verbose`."""
+    text = body.decode("utf-8-sig", errors="replace")
+    return from_form(text) if "=" not in text and _names(text) else {}
+
+
+def _names(text: str) -> set[str]:
+    """Return the names of a form's fields; none for other text.
+
+    Programs encode white space in names. In values people often leave it.
+    """
+    names = [field.partition("=")[0] for field in text.split("&") if field]
+    if not all(names) or any(name.split() != [name] for name in names):
+        return set()
+    return {unquote_plus(name) for name in names}

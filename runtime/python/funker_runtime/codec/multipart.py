@@ -1,0 +1,83 @@
+"""Reads forms with files, from browsers and `curl -F`."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Iterator
+from email.parser import HeaderParser
+from typing import Any
+
+from funker.protocol.arguments import by_name, value
+from funker.protocol.messages import BYTES
+from funker.util import fast_json
+from funker_runtime.codec.arguments import Parameters
+
+#: The value of a file input without a chosen file.
+_NOT_CHOSEN = object()
+
+
+class File(bytes):
+    """The content of a file in a form, with the sender's name and type."""
+
+    name: str
+    content_type: str
+    #: Where the file begins in the call's body.
+    start: int
+
+
+class OpenFile(io.BytesIO):
+    """A `File` for a parameter with an open file."""
+
+    def __init__(self, file: File) -> None:
+        super().__init__(file)
+        self.name, self.content_type = file.name, file.content_type
+
+
+def opened(value: Any) -> io.BytesIO | None:
+    """Return an argument as an open file. Text is encoded, and any other value becomes JSON."""
+    if value is None:
+        return None
+    if isinstance(value, File):
+        return OpenFile(value)
+    return io.BytesIO(value.encode() if isinstance(value, str) else fast_json.dumps(value))
+
+
+def read(content_type: str, body: bytes, takes: Parameters) -> dict[str, Any] | None:
+    """Return the arguments by name in a form; None if the handler takes the whole body.
+
+    Raises `ValueError` for a truncated form, and for names or fields that aren't UTF-8.
+    """
+    boundary = HeaderParser().parsestr(f"content-type: {content_type}").get_boundary()
+    delimiter = f"--{boundary}".encode()
+    if not boundary or delimiter not in body:
+        return None
+    fields = [*_fields(body, delimiter, takes.largest)]
+    if not takes.knows({name for name, _ in fields}):
+        return None
+    return by_name((name, value) for name, value in fields if value is not _NOT_CHOSEN)
+
+
+def _fields(body: bytes, delimiter: bytes, largest: int | None) -> Iterator[tuple[str, Any]]:
+    at = body.index(delimiter) + len(delimiter)
+    while not body.startswith(b"--", at):
+        start = body.find(b"\r\n\r\n", at) + 4
+        end = body.find(b"\r\n" + delimiter, start)
+        if start < 4 or end < 0:
+            raise ValueError("the form is cut off: it has no last line")
+        try:
+            head = HeaderParser().parsestr(body[at:start].decode().lstrip())
+            name = str(head.get_param("name", "", "content-disposition"))
+            file_name = head.get_filename()
+            if file_name is None:
+                yield name, value(body[start:end].decode(), largest)
+            elif not file_name and end == start:
+                yield name, _NOT_CHOSEN
+            else:
+                file = File(body[start:end])
+                file.name = file_name.replace("%22", '"')  # as browsers and curl escape quotes
+                file.content_type = head.get("content-type", BYTES)
+                file.start = start
+                yield name, file
+        except UnicodeDecodeError:
+            raise ValueError("a form's names and texts are UTF-8, these aren't") from None
+        at = end + 2 + len(delimiter)

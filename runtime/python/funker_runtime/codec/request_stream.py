@@ -1,0 +1,65 @@
+"""Reads a body while the caller still sends it.
+
+The body arrives over a socket from the front (`front_streams.BodyStreams`).
+"""
+
+from __future__ import annotations
+
+import io
+import socket
+from collections.abc import Mapping
+from typing import Any, BinaryIO
+
+from funker_runtime.codec.results import TooLarge
+from funker_runtime.codec.stream_cancel import await_stop
+
+#: Bytes to read at once.
+CHUNK = 64 * 1024
+
+
+class BrokenOff(Exception):
+    """Raised while reading an incomplete body after the end of the call."""
+
+
+class _Source(io.RawIOBase):
+    def __init__(self, fd: int, *, for_handler: bool) -> None:
+        self._socket = socket.socket(fileno=fd)
+        self._for_handler = for_handler
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        try:
+            return self._socket.recv_into(buffer)
+        except ConnectionResetError:
+            if self._for_handler:
+                await_stop()
+            raise BrokenOff("the body broke off") from None
+
+    def close(self) -> None:
+        self._socket.close()
+        super().close()
+
+
+def opened(call: Mapping[str, Any], body: bytes, *, for_handler: bool = False) -> BinaryIO:
+    """Return the body of a call as a file, complete or not.
+
+    `for_handler`: the user's code reads the file.
+    """
+    if "source" not in call:
+        return io.BytesIO(body)
+    return io.BufferedReader(_Source(call["source"], for_handler=for_handler), CHUNK)
+
+
+def read_whole(call: Mapping[str, Any]) -> tuple[dict[str, Any], bytes]:
+    """Read the whole body. Return the call without the socket, and the body.
+
+    Raises `TooLarge` or `BrokenOff`.
+    """
+    limit = call["outlet"][2]
+    with opened(call, b"") as file:
+        body = file.read(limit + 1)
+    if len(body) > limit:
+        raise TooLarge(f"the body has more than {limit} bytes, the limit of this function")
+    return {name: value for name, value in call.items() if name != "source"}, body

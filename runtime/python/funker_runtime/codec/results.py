@@ -1,0 +1,127 @@
+"""From a handler's result to the answer: bytes, content type, status and headers."""
+
+from __future__ import annotations
+
+import codecs
+import contextlib
+import sys
+from collections.abc import Mapping
+from typing import Any, TypeVar
+
+from funker.protocol.errors import CallError
+from funker.protocol.messages import BYTES, JSON, TEXT, is_http_response
+from funker.util import fast_json
+
+#: Bytes of an answer's status and headers, as JSON. The whole header of a message has 64 KiB.
+MAX_HTTP = 32 * 1024
+#: Characters of a content type.
+MAX_TYPE = 1000
+
+HTML = "text/html; charset=utf-8"
+#: How an HTML page begins. `node/handler.mjs` has the same list.
+_PAGES = tuple(
+    f"<{name}{end}"
+    for name in ("!doctype html", "html", "head", "title", "body", "h1", "div", "table")
+    for end in "> \t\r\n"
+)
+#: Characters to search for the beginning of a page.
+_BEGINNING = 256
+
+BYTES_LIKE = (bytes, bytearray, memoryview)
+
+#: The head of an answer (`content_type`, perhaps `http` with status and headers), and the body.
+Answer = tuple[dict[str, Any], bytes]
+
+
+E = TypeVar("E", bound=Exception)
+_MARK = "_funker_permanent"
+
+
+def permanent(error: E) -> E:
+    """Mark an error about an answer that can't be sent: a retry would fail in the same way."""
+    error.__dict__[_MARK] = True
+    return error
+
+
+def is_permanent(error: BaseException) -> bool:
+    """Whether the answer couldn't be sent, or that of a function that the handler called."""
+    return error.permanent if isinstance(error, CallError) else hasattr(error, _MARK)
+
+
+class TooLarge(Exception):
+    """Raised for a body, or a part of an answer, above the limit."""
+
+    code = "payload_too_large"
+
+
+def encode(answer: object) -> tuple[dict[str, Any], Any]:
+    """Return head and body of an answer. The body is bytes, or an iterator for a streamed answer.
+
+    Raises `TypeError` for values without an encoding.
+    """
+    if isinstance(answer, BYTES_LIKE):
+        return {"content_type": BYTES}, bytes(answer)
+    try:
+        if isinstance(answer, str):
+            return {"content_type": text_type(answer)}, answer.encode()
+        return {"content_type": JSON}, fast_json.dumps(answer)
+    except (TypeError, ValueError, RecursionError) as error:
+        # Checked last: other answers don't pay for it. Without the module no Response exists.
+        http = sys.modules.get("funker_runtime.sdk.http")
+        if http is not None and isinstance(answer, http.Response):
+            return answer.encoded()  # type: ignore[no-any-return]
+        from funker_runtime.codec import result_stream
+
+        if (parts := result_stream.iterated(answer)) is not None:
+            return {}, parts
+        message = (
+            f"the answer can't be sent ({error}): return JSON values, str or bytes, or yield them"
+        )
+        raise permanent(TypeError(message)) from None
+
+
+def text_type(text: str) -> str:
+    """Return the content type of a text: HTML for the beginning of a page."""
+    if "<" not in text[:_BEGINNING]:
+        return TEXT
+    return HTML if text[:_BEGINNING].lstrip("\ufeff \t\r\n").lower().startswith(_PAGES) else TEXT
+
+
+def type_of_beginning(answer: bytes) -> str:
+    """Return the content type for the beginning of an answer: text, if valid."""
+    try:
+        return text_type(codecs.getincrementaldecoder("utf-8")().decode(answer))
+    except UnicodeDecodeError:
+        return BYTES
+
+
+def guess_type(answer: bytes) -> str:
+    """Return the content type for the output of a program: JSON, text or bytes."""
+    if answer.lstrip()[:1] in b'{["-0123456789tfn':
+        with contextlib.suppress(ValueError, RecursionError):
+            fast_json.loads(answer)
+            return JSON
+    try:
+        return text_type(answer.decode())
+    except UnicodeDecodeError:
+        return BYTES
+
+
+def check(head: Mapping[str, Any]) -> None:
+    """Raise `ValueError` if an answer's status, headers or content type can't be sent."""
+    if "http" not in head:
+        return
+    if problem := _http_problem(head["http"], head["content_type"]):
+        raise permanent(ValueError(problem))
+
+
+def _http_problem(http: Any, content_type: str) -> str:
+    if not is_http_response(http):
+        return "an answer's status must be a number, and its headers pairs of text"
+    if not 200 <= http["status"] <= 599:
+        return f"the answer's status {http['status']} isn't between 200 and 599"
+    if (size := len(fast_json.dumps(http))) > MAX_HTTP:
+        return f"the answer's headers have {size} bytes, the limit is {MAX_HTTP}"
+    if len(content_type) > MAX_TYPE:
+        return f"the answer's content type has more than {MAX_TYPE} characters"
+    return ""

@@ -1,0 +1,82 @@
+"""Runs a handler in a process beside the worker: Node.js, or an HTTP server."""
+
+from __future__ import annotations
+
+import _thread
+import os
+import select
+import signal
+import socket
+from collections.abc import Sequence
+from typing import NoReturn
+
+from funker_runtime import linux
+from funker_runtime.handlers.program_handler import end_like
+from funker_runtime.invocation.handler import RawHandler
+
+
+class CompanionProcess(RawHandler):
+    """Starts the process before the call, and watches the process.
+
+    If the process ends too early, the worker ends in the same way. So time-outs, cleanup, the
+    sandbox and logs work as with any worker.
+    """
+
+    loads_anew = True
+
+    def launch(
+        self, command: Sequence[str], directory: str, *, link: socket.socket | None = None
+    ) -> None:
+        """Start a command. The first word is an absolute path, and the process inherits `link`."""
+        worker = os.getpid()
+        # If all processes end with the front, the companion needn't watch for the worker's death.
+        listens = linux.LINUX and not linux.all_end_with(os.getppid())
+        self._pid = os.fork()
+        if self._pid == 0:
+            _become(command, directory, link, worker if listens else None)
+        self._death_watch = linux.death_watch(self._pid)
+
+    def wait(self, link: socket.socket) -> None:
+        if self._death_watch in self.wait_for(link.fileno()):
+            self.mirror_end()
+
+    def computed(self) -> float:
+        return linux.computed(self._pid)
+
+    def memory(self) -> int:
+        return linux.peak_memory(self._pid)
+
+    def wait_for(self, fd: int | None = None, *, seconds: float | None = None) -> set[int]:
+        """Wait for a descriptor or for the death of the process. Return the ready descriptors."""
+        poller = select.poll()
+        for one in (fd, self._death_watch):
+            if one is not None:
+                poller.register(one, select.POLLIN)
+        return {one for one, _ in poller.poll(None if seconds is None else seconds * 1000)}
+
+    def mirror_end(self) -> NoReturn:
+        """End this worker as the process has ended."""
+        # Threads with calls notice the end, too. But only the main thread, in `wait`, can set
+        # signal handlers.
+        while _thread.get_native_id() != os.getpid():
+            signal.pause()
+        _, status = os.waitpid(self._pid, 0)
+        end_like(status)
+
+
+def _become(
+    command: Sequence[str], directory: str, link: socket.socket | None, parent: int | None
+) -> NoReturn:
+    try:
+        if parent is not None:
+            linux.hear_of_death(parent, signal.SIGKILL)
+        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
+            signal.signal(number, signal.SIG_DFL)
+        os.chdir(directory)
+        if link is not None:
+            link.set_inheritable(True)
+        os.execv(command[0], [*command])  # noqa: S606
+    except OSError as error:
+        os.write(2, f"{command[0]} can't be run: {error.strerror}\n".encode())
+    finally:
+        os._exit(127)

@@ -1,0 +1,1 @@
+"""Runs a web server as the handler."""

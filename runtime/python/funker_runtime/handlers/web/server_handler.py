@@ -1,0 +1,431 @@
+"""Runs an HTTP server as a handler: calls arrive as requests.
+
+    worker ── the server, on 127.0.0.1
+
+With `isolation: none` the server stays and has many requests at once. Otherwise the worker starts a
+server for each call.
+
+Images for OpenFaaS run like this, with `of-watchdog` as the server. A server is ready when
+`/_/health` answers with a status below 500.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import functools
+import os
+import select
+import signal
+import socket
+import sys
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from funker.protocol.defaults import HELD_UP_S
+from funker.protocol.messages import whole_characters
+from funker_runtime.codec import request_stream
+from funker_runtime.codec.results import Answer, guess_type, type_of_beginning
+from funker_runtime.handlers.child_process import CompanionProcess
+from funker_runtime.handlers.command import executable
+from funker_runtime.handlers.program_handler import CHUNK
+from funker_runtime.handlers.web import port_owner
+from funker_runtime.handlers.web.leases import HOST, ServerVisits
+from funker_runtime.sdk.http import request_of
+
+if TYPE_CHECKING:
+    from http.client import HTTPConnection, HTTPResponse
+
+    from funker_runtime.settings import Settings
+
+HEALTH = "/_/health"
+#: Variables with the address of a watchdog's server, which starts later than the watchdog.
+UPSTREAM = ("http_upstream_url", "upstream_url")
+
+#: Seconds between two health checks, and for a single check.
+PAUSE_S = 0.01
+LOOK_S = 5.0
+#: Seconds from a server's last connection to its death.
+DYING_S = 0.5
+#: Seconds until the log mentions a server that isn't ready.
+SILENT_S = 5.0
+#: Seconds for a server's last log lines; with `isolation: none` also for closing connections.
+END_S = 0.1
+STAYED_END_S = 4.0
+#: Seconds to keep an unused connection. Servers close theirs after 2 s or more, and lose a request
+#: at that moment.
+KEPT_S = 1.0
+#: Random ports to try if the wanted port is taken.
+_TRIES = 10
+
+#: Headers between this process and the server, both ways.
+_HOP_BY_HOP = frozenset({"connection", "content-length", "keep-alive", "transfer-encoding"})
+#: Headers with another place in the message, or set by the gateway.
+_LEFT_OUT = _HOP_BY_HOP | {"content-type", "date"}
+#: Characters of an error page to report to callers without HTTP.
+_REPORTED = 500
+
+
+class ErrorStatus(Exception):
+    """Raised for an error status if the caller doesn't use HTTP."""
+
+
+class NoResponse(Exception):
+    """Raised if the server's answer isn't HTTP."""
+
+
+class Server(CompanionProcess):
+    """A command that starts an HTTP server on `port`. Raises `HandlerError` for an invalid command.
+
+    Answers above `max_body` bytes aren't read to the end. Threads share unused connections.
+    """
+
+    is_server = True
+
+    def __init__(self, command: Sequence[str], *, port: int, settings: Settings) -> None:
+        self._command = [executable(command[0]), *command[1:]]
+        self._directory = os.getcwd()  # noqa: PTH109 - pathlib costs 5 ms of the start
+        self._port = port
+        self._max_body = settings.max_body
+        self._settings = settings
+        self._visits: ServerVisits | None = None
+        self._is_loaded = False
+        #: The connection of each thread; and unused connections, with the time of their last use.
+        self._connections: dict[int, HTTPConnection] = {}
+        self._unused: list[tuple[HTTPConnection, float]] = []
+
+    def start(self) -> None:
+        self._wanted = self._port
+        port, self._claim = _claim_port(self._port)
+        # A watchdog's own server may listen on PORT.
+        if os.environ.get("PORT", str(self._port)) == str(self._port) and not _upstream():
+            os.environ["PORT"] = str(port)
+        os.environ["FUNKER_SERVER_PORT"] = str(port)
+        if os.environ.get("HOSTNAME") == socket.gethostname() and self._settings.is_in_container:
+            # Docker has set the variable, and Next.js would listen on this address alone.
+            os.environ["HOSTNAME"] = "0.0.0.0"  # noqa: S104
+        self._port = port
+        self.launch(self._command, self._directory)
+        atexit.register(self._end)
+
+    def reads_stream(self, _content_type: str) -> bool:
+        return True
+
+    def load(self) -> None:
+        if self._is_loaded:
+            return
+        look_at, said = time.monotonic() + SILENT_S, ""
+        while not self._is_healthy():
+            self._pause()
+            if time.monotonic() >= look_at:
+                look_at += SILENT_S
+                before, said = said, why_silent(self._port, port_owner.our_addresses())
+                if said != before:
+                    print(f"funker: {said}", file=sys.stderr)
+        for url in _upstream():
+            while not _listens(url):
+                self._pause()
+        if self._settings.takes_visits:
+            self._visits = ServerVisits(self._port, self._settings)
+        self._is_loaded = True
+
+    def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
+        """Raises `ErrorStatus` or `NoResponse`. If the server dies, so does this worker."""
+        from http.client import HTTPException, IncompleteRead
+
+        if call.get("visit") and self._visits is not None:
+            return self._visits.receive(call)
+        http = request_of(call)
+        target = f"{http['path']}?{http['query']}" if http["query"] else http["path"]
+        headers = [pair for pair in http["headers"] if pair[0].lower() != "x-forwarded-user"]
+        headers += [["x-forwarded-user", call["caller"]]] if "caller" in call else []
+        if trace := call.get("traceparent"):
+            others = [pair for pair in headers if pair[0] != "traceparent"]
+            headers = [*others, ["traceparent", trace]]
+        connection, ended, sender = self._take_connection(), None, None
+        try:
+            if "source" in call:
+                is_chunked = _send(connection, http["method"], target, headers, None)
+                sender = _BodySender(connection.sock, call, is_chunked=is_chunked)
+            else:
+                _send(connection, http["method"], target, headers, body)
+            self._wait(connection)
+            response = connection.getresponse()
+            if call.get("stream") and self._is_streamed(response, is_http="http" in call):
+                ended = _stream_answer(response, call)
+            answer = response.read(self._max_body + 1)
+            if response.length and len(answer) <= self._max_body:  # `read` ignores truncation
+                raise IncompleteRead(answer, response.length)
+            if not response.isclosed() or response.status < 200:
+                connection.close()
+            if sender is not None and not sender.is_done:  # answered without reading the whole body
+                connection.close()
+        except (HTTPException, OSError) as error:
+            connection.close()
+            if self.wait_for(seconds=DYING_S):
+                self.mirror_end()
+            raise NoResponse(f"the server gave no answer: {error!r}") from None
+        except BaseException:  # a stopped call's answer may still come
+            connection.close()
+            raise
+        finally:
+            if sender is not None:
+                sender.end()
+        # Not in `finally`: a stopped call mustn't close a connection that another call has.
+        if self._connections.pop(threading.get_ident(), None) and connection.sock is not None:
+            self._unused.append((connection, time.monotonic()))
+        if response.status >= 400 and "http" not in call:
+            page = whole_characters(answer[:_REPORTED]).decode(errors="replace").strip()
+            raise ErrorStatus(f"the server answered with status {response.status}: {page}")
+        return ended or (_head(response, guess_type(answer), has_length=not answer), answer)
+
+    def _is_streamed(self, response: HTTPResponse, *, is_http: bool) -> bool:
+        """Return whether to stream the answer, for its unknown or excessive length.
+
+        Without HTTP, an error page becomes part of the error.
+        """
+        is_long = response.length is None or response.length > self._max_body
+        return is_long and (is_http or response.status < 400)
+
+    def stop(self, thread: int) -> None:
+        if self._visits is not None:
+            self._visits.stop(thread)
+        with contextlib.suppress(OSError, AttributeError, KeyError):
+            self._connections.pop(thread).sock.shutdown(socket.SHUT_RDWR)
+
+    def recover(self) -> None:
+        # The server may still work on the stopped request, but needn't block other requests.
+        self._close_unused()
+        while not self._is_healthy():
+            self._pause()
+            self._close_unused()
+
+    def _take_connection(self) -> HTTPConnection:
+        """Return a connection for this thread. `http.client` opens closed connections again."""
+        try:
+            connection, since = self._unused.pop()
+        except IndexError:
+            connection = _connection(self._port)
+        else:
+            # Data before the request means a closed connection. After sending the request it would
+            # be too late to notice: the server may have read the request, which must not be sent
+            # twice.
+            if time.monotonic() >= since + KEPT_S:
+                connection.close()
+                self._close_unused()
+            elif connection.sock is None or _is_readable(connection.sock, 0):
+                connection.close()
+        self._connections[threading.get_ident()] = connection
+        return connection
+
+    def _wait(self, connection: HTTPConnection) -> None:
+        while connection.sock is not None and not _is_readable(connection.sock, HELD_UP_S):
+            self._close_unused()
+
+    def _close_unused(self) -> None:
+        with contextlib.suppress(IndexError):
+            while True:
+                self._unused.pop()[0].close()
+
+    def _is_healthy(self) -> bool:
+        from http.client import HTTPConnection, HTTPException  # takes 20 ms, as the server starts
+
+        try:
+            connection = HTTPConnection(HOST, self._port, timeout=LOOK_S)
+            with contextlib.closing(connection):
+                connection.request("GET", HEALTH)
+                is_well = connection.getresponse().status < 500
+        except (HTTPException, OSError):
+            return False
+        # Another replica's server may have a port hard-coded in this one.
+        return is_well and (self._is_loaded or port_owner.may_be_ours(self._port))
+
+    def _pause(self) -> None:
+        if self.wait_for(seconds=PAUSE_S):
+            if not self._is_loaded and self._wanted not in (0, self._port):
+                print(
+                    f"funker: port {self._wanted} is taken on this machine, perhaps by the "
+                    f"function's present version. So PORT and FUNKER_SERVER_PORT say {self._port}: "
+                    "the server has to listen there, and not on a port that its code names.",
+                    file=sys.stderr,
+                    flush=True,
+                )
+            self.mirror_end()
+
+    def _end(self) -> None:
+        self._close_unused()  # an ending server waits for open connections
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(self._pid, _stop_signal(os.environ.get("FUNKER_STOP_SIGNAL", "")))
+            stays = self._settings.isolation == "none"
+            self.wait_for(seconds=STAYED_END_S if stays else END_S)
+
+
+def why_silent(port: int, addresses: Sequence[tuple[str, int]]) -> str:
+    """Say why no server answers on `port`, given the addresses on which the server listens."""
+    hosts = {host for host, at in addresses if at == port}
+    if hosts & {HOST, "0.0.0.0", "::"}:  # noqa: S104
+        return f"the server listens on port {port}, but {HEALTH} has no status below 500 yet."
+    silent = f"nothing answers on {HOST}:{port}"
+    if not addresses:
+        return f"{silent} yet. A server that is still starting has to listen on PORT when it is up."
+    found = (f"[{host}]:{at}" if ":" in host else f"{host}:{at}" for host, at in addresses)
+    silent += f", but the server listens on {', '.join(found)}"
+    if hosts:
+        return f"{silent}. The server has to listen on the address {HOST} or 0.0.0.0."
+    return f"{silent}. The server has to listen on the port that FUNKER_SERVER_PORT and PORT say."
+
+
+def _stop_signal(text: str) -> int:
+    """Return the signal of an image's STOPSIGNAL: `SIGQUIT`, `QUIT` or `3`."""
+    number = signal.Signals.__members__.get(f"SIG{text.upper().removeprefix('SIG')}")
+    return int(text) if text.isdecimal() and int(text) < signal.NSIG else number or signal.SIGTERM
+
+
+def _connection(port: int) -> HTTPConnection:
+    from http.client import HTTPConnection
+
+    connection = HTTPConnection(HOST, port, blocksize=CHUNK)
+    connection.response_class = _response_class()
+    return connection
+
+
+@functools.cache
+def _response_class() -> type[HTTPResponse]:
+    from http.client import HTTPResponse, parse_headers  # takes 20 ms, while the server starts
+
+    class Response(HTTPResponse):
+        """Skips `103 Early Hints`, which `http.client` takes for the answer."""
+
+        def _read_status(self) -> tuple[str, int, str]:
+            status = super()._read_status()  # type: ignore[misc]
+            while 101 < status[1] < 200:
+                parse_headers(self.fp)
+                status = super()._read_status()  # type: ignore[misc]
+            return status  # type: ignore[no-any-return]
+
+    return Response
+
+
+def _is_readable(sock: socket.socket, seconds: float) -> bool:
+    news = select.poll()
+    news.register(sock, select.POLLIN)
+    return bool(news.poll(seconds * 1000))
+
+
+def _claim_port(wanted: int) -> tuple[int, socket.socket]:
+    """Return the wanted port, or a free port if the wanted one is taken, and a socket to claim the
+    port.
+
+    Replicas on one machine share its ports, and a server may take long until it listens. So this
+    claims the port by an abstract socket, whose name is unique in this network. Closing the socket
+    ends the claim.
+    """
+    claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    for wish in (wanted, *[0] * _TRIES):
+        with contextlib.suppress(OSError), socket.create_server((HOST, wish)) as server:
+            port = int(server.getsockname()[1])
+            claim.bind(f"\0funker-port-{port}")
+            return port, claim
+    return wanted, claim
+
+
+class _BodySender:
+    """Sends a streamed body to the server, which may answer meanwhile.
+
+    Sending everything before reading could deadlock.
+    """
+
+    def __init__(self, sock: socket.socket, call: Mapping[str, Any], *, is_chunked: bool) -> None:
+        self.is_done = False
+        self._socket = sock.dup()  # `http.client` may close its own
+        self._is_chunked = is_chunked
+        self._thread = threading.Thread(target=self._run, args=[call], daemon=True)
+        self._thread.start()
+
+    def end(self) -> None:
+        if not self.is_done:
+            with contextlib.suppress(OSError):
+                self._socket.shutdown(socket.SHUT_RDWR)
+
+    def _run(self, call: Mapping[str, Any]) -> None:
+        with self._socket, request_stream.opened(call, b"") as file:
+            try:
+                while data := file.read1(CHUNK):  # type: ignore[attr-defined]
+                    framed = b"%x\r\n%s\r\n" % (len(data), data) if self._is_chunked else data
+                    self._socket.sendall(framed)
+                if self._is_chunked:
+                    self._socket.sendall(b"0\r\n\r\n")
+                self.is_done = True
+            except request_stream.BrokenOff:
+                self.end()  # a part isn't the whole body
+            except OSError:
+                pass  # answered without reading the whole body
+
+
+def _send(
+    connection: HTTPConnection, method: str, target: str, headers: Any, body: bytes | None
+) -> bool:
+    """Send a request; with `body=None` the body follows. Return whether to send chunks."""
+    connection.putrequest(method, target, skip_host=True, skip_accept_encoding=True)
+    sent = [(name, value) for name, value in headers if name not in _HOP_BY_HOP]
+    if not any(name == "host" for name, _ in sent):
+        sent.append(("host", HOST))
+    for name, value in sent:
+        connection.putheader(name, value)
+    length = len(body) if body is not None else dict(headers).get("content-length")
+    if length is None:
+        connection.putheader("transfer-encoding", "chunked")
+    else:
+        connection.putheader("content-length", str(length))
+    with contextlib.suppress(BrokenPipeError, ConnectionResetError):
+        # The server may answer without reading the whole body.
+        connection.endheaders(body or None)
+    return length is None
+
+
+def _stream_answer(response: HTTPResponse, call: Mapping[str, Any]) -> Answer:
+    """Stream an answer while the server makes it. Raises like `HTTPResponse.read`."""
+    from funker_runtime.codec.result_stream import Delivery
+
+    data = response.read1(CHUNK)
+    delivery = Delivery(call, _head(response, type_of_beginning(data), has_length=True))
+    try:
+        while data:
+            delivery.write(data)
+            data = response.read1(CHUNK)
+    finally:
+        ended = delivery.end()
+    return ended
+
+
+def _head(response: HTTPResponse, kind: str, *, has_length: bool) -> dict[str, Any]:
+    """Return the head of an answer. `kind` is the default content type.
+
+    `has_length`: keep `content-length`, for a streamed answer or for the answer to HEAD.
+    """
+    named = [(name.lower(), value) for name, value in response.getheaders()]
+    answered = {"content-length"} if has_length else set()
+    return {
+        "content_type": response.getheader("content-type") or kind,
+        "http": {
+            "status": response.status,
+            "headers": [(name, value) for name, value in named if name not in _LEFT_OUT - answered],
+        },
+    }
+
+
+def _upstream() -> list[str]:
+    return [url for name in UPSTREAM if (url := os.environ.get(name))]
+
+
+def _listens(url: str) -> bool:
+    from urllib.parse import urlsplit
+
+    address = urlsplit(url)
+    try:
+        socket.create_connection((address.hostname, address.port or 80), LOOK_S).close()
+    except OSError:
+        return False
+    return True

@@ -1,0 +1,1 @@
+"""Runs a call in a worker process, and sends its result to the replica's main process."""

@@ -1,0 +1,89 @@
+"""Tells which of several calls in one process printed what.
+
+A context variable holds the call. Tasks and `asyncio.to_thread` inherit the variable; threads and
+processes started by a handler don't.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import socket
+import sys
+from contextvars import ContextVar
+from typing import Any, TextIO, cast
+
+from funker_runtime.invocation import worker_link
+
+#: Bytes of an unfinished line to hold back: most lines should be one message.
+_LINE = 8192
+
+
+class CallContext:
+    """A running call, with the beginnings of unfinished lines."""
+
+    __slots__ = ("id", "is_over", "rests", "slot", "streams")
+
+    def __init__(self, slot: int, id: str, streams: Streams | None) -> None:
+        self.slot, self.id = slot, id
+        #: None: the whole output of the process belongs to this call.
+        self.streams = streams
+        #: Later output belongs to no call.
+        self.is_over = False
+        self.rests = {1: b"", 2: b""}
+
+
+current: ContextVar[CallContext | None] = ContextVar("funker_call", default=None)
+
+
+class Streams:
+    """Replaces stdout and stderr, and sends the output of each call to the front."""
+
+    def __init__(self, link: socket.socket) -> None:
+        self._link = link
+        # Kept, because a module may replace the streams: Python would then close these, with the
+        # descriptors.
+        self._opened = sys.stdout, sys.stderr = [_opened(_Stream(self, fd)) for fd in (1, 2)]
+        os.register_at_fork(after_in_child=lambda: current.set(None))
+
+    def printed(self, context: CallContext, fd: int, data: bytes) -> None:
+        whole, line_break, rest = (context.rests[fd] + data).rpartition(b"\n")
+        if len(rest) > _LINE:
+            whole, line_break, rest = whole + line_break + rest, b"", b""
+        context.rests[fd] = rest
+        if whole or line_break:
+            self._send(context, fd, whole + line_break)
+
+    def end(self, context: CallContext) -> None:
+        """Send the call's unfinished lines."""
+        context.is_over = True
+        for fd, rest in context.rests.items():
+            if rest:
+                self._send(context, fd, rest)
+
+    def _send(self, context: CallContext, fd: int, data: bytes) -> None:
+        worker_link.send(self._link, {"slot": context.slot, "printed": fd, "id": context.id}, data)
+
+
+class _Stream(io.RawIOBase):
+    def __init__(self, streams: Streams, fd: int) -> None:
+        self._streams = streams
+        self._fd = fd
+
+    def write(self, data: Any) -> int:
+        context = current.get()
+        if context is None or context.streams is None or context.is_over:
+            return os.write(self._fd, data)
+        self._streams.printed(context, self._fd, bytes(data))
+        return len(data)
+
+    def fileno(self) -> int:
+        return self._fd
+
+    def writable(self) -> bool:
+        return True
+
+
+def _opened(stream: _Stream) -> TextIO:
+    errors = "backslashreplace" if stream.fileno() == 2 else "replace"
+    return io.TextIOWrapper(cast(Any, stream), "utf-8", errors, write_through=True)

@@ -1,0 +1,344 @@
+"""The process with a replica's sockets, signals and clocks.
+
+The front turns messages, deaths of workers, signals and time into events for the state machine in
+`replica.py`, and carries out the returned actions. It decides nothing, and waits only in the poll.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import signal
+import socket
+import sys
+import time
+from typing import TYPE_CHECKING, NoReturn
+
+import zmq
+
+from funker.protocol.call_ledger import Identity
+from funker.protocol.connection import guard, receive, send
+from funker.protocol.debug_log import step_log
+from funker.protocol.defaults import FAILED_S
+from funker.protocol.errors import ProtocolError
+from funker.protocol.key_files import client_keys
+from funker.protocol.messages import Ack, Call, Error, Failed, Message, Ping, decode, encode
+from funker_runtime import health
+from funker_runtime.events import (
+    ROUTER,
+    Action,
+    AdmitAnswer,
+    AnswerBegun,
+    Answered,
+    Died,
+    EndStreams,
+    Event,
+    Exit,
+    GiveBody,
+    Kill,
+    Loaded,
+    Note,
+    PeerDisconnected,
+    Received,
+    Reconnect,
+    Release,
+    RouterConnected,
+    Send,
+    Start,
+    Terminate,
+    Tick,
+)
+from funker_runtime.isolation.worker_events import OUTPUT_S, WARM_ROUNDS
+from funker_runtime.log import Log
+from funker_runtime.replica import Replica, State
+from funker_runtime.settings import Settings
+
+if TYPE_CHECKING:
+    from funker_runtime.isolation.base import Workers
+    from funker_runtime.parent_pipe import Lifeline
+    from funker_runtime.router_connection import RouterConnection
+    from funker_runtime.streams import AnswerStreams, BodyStreams
+
+#: Milliseconds to flush sent messages before exiting.
+LINGER_MS = 1000
+
+
+class Front:
+    """`run` ends the process."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        identity: Identity,
+        workers: Workers,
+        log: Log,
+    ) -> None:
+        self._lifeline: Lifeline | None = None
+        if "FUNKER_LIFELINE" in os.environ:
+            from funker_runtime.parent_pipe import lifeline
+
+            self._lifeline = lifeline(os.environ)
+        self._candidate = self._lifeline is not None and self._lifeline.candidate
+        self._replica = Replica(
+            identity,
+            settings,
+            now=time.monotonic(),
+            kept=self._lifeline is not None,
+            health_check="" if self._lifeline else health.command(),
+        )
+        self._workers = workers
+        self._log = log
+        self._loaded = False
+        self._log_step = step_log(identity.replica)
+        self._signals = _signal_descriptor()
+        self._context = zmq.Context()
+        self._socket = _listen(self._context, settings)
+        self._router: RouterConnection | None = None
+        if settings.router:
+            # Imported here, as a replica without a router starts sooner.
+            from funker_runtime.router_connection import RouterConnection
+
+            self._router = RouterConnection(settings.router, keys=client_keys(os.environ))
+        # Set by the first streamed answer and the first streamed body.
+        self._answer_streams: AnswerStreams | None = None
+        self._body_streams: BodyStreams | None = None
+        self._poller = zmq.Poller()
+        for source in (self._socket, self._signals):
+            self._poller.register(source, zmq.POLLIN)
+        self._reported = False  # see `_report`
+        self._health: socket.socket | None = None
+        if self._lifeline is not None:
+            self._lifeline.says({"worker": workers.leader})
+            self._poller.register(self._lifeline.fd, zmq.POLLIN)
+
+    def run(self) -> NoReturn:
+        self._warm_up()
+        # The replica can become idle only now. Earlier, the warm-up would count as a caller, and
+        # the replica would wait for its ACK before exiting.
+        self._workers.watch(self._poller)
+        if self._router is not None:
+            self._router.watch(self._poller)
+        while True:
+            self._step()
+
+    def _step(self) -> None:
+        now = time.monotonic()
+        wakeup = min(self._replica.wakeup(), self._workers.wakeup())
+        if self._router is not None:
+            wakeup = min(wakeup, self._router.wakeup())
+        if self._answer_streams is not None:
+            wakeup = min(wakeup, self._answer_streams.wakeup())
+        ready = dict(self._poller.poll(int(min(max(wakeup - now, 0.0), 3600.0) * 1000) + 1))
+        if self._signals in ready:
+            os.read(self._signals, 64)
+            self._happened(Terminate())
+        if self._lifeline is not None and self._lifeline.fd in ready:
+            self._poller.unregister(self._lifeline.fd)
+            self._lifeline = None
+            self._happened(Terminate(orphaned=True))
+        for streams in (self._answer_streams, self._body_streams):
+            for passed in streams.events() if streams is not None else ():
+                self._happened(passed)
+        for event in self._workers.events(ready):
+            if type(event) is Died and self._answer_streams is not None:
+                for made in self._answer_streams.rest(event.slot):
+                    self._happened(made)
+            self._happened(event)
+        if self._socket in ready:
+            self._receive()
+        if self._router is not None:
+            for event in self._router.events(ready):
+                self._happened(event)
+        if time.monotonic() >= self._replica.wakeup():
+            self._happened(Tick())
+
+    def _happened(self, event: Event) -> None:
+        if not self._loaded and type(event) is Loaded:
+            self._loaded = True
+            gc.freeze()  # loaded objects live as long as the process
+            gc.enable()
+        if type(event) is AnswerBegun:
+            self._stream_answer(event)
+        if self._log_step is not None:
+            self._log_step(event)
+        for action in self._replica.on(event, time.monotonic()):
+            if self._log_step is not None:
+                self._log_step(action)
+            self._act(action)
+        if not self._reported:
+            self._report()
+
+    def _stream_answer(self, begun: AnswerBegun) -> None:
+        if self._answer_streams is None:
+            from funker_runtime.streams import AnswerStreams  # most replicas never need it
+
+            self._give_memory_back()
+            self._answer_streams = AnswerStreams(self._poller)
+        self._answer_streams.begin(begun.slot, begun.source)
+
+    def _start(self, call: Call, slot: int) -> None:
+        if not call.upload:
+            self._workers.start(call, slot, call.body or b"")
+            return
+        if self._body_streams is None:
+            from funker_runtime.streams import BodyStreams
+
+            self._give_memory_back()
+            self._body_streams = BodyStreams(self._poller)
+        self._workers.start(call, slot, self._body_streams.begin(slot))
+
+    def _give_memory_back(self) -> None:
+        if self._answer_streams is None and self._body_streams is None:
+            from funker.util import malloc_trim
+
+            malloc_trim.give_back()
+
+    def _close_streams(self, slot: int) -> None:
+        for each in (self._answer_streams, self._body_streams):
+            if each is not None:
+                each.close(slot)
+
+    def _report(self) -> None:
+        """Report once whether the handler has loaded, to the process that keeps this replica."""
+        match self._replica.state:
+            case State.IDLE:
+                self._reported = True
+                if self._lifeline is not None:
+                    self._lifeline.says({"state": "idle"})
+                else:
+                    self._health = health.bind_socket()
+            case State.FAILED:
+                self._reported = True
+                if self._lifeline is not None:
+                    self._lifeline.says({"state": "failed", **self._replica.failure})
+
+    def _act(self, action: Action) -> None:
+        match action:
+            case Send(peer, message):
+                if not self._send(peer, message):
+                    self._happened(PeerDisconnected(peer))
+            case Start(call, slot):
+                self._start(call, slot)
+            case Release(slot):
+                self._workers.release(slot)
+            case AdmitAnswer(room, slot) if self._answer_streams is not None:
+                self._answer_streams.admit(slot, room)
+            case GiveBody(data, last, slot) if self._body_streams is not None:
+                self._body_streams.feed(slot, data, last=last)
+            case EndStreams(slot):
+                self._close_streams(slot)
+            case Kill(slot):
+                self._workers.kill(slot)
+                self._close_streams(slot)  # the worker may wait for one
+            case Reconnect() if self._router is not None:
+                self._router.redial()
+                self._happened(PeerDisconnected(ROUTER))
+            case Note(text):
+                self._log.note(f"funker: {text}\n")
+                if self._lifeline is not None and self._replica.crash:
+                    self._lifeline.says({"crash": self._replica.crash})
+            case Exit(status):
+                self._exit(status)
+
+    # Peers
+
+    def _receive(self) -> None:
+        # At most 16 messages: a flood mustn't delay the worker or a signal.
+        for _ in range(16):
+            try:
+                peer, *frames = receive(self._socket)
+            except zmq.Again:
+                return
+            try:
+                message = decode(frames)
+            except ProtocolError as error:
+                # Never answer an ERROR with an ERROR: two confused peers would never stop.
+                if frames[:1] != [b"ERROR"]:
+                    self._send(peer, Error(code=error.code, message=error.message))
+                continue
+            self._happened(Received(peer, message))
+
+    def _send(self, peer: bytes, message: Message) -> bool:
+        """Return False if the peer is gone."""
+        if peer == ROUTER:
+            if self._candidate and isinstance(message, Failed):
+                return True
+            return self._router is not None and self._router.send(message)
+        try:
+            send(self._socket, [peer, *encode(message)])
+        except zmq.ZMQError as error:
+            if error.errno in (zmq.EHOSTUNREACH, zmq.EAGAIN):
+                return False
+            raise
+        return True
+
+    # Beginning and end
+
+    def _warm_up(self) -> None:
+        """Rehearse a call and send PINGs to this replica while the worker loads the handler."""
+        endpoint = self._socket.getsockopt_string(zmq.LAST_ENDPOINT)
+        dealer = self._context.socket(zmq.DEALER)
+        dealer.connect(endpoint)
+        self._poller.register(dealer, zmq.POLLIN)
+        _rehearse()
+        for number in range(WARM_ROUNDS):
+            dealer.send_multipart(encode(Ping(number=number)))
+            while not dealer.poll(0):
+                self._step()
+            decode(dealer.recv_multipart())
+        self._poller.unregister(dealer)
+        dealer.close(linger=0)
+
+    def _exit(self, status: int) -> NoReturn:
+        if self._router is not None:
+            self._router.close(linger=LINGER_MS)
+        self._log.flush(OUTPUT_S)
+        self._workers.close()
+        self._context.destroy(linger=LINGER_MS)  # closes the warm-up's socket, too
+        os._exit(status)
+
+
+def _rehearse() -> None:
+    """Run the state machine and the codec through a dummy call, to speed up the first real call."""
+    id = "0" * 32
+    stand_in = Replica(Identity("f", ("f",), "f.1", id), Settings(max_body=16), now=0.0)
+    call = Call(id=id, function="f", session=id, body=b"{}")
+    for event in (
+        RouterConnected(),
+        Loaded(),
+        Received(ROUTER, decode(encode(call))),
+        Answered(call.content_type, b"{}"),
+        Received(ROUTER, decode(encode(Ack(id=id)))),
+    ):
+        for action in stand_in.on(event, 0.0):
+            if isinstance(action, Send):
+                encode(action.message)
+
+
+def _listen(context: zmq.Context[zmq.Socket[bytes]], settings: Settings) -> zmq.Socket[bytes]:
+    sock = context.socket(zmq.ROUTER)
+    sock.setsockopt(zmq.ROUTER_MANDATORY, 1)  # fail if the peer is gone
+    sock.setsockopt(zmq.SNDHWM, 0)  # never drop an outcome
+    guard(sock, settings.max_body)
+    give_up = time.monotonic() + FAILED_S
+    while True:
+        try:
+            sock.bind(settings.listen)
+            return sock
+        except zmq.ZMQError as error:
+            # The previous replica may still be closing its socket, or the address may come up soon.
+            # With a lasting error, the wait keeps the process manager from spinning.
+            if time.monotonic() > give_up:
+                print(f"funker: can't listen on {settings.listen}: {error}", file=sys.stderr)
+                os._exit(1)
+            time.sleep(0.05)
+
+
+def _signal_descriptor() -> int:
+    """Return a descriptor that becomes readable on SIGTERM and SIGINT."""
+    reader, writer = os.pipe()
+    os.set_blocking(writer, False)
+    signal.set_wakeup_fd(writer)
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: None)
+    return reader

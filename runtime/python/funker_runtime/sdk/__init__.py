@@ -1,0 +1,1 @@
+"""What `import funker` gives a handler."""

@@ -1,0 +1,180 @@
+"""HTTP for handlers: the request behind a call, and answers with status and headers."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from types import CodeType
+from typing import Any
+
+from funker_runtime.codec.arguments import VARARGS, Parameters, argument, is_form
+from funker_runtime.codec.results import encode, permanent
+from funker_runtime.invocation.handler import CallableHandler, is_async
+
+
+class Headers(Mapping[str, str]):
+    """A request's headers by name, in upper or lower case.
+
+    The values of a repeated header are joined with commas, as HTTP defines.
+    """
+
+    def __init__(self, pairs: Iterable[Iterable[str]]) -> None:
+        self._values: dict[str, str] = {}
+        for name, sent in pairs:
+            name, value = name.lower(), as_text(name.lower(), sent)
+            known = self._values.get(name)
+            self._values[name] = value if known is None else f"{known}, {value}"
+
+    def __getitem__(self, name: str) -> str:
+        return self._values[name.lower()]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._values)
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+    def __repr__(self) -> str:
+        return f"Headers({self._values!r})"
+
+
+class Request:
+    """The HTTP request that made the call. A handler gets it as its parameter `request`.
+
+    A call that didn't come over HTTP looks like the POST that would make the same call.
+    """
+
+    def __init__(self, call: Mapping[str, Any], body: bytes) -> None:
+        http = request_of(call)
+        #: `GET`, `POST` and so on.
+        self.method: str = http["method"]
+        #: The path after the function's own address, with its escapes; `/` if there is none.
+        self.path: str = http["path"]
+        #: The text after the question mark, with its escapes.
+        self.query: str = http["query"]
+        #: A mapping of names to values. Upper and lower case don't matter.
+        self.headers = Headers(http["headers"])
+        #: The body's content type.
+        self.content_type: str = call["content_type"]
+        #: The body, as `bytes`.
+        self.body = body
+
+    def __repr__(self) -> str:
+        return f"<Request {self.method} {self.path}>"
+
+
+class Response:
+    """An answer with an HTTP status and headers. Callers that don't use HTTP get the body alone.
+
+    `body` is anything that a handler may return. Its content type follows from its value, unless
+    there is a header `content-type`. `headers` is a mapping, or pairs if a name occurs several
+    times. Raises `ValueError` for what HTTP can't send.
+    """
+
+    def __init__(
+        self,
+        body: Any = b"",
+        *,
+        status: int = 200,
+        headers: Mapping[str, str] | Iterable[tuple[str, str]] = (),
+    ) -> None:
+        if not isinstance(status, int) or not 200 <= status <= 599:
+            raise permanent(ValueError(f"status={status!r} isn't a number from 200 to 599"))
+        pairs = headers.items() if isinstance(headers, Mapping) else headers
+        self.body = body
+        self.status = int(status)  # an HTTPStatus is an int, too
+        self.headers = tuple((_checked(name, value), value) for name, value in pairs)
+
+    def encoded(self) -> tuple[dict[str, Any], Any]:
+        head, body = encode(self.body)
+        others = []
+        for name, value in self.headers:
+            if name == "content-type":
+                head["content_type"] = value
+            else:
+                others.append((name, value))
+        head["http"] = {"status": self.status, "headers": others}
+        return head, body
+
+
+class RequestHandler(CallableHandler):
+    """A function with a parameter `request`.
+
+    The function gets only arguments with a parameter, since the request has them all. Only a call
+    without HTTP can pass a `request` of its own.
+    """
+
+    def __init__(self, function: Callable[..., Any], code: CodeType, *, is_bound: bool) -> None:
+        self._function = function
+        self.is_async = is_async(function)
+        self._takes = Parameters(function, given="request")
+        names = code.co_varnames[is_bound : code.co_argcount + code.co_kwonlyargcount]
+        self._names = {*names}
+        self._positional = names[: code.co_argcount - is_bound]
+        self._takes_values = bool(code.co_flags & VARARGS)
+        self._takes_more = self._takes_values or self._takes.takes_names or len(names) > 1
+
+    def reads_stream(self, content_type: str) -> bool:
+        return bool(self._takes.file) and not is_form(content_type)
+
+    def run(self, call: Mapping[str, Any], body: bytes) -> Any:
+        value: Any = {}
+        if self._takes_more or "http" not in call:
+            try:
+                value = argument(call, body, self._takes)
+            except ValueError:
+                if is_form(call["content_type"]) and not self._takes.file:
+                    value = body  # the handler can judge the form, with the request at hand
+                elif self._takes.required:
+                    raise  # nor does a handler without required parameters need the body
+        values, named = ((), value) if isinstance(value, dict) else ((value,), {})
+        if not self._takes.takes_names:
+            named = {name: value for name, value in named.items() if name in self._names}
+        if "http" in call or "request" not in named:
+            named["request"] = Request(call, body)
+        if self._positional[:1] == ("request",):
+            values = (named.pop("request"), *values)
+        if not self._takes_values:
+            values = values[: len(self._positional)]
+        return self._function(*values, **named)
+
+
+def request_of(call: Mapping[str, Any]) -> dict[str, Any]:
+    """Return method, path, query and headers of the request behind a call.
+
+    A call without HTTP gets an equivalent POST.
+    """
+    http = call.get("http") or {
+        "method": "POST",
+        "path": "",
+        "query": "",
+        "headers": [["content-type", call["content_type"]]],
+    }
+    return {**http, "path": http["path"] or "/"}
+
+
+def as_text(name: str, value: str) -> str:
+    """Decode a header's value: as UTF-8 if valid, else as Latin-1.
+
+    In a call, each character of the value is a byte of the header. Attributes of events (`ce-…`)
+    have escapes, as in URLs.
+    """
+    if not value.isascii():
+        with contextlib.suppress(UnicodeError):
+            value = value.encode("latin-1").decode()
+    if name.startswith("ce-") and "%" in value:
+        from urllib.parse import unquote  # takes 3 ms to import
+
+        return unquote(value)
+    return value
+
+
+def _checked(name: object, value: object) -> str:
+    """Return a header's name in lower case. Raises `ValueError` for an invalid header."""
+    # No regular expressions: each fresh process would compile them.
+    bare = name.replace("-", "").replace("_", "") if isinstance(name, str) else ""
+    if not (bare.isascii() and bare.isalnum()):
+        raise permanent(ValueError(f"{name!r} can't be the name of a header"))
+    if not isinstance(value, str) or not value.isprintable() or max(value, default="") > "\xff":
+        raise permanent(ValueError(f"header {name}: {value!r} isn't text of one line, in Latin-1"))
+    return str(name).lower()

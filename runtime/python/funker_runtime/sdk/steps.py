@@ -1,0 +1,388 @@
+"""Steps of a job, as its handler takes them. `funker.jobs.queue.steps` keeps the answers.
+
+Suspending a job exits the process, so no `finally` runs. Only where the process stays, with
+`isolation: none`, does `Paused` pass through the handler.
+
+Invariants:
+- A run is suspended only while none of its steps is running, and then stays suspended.
+- A suspended run begins no step, and its call ends as a pause (`handler.pause_answer`), whatever
+  the handler does with `Paused`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+import threading
+import time
+from base64 import b64encode
+from collections.abc import Awaitable, Callable, Generator
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast
+
+from funker.client import call_context, jobs
+from funker.client.call_encoding import encode_value
+from funker.protocol.errors import CallError, FunctionError, FunkerError
+from funker_runtime.codec import error_report
+from funker_runtime.codec.results import permanent
+from funker_runtime.invocation import handler
+from funker_runtime.invocation.handler import Paused
+from funker_runtime.settings import time_limit_ms
+
+if TYPE_CHECKING:
+    from datetime import datetime, timedelta
+    from types import FrameType
+
+P = ParamSpec("P")
+T = TypeVar("T")
+Fields = dict[str, Any]
+#: Yields a question for `funker.jobs`, seconds to sleep, or None to have the step's function run.
+Flow = Generator[Fields | float | None, Any, Any]
+
+#: Seconds between two tries to reach the jobs' process, and the errors after which to try again.
+RETRY_S = 0.5
+PASSING = ("router_unavailable", "queue_full", "deadline_exceeded", "replica_lost")
+#: Seconds without a running step after which the pause of a branch ends the call.
+QUIET_S = 0.05
+#: Seconds between two notes of progress.
+PROGRESS_S = 0.2
+#: The modules whose frames are below the function that a thread runs.
+_THREAD_MODULES = ("threading", "concurrent.futures.thread")
+
+#: The step that runs in this context, and the one before.
+_inside: ContextVar[str] = ContextVar("funker_step", default="")
+_before: ContextVar[tuple[str, str]] = ContextVar("funker_step_before", default=("", ""))
+_lock = threading.Lock()
+#: `task` is the `_task_frame` in which this thread last got `Paused`, and `run` is that run.
+_unwound = threading.local()
+
+
+class StepFailed(FunctionError):
+    """Raised for a step that has failed after its last retry, also when the job starts again.
+
+    `exception_type` names the exception that the step has raised.
+    """
+
+
+class _Run:
+    """One run of a job's handler. Its threads share it."""
+
+    def __init__(self, job: call_context.RunningJob) -> None:
+        self.job = job
+        self.call, self.token = job.call, os.urandom(8).hex()
+        #: From then on, the next step begins in a new call, which has all its time.
+        self.full_at = job.began + time_limit_ms(job.call) / 2000
+        #: The ended steps of earlier runs. None: not loaded yet.
+        self.known: dict[str, Fields] | None = None
+        self.used: set[str] = set()
+        self.waiting: list[str] = []
+        self.passed = self.running = self.taken = 0
+        self.quiet_since = self.told_at = 0.0
+
+    @property
+    def is_suspended(self) -> bool:
+        return self.job.suspended_on is not None
+
+    def is_quiet(self, seconds: float) -> bool:
+        return not self.running and time.monotonic() >= self.quiet_since + seconds
+
+
+def step(name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    """Run `function(*args, **kwargs)` once in a job, and return its answer.
+
+        payment = funker.step("charge", charge, order)
+
+    When the job starts again, `step` returns the stored answer: a JSON value or `bytes`. A failed
+    step is tried again as often as the job. Then `step` raises `StepFailed`. Outside of a job, and
+    within another step, the function just runs.
+    """
+    return cast("T", _follow(_step(name), lambda: function(*args, **kwargs)))
+
+
+def sleep(until: float | str | datetime | timedelta, /, *, name: str = "") -> None:
+    """End the call, and start the job again later.
+
+    `until` is a duration like `60` or `"2d"`, a time, or a schedule as for `--schedule`.
+    """
+    _follow(_wait("sleep", name, until))
+
+
+def wait_for(name: str, /, *, within: float | str | datetime | timedelta) -> Any:
+    """Suspend the job until it gets this signal, and return the signal's value.
+
+    `Job.signal` sends one. A signal sent before the wait counts, too. Raises `TimeoutError` if none
+    arrives `within` the time.
+    """
+    return _follow(_wait("wait", name, within))
+
+
+async def step_async(
+    name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
+) -> T:
+    """Await a coroutine once in a job. See `funker.step`."""
+    return cast("T", await _follow_async(_step(name), lambda: function(*args, **kwargs)))
+
+
+async def sleep_async(until: float | str | datetime | timedelta, /, *, name: str = "") -> None:
+    """See `funker.sleep`."""
+    await _follow_async(_wait("sleep", name, until))
+
+
+async def wait_for_async(name: str, /, *, within: float | str | datetime | timedelta) -> Any:
+    """See `funker.wait_for`."""
+    return await _follow_async(_wait("wait", name, within))
+
+
+def idempotency_key() -> str:
+    """Return a text for other services that stays the same however often this step runs."""
+    run = _run()
+    whole = run.call["job"] if run else call_context.parent() or os.urandom(16).hex()
+    return f"{whole}:{_inside.get()}"
+
+
+def progress(fraction: float, text: str = "") -> None:
+    """Show how far a job is, from 0 to 1, in `funker jobs ls` and on the page.
+
+    Takes effect five times a second at most, and only in a job.
+    """
+    if (run := _run()) and (time.monotonic() > run.told_at + PROGRESS_S or fraction >= 1):
+        run.told_at = time.monotonic()
+        said = {"fraction": min(max(fraction, 0), 1), "text": text[:200]}
+        with contextlib.suppress(CallError):
+            ask({"do": "progress", "id": run.call["job"], **said}, deadline=1)
+
+
+#: `funker.testing.job` replaces this.
+ask = jobs.ask_jobs
+
+
+def _run() -> _Run | None:
+    # A thread that outlives its suspended call must not join the process's next call.
+    if (task := getattr(_unwound, "task", None)) is not None:
+        if task is _task_frame():
+            return cast("_Run", _unwound.run)
+        _unwound.task = _unwound.run = None
+    if (job := call_context.job()) is None:
+        return None
+    with _lock:
+        job.run = job.run or _Run(job)
+    return cast("_Run", job.run)
+
+
+# What happens, for threads and coroutines alike
+
+
+def _step(name: str) -> Flow:
+    run = _run()
+    if _inside.get():
+        if run and run.is_suspended:  # in a task that has outlived its step
+            yield from _unwind_again(run)
+        return (yield None)
+    if run:
+        _before.set((run.token, name))
+        return _value((yield from _take(run, name, {})), name)
+    outcome = yield from _outcome(name)
+    state = "dead" if "failure" in outcome else "done"
+    return _value({**outcome, "state": state}, name)
+
+
+def _wait(kind: str, name: str, until: Any) -> Flow:
+    if _inside.get() or not (run := _run()):
+        hint = "Submit a job with `funker.submit`. In a test, use `funker.testing.job`."
+        raise FunkerError(f"only a job can {kind}, and not within a step. {hint}")
+    if hasattr(until, "astimezone"):
+        until = until.astimezone().isoformat()
+    elif hasattr(until, "total_seconds"):
+        until = until.total_seconds()
+    if name:
+        _before.set((run.token, name))
+    else:  # unlike a number, this name is the same in every order of branches
+        token, before = _before.get()
+        name = first = f"sleep after {before}"[:240] if token == run.token else "sleep"
+        for number in range(2, len(run.used) + 2):
+            name = f"{first} ({number})" if name in run.used else name
+    found = yield from _take(run, name, {"kind": kind, "until": until})
+    if found["state"] == "dead":
+        raise TimeoutError(found["failure"]["message"])
+    return _value(found, name)
+
+
+def _take(run: _Run, name: str, more: Fields) -> Flow:
+    """Return a step that has ended, or pause."""
+    if run.is_suspended:
+        yield from _unwind_again(run)
+    is_main = _is_main_line()
+    with _lock:
+        if name in run.used:
+            hint = "Add what differs: f'charge {order}'"
+            raise permanent(FunkerError(f"the job has two steps with the name {name!r}. {hint}"))
+        run.used.add(name)
+    if (found := (run.known or {}).get(name)) is None:
+        if is_main and run.taken and time.monotonic() >= run.full_at:
+            yield from _pause(run, "", is_main)
+        with _lock:
+            may_begin = not run.is_suspended  # another thread may have suspended it since
+            if may_begin:
+                run.running += 1
+        if not may_begin:
+            _unwind(run)
+        try:
+            found = yield from _anew(run, name, more | ({"passed": run.passed} if is_main else {}))
+        finally:
+            with _lock:
+                run.running, run.quiet_since = run.running - 1, time.monotonic()
+    if found["state"] not in ("done", "dead"):
+        yield from _pause(run, name, is_main)
+    run.passed = max(run.passed, found["position"])
+    return found
+
+
+def _anew(run: _Run, name: str, more: Fields) -> Flow:
+    which = {"id": run.call["job"], "name": name}
+    found = yield from _asked(do="begin", run=run.token, all=run.known is None, **which, **more)
+    run.known = run.known or {each["name"]: each for each in found["steps"]}
+    if found["state"] != "running":
+        return found
+    outcome = yield from _outcome(name)
+    run.taken += 1
+    if "failure" in outcome:
+        return (yield from _asked(do="fail", run=run.token, **which, **outcome))
+    return (yield from _asked(do="answer", **which, **outcome))
+
+
+def _outcome(name: str) -> Flow:
+    """Run a step's function, and return the fields of its answer or its failure."""
+    token, has_run = _inside.set(name), False
+    try:
+        returned = yield None
+        has_run = True
+        content_type, body = encode_value(returned)
+    except Exception as error:  # noqa: BLE001 - a step can raise anything
+        return {"failure": error_report.describe(permanent(error) if has_run else error)}
+    finally:
+        _inside.reset(token)
+    return {"content_type": content_type, "body": b64encode(body).decode()}
+
+
+def _asked(**fields: Any) -> Flow:
+    """Ask until the jobs' process answers: a step that has run must not be forgotten."""
+    while True:
+        try:
+            return (yield fields)
+        except CallError as error:
+            if error.code not in PASSING:
+                raise permanent(FunkerError(f"{error.message}. {error.hint}".strip())) from None
+        yield RETRY_S
+
+
+def _value(found: Fields, name: str) -> Any:
+    if found["state"] == "done":
+        return jobs.answered(found)
+    message, kind, trace = (
+        found["failure"].get(n, "") for n in ("message", "exception_type", "traceback")
+    )
+    said = f"the step {name!r} has failed: {message}"
+    raise StepFailed(said, exception_type=kind, traceback=trace, permanent=True)
+
+
+def _pause(run: _Run, name: str, is_main: bool) -> Flow:
+    """End the call when the steps of other branches have come as far as they can."""
+    run.waiting.append(name)
+    quiet_s = 0.0 if is_main and len(run.waiting) == 1 else QUIET_S
+    while True:
+        with _lock:  # no other branch may begin a step, or answer
+            if run.is_suspended:
+                break
+            if run.is_quiet(quiet_s):
+                run.job.suspended_on = "\n".join(run.waiting)
+                _exit_if_isolated(run)
+                break
+        yield QUIET_S / 10
+    _unwind(run)
+
+
+def _exit_if_isolated(run: _Run) -> None:
+    """Answer the suspended call and exit, unless the process serves further calls."""
+    outlet: tuple[Any, int | None, int] = run.call.get("outlet") or (None, 0, 0)
+    link, slot, max_body = outlet
+    if slot is None and (answer := handler.pause_answer(run.job)):
+        from funker_runtime.invocation import worker_link
+        from funker_runtime.isolation import worker
+
+        with contextlib.suppress(OSError, ValueError):  # the handler may have closed it
+            sys.stdout.flush()
+        worker_link.send_outcome(link, *worker.answer_message(answer, max_body))
+        os._exit(0)
+
+
+def _unwind(run: _Run) -> NoReturn:
+    """Raise `Paused` in a branch of a suspended run."""
+    # With several calls at once, each thread's context names its call.
+    if call_context.of_context.get() is None:
+        _unwound.task, _unwound.run = _task_frame(), run
+    raise Paused(run.job.suspended_on)
+
+
+def _unwind_again(run: _Run) -> Flow:
+    """Refuse a step. The delay keeps a handler that retries in a loop from blocking other calls."""
+    yield QUIET_S / 10
+    _unwind(run)
+
+
+def _task_frame() -> FrameType | None:
+    """Return the frame of the function that a thread or a pool runs. None in the main thread."""
+    if threading.current_thread() is threading.main_thread():
+        return None
+    outermost = None
+    frame: FrameType | None = sys._getframe()
+    while frame and frame.f_globals.get("__name__") not in _THREAD_MODULES:
+        if frame.f_globals is vars(handler):  # the thread runs whole calls, as in a test
+            return None
+        outermost, frame = frame, frame.f_back
+    return outermost
+
+
+def _is_main_line() -> bool:
+    """Whether the handler itself has led here, and no thread or task that it has started."""
+    frame: FrameType | None = sys._getframe()
+    while frame and frame.f_globals.get("__name__") not in (handler.__name__, "asyncio.events"):
+        frame = frame.f_back
+    return frame is not None and frame.f_globals is vars(handler)
+
+
+def _follow(flow: Flow, function: Callable[[], Any] = dict) -> Any:
+    with contextlib.closing(flow):
+        try:
+            need = next(flow)
+            while True:
+                try:
+                    if isinstance(need, float):
+                        time.sleep(need)
+                    got = ask(need) if isinstance(need, dict) else need or function()
+                except Exception as error:  # noqa: BLE001 - the flow decides
+                    need = flow.throw(error)
+                else:
+                    need = flow.send(got)
+        except StopIteration as end:
+            return end.value
+
+
+async def _follow_async(flow: Flow, function: Callable[[], Any] = dict) -> Any:
+    import asyncio  # takes 25 ms
+
+    with contextlib.closing(flow):
+        try:
+            need = next(flow)
+            while True:
+                try:
+                    if isinstance(need, dict):
+                        got = await asyncio.to_thread(ask, need)
+                    else:
+                        got = await (asyncio.sleep(need) if need else function())
+                except Exception as error:  # noqa: BLE001 - the flow decides
+                    need = flow.throw(error)
+                else:
+                    need = flow.send(got)
+        except StopIteration as end:
+            return end.value

@@ -1,0 +1,64 @@
+"""`funker.subscriber`: functions for events."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
+
+from funker_runtime.codec.results import Answer
+from funker_runtime.handlers.loader import prepared
+from funker_runtime.invocation.handler import Handler, RawHandler, invoke, is_async, respond
+
+Subscriber = TypeVar("Subscriber", bound=Callable[..., Any])
+
+#: Patterns of event types, with their handlers.
+registered: list[tuple[str, Handler]] = []
+
+
+def subscriber(pattern: str) -> Callable[[Subscriber], Subscriber]:
+    """Handle events of these types with the decorated function.
+
+        @funker.subscriber("orders.*")
+        def note(order, total): ...
+
+    The function gets the event's data as a handler gets its arguments. If several patterns match,
+    the first counts. `funker deploy` reads the pattern from the file, so write a literal string.
+    """
+
+    def add(function: Subscriber) -> Subscriber:
+        registered.append((pattern, prepared(function)))
+        return function
+
+    return add
+
+
+class EventHandler(RawHandler):
+    """Passes events to the subscribers, and other calls to `handler`, if any."""
+
+    def __init__(self, handler: Handler | None) -> None:
+        self._handler = handler
+        others = [subscriber for _, subscriber in registered]
+        self.is_async = all(is_async(each) for each in (handler, *others) if each is not None)
+
+    def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
+        return invoke(self._chosen(call), call, body)
+
+    async def respond(self, call: Mapping[str, Any], body: bytes) -> Answer:
+        return await respond(self._chosen(call), call, body)
+
+    def _chosen(self, call: Mapping[str, Any]) -> Handler:
+        headers = dict((call.get("http") or {}).get("headers", ()))
+        # Publishing takes a key. The gateway adds `x-start-time` to every request; events lack it.
+        is_anonymous = "x-start-time" in headers and not call.get("caller")
+        if (event := headers.get("ce-type")) and not is_anonymous:
+            from fnmatch import fnmatchcase
+
+            from funker_runtime.sdk.http import as_text
+
+            event = as_text("ce-type", event)
+            for pattern, handler in registered:
+                if fnmatchcase(event, pattern):
+                    return handler
+        if self._handler is None:
+            raise TypeError("this function has no handler for calls, only for events")
+        return self._handler

@@ -1,0 +1,292 @@
+"""The settings of a replica, from variables and from what it finds out about itself.
+
+FUNKER_FUNCTION   the function's name (what the network's DNS calls this address)
+FUNKER_ALIASES    more names that callers may use, separated by commas
+FUNKER_HANDLER    the handler, as `module:callable` (handler:handle)
+FUNKER_COMMAND    the program to run instead of a handler: words, or a JSON array of them. The
+                  container's arguments can set it, too
+FUNKER_CONTENT_TYPE  the content type of a program's answers (guessed)
+FUNKER_SERVER_PORT  the program is an HTTP server on this port, and gets calls as requests
+FUNKER_JAVASCRIPT  the Node.js that runs a handler in JavaScript
+FUNKER_TIMEOUT    how long a call may run: 500ms, 30s, 5m, 1h (60s)
+FUNKER_MAX_STREAM  how long a web server may pause its answer (15m)
+FUNKER_LOAD_TIMEOUT  how long the handler may take to load (120s)
+FUNKER_MAX_BODY   the largest body of a call or an answer, in bytes (16777216)
+FUNKER_LISTEN     where direct calls arrive, as a ZeroMQ endpoint
+                  (`tcp://*:5570` in a container, else `tcp://127.0.0.1:5570`)
+FUNKER_ROUTER     the router, as `host:port`, or `direct` for none
+                  (`funker-router`, if there is a key)
+FUNKER_KEY_FILE   the file with the key for the router (`/run/secrets/funker-client-key`)
+FUNKER_URL        where the function calls other functions over HTTP
+                  (`http://funker-gateway:8080`, if there is a key)
+FUNKER_FUNCTION_IMAGE  the image's name, for the history of calls
+FUNKER_REPLICA    the replica's name in answers and logs (the task's or the host's name)
+FUNKER_ISOLATION  `container`: the replica takes one call and exits. `process`: the replica stays,
+                  and each call has a fresh process. `none`: the handler's process stays, too
+FUNKER_SLOTS      with `process` and `none`: how many calls run at once (`process`: one for each CPU
+                  that the replica may use; `none`: 1, or 100 for `async def`, JavaScript and HTTP
+                  servers)
+FUNKER_MAX_CALLS  with `none`: replace the handler's process after so many calls (never)
+FUNKER_MAX_MEMORY  with `none`: replace the handler's process when it uses so many bytes (never)
+FUNKER_ULIMITS    limits of each call's process: `as=BYTES,cpu=SECONDS,fsize=BYTES,nofile=N,nproc=N`
+FUNKER_WRITABLE   with `process`: paths that calls may write to and share, separated by colons
+FUNKER_INTERNET   `False`: the handler gets no sockets, no token and no key
+FUNKER_LOG        how lines are logged: `json` or `plain` (`json`; on a terminal `plain`)
+FUNKER_LOG_LIMIT  how many bytes a call may log (1048576)
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import re
+import socket
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from funker.client.caller_settings import router_address
+from funker.protocol.call_ledger import Identity
+from funker.protocol.defaults import LOAD_S, MAX_SLOTS, MAX_STREAM_S, TIMEOUT_S
+from funker.protocol.errors import FunkerError
+from funker.protocol.http_tokens import credential, http_token
+from funker.protocol.key_files import client_keys, takes_direct_calls
+from funker.protocol.messages import MAX_BODY, REPLICA_PORT
+from funker_runtime import linux
+from funker_runtime.handlers.loader import DEFAULT_HANDLER
+
+#: The swarm's gateway, on the network `funker`.
+GATEWAY_URL = "http://funker-gateway:8080"
+#: Bytes that a call may log by default.
+LOG_LIMIT = 1024 * 1024
+
+_UNITS = {"": 1.0, "ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
+
+
+class SettingError(Exception):
+    """Raised for an invalid variable, with its name and the expected value."""
+
+
+class Settings(NamedTuple):
+    handler: str = DEFAULT_HANDLER
+    timeout: float = TIMEOUT_S
+    max_stream: float = MAX_STREAM_S
+    load_timeout: float = LOAD_S
+    max_body: int = MAX_BODY
+    listen: str = f"tcp://127.0.0.1:{REPLICA_PORT}"
+    router: str = ""
+    #: Whether callers may connect without the router.
+    direct: bool = True
+    log: str = "json"
+    log_limit: int = LOG_LIMIT
+    isolation: str = "container"
+    #: 0: the handler decides.
+    slots: int = 1
+    #: Limits of the handler's process. 0: no limit.
+    max_calls: int = 0
+    max_memory: int = 0
+    ulimits: Mapping[str, int] = {}
+    writable: tuple[str, ...] = ()
+    internet: bool = True
+    #: The HTTP port of the program. 0: the program isn't a server.
+    server_port: int = 0
+
+    @property
+    def is_in_container(self) -> bool:
+        """Whether the replica has a network of its own, and so listens on all addresses."""
+        return self.listen.startswith("tcp://*")
+
+    @property
+    def takes_visits(self) -> bool:
+        """Whether gateways may send requests to the server themselves. They don't count calls."""
+        return self.server_port > 0 and self.isolation == "none" and not self.max_calls
+
+
+def settings(environ: Mapping[str, str]) -> Settings:
+    """Return the settings in an environment. Raises `SettingError`."""
+    isolation = _isolation(environ)
+    return Settings(
+        handler=environ.get("FUNKER_HANDLER") or DEFAULT_HANDLER,
+        timeout=_seconds(environ, "FUNKER_TIMEOUT", TIMEOUT_S),
+        max_stream=_seconds(environ, "FUNKER_MAX_STREAM", MAX_STREAM_S),
+        load_timeout=_seconds(environ, "FUNKER_LOAD_TIMEOUT", LOAD_S),
+        max_body=_bytes(environ, "FUNKER_MAX_BODY", MAX_BODY),
+        listen=endpoint(environ),
+        router=_router(environ),
+        direct=takes_direct_calls(environ),
+        log=_log(environ),
+        log_limit=_bytes(environ, "FUNKER_LOG_LIMIT", LOG_LIMIT),
+        isolation=isolation,
+        slots=_slots(environ, isolation),
+        max_calls=_number(environ, "FUNKER_MAX_CALLS", 0, "a number of calls such as 1000"),
+        max_memory=_bytes(environ, "FUNKER_MAX_MEMORY", 0),
+        ulimits=_ulimits(environ),
+        writable=_writable(environ),
+        internet=environ.get("FUNKER_INTERNET", "").lower() not in ("false", "0"),
+        server_port=_server_port(environ, isolation),
+    )
+
+
+def time_limit_ms(call: Mapping[str, Any]) -> float:
+    """Return how long a call may run in this process's replica."""
+    own = 1000 * _seconds(os.environ, "FUNKER_TIMEOUT", TIMEOUT_S)
+    return min(own, call.get("timeout_ms") or own)
+
+
+def own_token(environ: Mapping[str, str]) -> str:
+    """Return the function's token for HTTP, or "" without a gateway or a key.
+
+    Raises `Unauthorized`.
+    """
+    keys = client_keys(environ) if environ.get("FUNKER_URL", GATEWAY_URL) else None
+    return http_token(keys.secret.decode()) if keys else ""
+
+
+def _isolation(environ: Mapping[str, str]) -> str:
+    isolation = environ.get("FUNKER_ISOLATION") or "container"
+    if isolation not in ("container", "process", "none"):
+        raise SettingError(
+            f"FUNKER_ISOLATION: expected container, process or none, got {isolation!r}"
+        )
+    if isolation != "container" and not linux.LINUX:
+        raise SettingError(f"FUNKER_ISOLATION: `{isolation}` needs Linux; use `container`")
+    return isolation
+
+
+def _slots(environ: Mapping[str, str], isolation: str) -> int:
+    if isolation == "container":
+        return 1
+    text = environ.get("FUNKER_SLOTS", "")
+    if not text:
+        return _cpus() if isolation == "process" else 0
+    if not (re.fullmatch(r"[0-9]{1,4}", text) and 1 <= int(text) <= MAX_SLOTS):
+        raise SettingError(f"FUNKER_SLOTS: expected a number from 1 to {MAX_SLOTS}, got {text!r}")
+    return int(text)
+
+
+def _cpus() -> int:
+    """Return the CPUs for this process, by its affinity and its control group's quota."""
+    cpus = len(os.sched_getaffinity(0))
+    with contextlib.suppress(OSError, ValueError), open("/sys/fs/cgroup/cpu.max") as file:
+        quota, period = file.read().split()
+        cpus = min(cpus, math.ceil(int(quota) / int(period)))  # "max" isn't a number
+    return max(1, cpus)
+
+
+def _ulimits(environ: Mapping[str, str]) -> Mapping[str, int]:
+    if not (text := environ.get("FUNKER_ULIMITS")):
+        return {}
+    from funker_runtime import rlimits  # imported late: most functions have no limits
+
+    try:
+        return rlimits.parse(text)
+    except ValueError as error:
+        raise SettingError(f"FUNKER_ULIMITS: {error}") from None
+
+
+def _writable(environ: Mapping[str, str]) -> tuple[str, ...]:
+    paths = tuple(filter(None, environ.get("FUNKER_WRITABLE", "").split(":")))
+    for path in paths:
+        if not path.startswith("/"):
+            raise SettingError(f"FUNKER_WRITABLE: expected absolute paths, got {path!r}")
+    return paths
+
+
+def _server_port(environ: Mapping[str, str], isolation: str) -> int:
+    if not (text := environ.get("FUNKER_SERVER_PORT")):
+        return 0
+    if not (re.fullmatch(r"[0-9]{1,5}", text) and 0 < int(text) < 65536):
+        raise SettingError(f"FUNKER_SERVER_PORT: expected a port such as 8080, got {text!r}")
+    if isolation == "process":
+        raise SettingError(
+            "isolation `process`: HTTP servers can't share a port (FUNKER_SERVER_PORT); "
+            "use `none` or `container`"
+        )
+    return int(text)
+
+
+def _log(environ: Mapping[str, str]) -> str:
+    form = environ.get("FUNKER_LOG") or ("plain" if os.isatty(1) else "json")
+    if form not in ("json", "plain"):
+        raise SettingError(f"FUNKER_LOG: expected json or plain, got {form!r}")
+    return form
+
+
+def _router(environ: Mapping[str, str]) -> str:
+    try:
+        if address := router_address(environ):
+            client_keys(environ)  # so that callers are told about an invalid key file
+    except FunkerError as error:
+        raise SettingError(f"{error.message}: {error.hint}" if error.hint else str(error)) from None
+    # The replica of a local trial may call other functions, but must get no calls.
+    return "" if environ.get("FUNKER_TRIAL") else address
+
+
+def endpoint(environ: Mapping[str, str]) -> str:
+    """Return where the replica listens. Never fails, so that callers get other settings' errors."""
+    host = "*" if _in_container() else "127.0.0.1"
+    return environ.get("FUNKER_LISTEN") or f"tcp://{host}:{REPLICA_PORT}"
+
+
+def identity(environ: Mapping[str, str], default: str, token: str = "") -> Identity:
+    """Return the replica's names, session and image. Without FUNKER_FUNCTION, ask the network's
+    DNS.
+
+    Stack files don't tell a service its name. DNS does, and so a function that has inherited
+    another's address can't answer for it.
+    """
+    function, replica = environ.get("FUNKER_FUNCTION", ""), environ.get("FUNKER_REPLICA", "")
+    if not function:
+        from funker.protocol import dns  # most replicas know their name
+
+        known = dns.await_own_name()
+        function, _, rest = known.partition(".")
+        # In a swarm an address is named service.slot.task.network, elsewhere container.network.
+        replica = replica or (".".join(known.split(".")[:3]) if rest.count(".") > 1 else "")
+    function = function or default
+    aliases = [alias.strip() for alias in environ.get("FUNKER_ALIASES", "").split(",")]
+    return Identity(
+        function=function,
+        names=tuple(dict.fromkeys([function, *_short_names(function), *filter(None, aliases)])),
+        replica=replica or socket.gethostname(),
+        session=os.urandom(16).hex(),
+        node=environ.get("FUNKER_NODE", ""),
+        version=environ.get("FUNKER_VERSION", ""),
+        image=environ.get("FUNKER_FUNCTION_IMAGE", ""),
+        credential=credential(token) if token else "",
+    )
+
+
+def _short_names(function: str) -> list[str]:
+    """In stack `shop`, the service `shop_add` has the network alias `add`."""
+    return [function[at + 1 :] for at, c in enumerate(function) if c == "_" and function[at + 1 :]]
+
+
+def _in_container() -> bool:
+    return os.path.exists("/.dockerenv")  # noqa: PTH110 - pathlib costs 5 ms of the start
+
+
+def _seconds(environ: Mapping[str, str], name: str, default: float) -> float:
+    if not (text := environ.get(name)):
+        return default
+    match = re.fullmatch(r"\s*([0-9.]+)\s*(ms|s|m|h|)\s*", text)
+    try:
+        seconds = float(match[1]) * _UNITS[match[2]] if match else math.nan
+    except ValueError:
+        seconds = math.nan
+    if not 0 < seconds < math.inf:
+        raise SettingError(f"{name}: expected a time such as 500ms, 30s or 5m, got {text!r}")
+    return seconds
+
+
+def _bytes(environ: Mapping[str, str], name: str, default: int) -> int:
+    return _number(environ, name, default, "a number of bytes such as 16777216")
+
+
+def _number(environ: Mapping[str, str], name: str, default: int, expected: str) -> int:
+    if not (text := environ.get(name)):
+        return default
+    match = re.fullmatch(r"\s*([0-9]{1,18})\s*", text)  # as many digits as a socket option can have
+    if match is None or int(match[1]) == 0:
+        raise SettingError(f"{name}: expected {expected}, got {text!r}")
+    return int(match[1])

@@ -1,0 +1,132 @@
+"""Fixtures: a router's process that can stop and start, and replicas."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+import signal
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from funker.client.transport import direct
+from funker.protocol.key_files import make_keys, router_keys
+from funker.reconciler.router_link import Link
+from tests.limits import without_limits
+from tests.warm_python import Popen
+
+WORK = """
+    import os, time
+    from news import tell
+
+    def handle(n=0, wait=False):
+        with open("../ledger", "a") as ledger:
+            ledger.write(f"{n}\\n")
+        tell(f"started {n} {os.getpid()}")
+        while wait:
+            time.sleep(1)
+        return n
+"""
+
+
+#: The functions that tests start.
+NAMES = ("count", "digest", "size", "stuck", "work")
+
+
+def run_in_thread(coroutine):
+    """Like `asyncio.run`, but also while Playwright's event loop occupies this thread."""
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(asyncio.run, coroutine).result()
+
+
+class Hub:
+    """A router's process that can stop and start, and its key files."""
+
+    def __init__(self, place, environment, endpoint):
+        self.endpoint = endpoint
+        router, given = make_keys(address=endpoint)
+        self.client_file = place / "client-key"
+        self.client_file.write_text(given)
+        (place / "router-key").write_text(router)
+        self.environment = environment | {
+            "FUNKER_LISTEN": endpoint,
+            "FUNKER_CONTROL": f"ipc://{place}/control",
+            "FUNKER_ROUTER_KEY_FILE": str(place / "router-key"),
+            "FUNKER_HANDOUTS": str(place / "handouts"),
+        }
+        self.process = None
+
+    def start(self, *, is_told=True, without=()):
+        """`without` names time limits, as for `without_limits`."""
+        self.process = Popen(
+            without_limits("funker.router", *without),
+            env=self.environment,
+            stderr=subprocess.PIPE,
+        )
+        first = self.process.stderr.readline().decode()
+        assert "serving" in first, first + self.process.stderr.read().decode()
+        if is_told:
+            run_in_thread(self._tell())
+
+    def move(self):
+        """Start the router on another node, where it knows neither notes nor functions."""
+        self.stop()
+        shutil.rmtree(self.environment["FUNKER_HANDOUTS"])
+        self.start(is_told=False)
+
+    async def _tell(self):
+        """Send the router's first SNAPSHOT. Before that, a router refuses no key.
+
+        Calls of these functions wait for a replica, however long its start takes.
+        """
+        own = router_keys(self.environment["FUNKER_ROUTER_KEY_FILE"]).as_client
+        link = Link(self.environment["FUNKER_CONTROL"], own)
+        await link.report(
+            json.dumps({"functions": {name: {"names": []} for name in NAMES}}).encode()
+        )
+        link.close()
+
+    def stop(self):
+        if self.process is not None:
+            self.process.send_signal(signal.SIGKILL)
+            self.process.communicate()
+            self.process = None
+
+
+@pytest.fixture
+def hub(tmp_path, environment, monkeypatch, request):
+    """A router for the calls of this process. `start` starts the router."""
+    hub = Hub(tmp_path, environment, getattr(request, "param", None) or f"ipc://{tmp_path}/router")
+    monkeypatch.setenv("FUNKER_KEY_FILE", str(hub.client_file))
+    # On a busy machine, a call must not give up a living router and go directly.
+    monkeypatch.setenv("FUNKER_ROUTER_WAIT", "30")
+    yield hub
+    hub.stop()
+
+
+@pytest.fixture
+def impatient(hub, monkeypatch):
+    """Let calls go directly soon after their router is gone."""
+    monkeypatch.setenv("FUNKER_ROUTER_WAIT", "0.3")
+
+
+@pytest.fixture
+def pool(serve, hub, monkeypatch):
+    """Start replicas for calls through the router, and for direct calls by name."""
+    known = {}
+    found = direct._addresses
+
+    def addresses(name):
+        return found(name) if ":" in name else tuple(known.get(name, ()))
+
+    monkeypatch.setattr(direct, "_addresses", addresses)
+
+    def start(number=1, code=WORK, name="work", **variables):
+        variables = {"FUNKER_KEY_FILE": str(hub.client_file), **variables}
+        served = [serve(code, name=name, **variables) for _ in range(number)]
+        known[name] = [*known.get(name, []), *(one.address for one in served)]
+        return served
+
+    return start

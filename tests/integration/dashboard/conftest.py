@@ -1,0 +1,105 @@
+"""Debian's Chromium, driven by Playwright, at the page of a live controller."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from playwright.sync_api import Browser, Page
+
+from tests.integration.dashboard.shop import Shop
+from tests.integration.local.conftest import MachineOfItsOwn
+
+#: The rules for accessible pages that axe checks.
+AXE = "axe-core@4.14.1"
+#: Everything that a key can have.
+ALL = ("*", "funker.jobs", "funker.fleet")
+
+
+@pytest.fixture(scope="module")
+def shop() -> Iterator[Shop]:
+    with MachineOfItsOwn() as machine:
+        shop = Shop(machine)
+        shop.open()
+        shop.trade()
+        yield shop
+
+
+Visit = Callable[..., Page]
+
+
+class Console(list[str]):
+    """What the browser says in its console."""
+
+    #: Statuses that the test expects. A page asks again and again, also after the test's last line.
+    refused: tuple[int, ...] = ()
+
+
+@pytest.fixture
+def console() -> Iterator[Console]:
+    """The console, which must have only expected lines in the end."""
+    said = Console()
+    yield said
+    expected = [f"Failed to load resource: .* status of {each}" for each in said.refused]
+    others = [line for line in said if not any(re.match(each, line) for each in expected)]
+    # Chromium repeats this whenever another test's engine adds a network to the machine.
+    assert [line for line in others if "ERR_NETWORK_CHANGED" not in line] == []
+
+
+@pytest.fixture
+def visit(chromium: Browser, console: Console) -> Iterator[Visit]:
+    """Opens an address in a new profile."""
+    contexts = []
+
+    def open_page(address: str, **about: Any) -> Page:
+        context = chromium.new_context(**about)
+        contexts.append(context)
+        page = context.new_page()
+        page.on("console", lambda message: console.append(message.text))
+        page.on("pageerror", lambda error: console.append(str(error)))
+        page.goto(address)
+        return page
+
+    yield open_page
+    for context in contexts:
+        context.close()
+
+
+@pytest.fixture
+def enter(visit: Visit) -> Callable[..., Page]:
+    """Opens the page of a shop, and signs in with a token."""
+
+    def sign_in(shop: Shop, token: str, route: str = "", **about: Any) -> Page:
+        page = visit(f"{shop.url}/#/{route}", **about)
+        page.get_by_label("Or give the token").fill(token)
+        page.get_by_role("button", name="Sign in").click()
+        page.get_by_role("banner").wait_for()
+        return page
+
+    return sign_in
+
+
+@pytest.fixture(scope="session")
+def axe(tmp_path_factory: pytest.TempPathFactory) -> Callable[[Page], list[str]]:
+    """Returns what axe has to say against a page."""
+    place = tmp_path_factory.mktemp("axe")
+    command = ["npm", "pack", "--json", AXE]
+    packed = subprocess.run(command, cwd=place, check=True, capture_output=True, text=True)
+    subprocess.run(["tar", "xzf", json.loads(packed.stdout)[0]["filename"]], cwd=place, check=True)
+    source = Path(place / "package" / "axe.min.js").read_text()
+
+    def check(page: Page) -> list[str]:
+        page.evaluate(source)
+        found = page.evaluate("axe.run({resultTypes: ['violations']})")
+        return [
+            f"{each['id']}: {re.sub(' +', ' ', node['html'])[:200]} {node['failureSummary']}"
+            for each in found["violations"]
+            for node in each["nodes"]
+        ]
+
+    return check

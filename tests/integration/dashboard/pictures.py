@@ -1,0 +1,44 @@
+"""Draws the pictures of the page in `docs/`: `python -m tests.integration.dashboard.pictures`."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+from tests.browser import launch_chromium
+from tests.integration.dashboard.shop import ORDER, Shop
+from tests.integration.local.conftest import MachineOfItsOwn
+
+DOCS = Path(__file__).resolve().parents[3] / "docs"
+#: By the name of the picture: the route, what must be there, and the height in CSS pixels.
+PICTURES = {
+    "dashboard": ("", ".functions .row", 470),
+    "dashboard-function": ("function/price", ".graphs canvas", 720),
+    "dashboard-job": ("job/order-17", ".steps li", 640),
+}
+WIDTH = 1100
+
+
+def main() -> None:
+    with MachineOfItsOwn() as machine, launch_chromium() as browser:
+        # All that the shop does falls into a minute that the graphs don't show yet.
+        time.sleep(60 - second if (second := time.time() % 60) > 30 else 0)
+        shop = Shop(machine)
+        shop.open()
+        shop.trade()
+        shop.deploy("order", ORDER)
+        machine.funker.ok("submit", "order", "order=17", "total=950", "--idempotency-key=order-17")
+        token = shop.token("ann", "*", "funker.jobs", "funker.fleet")
+        for scheme in ("light", "dark"):
+            page = browser.new_page(color_scheme=scheme, device_scale_factor=2)
+            page.add_init_script(f"sessionStorage.setItem('funker-key', {token!r})")
+            for name, (route, sign, height) in PICTURES.items():
+                page.set_viewport_size({"width": WIDTH, "height": height})
+                page.goto(f"{shop.url}/#/{route}")
+                page.locator(sign).first.wait_for()
+                page.wait_for_load_state("networkidle")
+                page.screenshot(path=DOCS / f"{name}-{scheme}.png")
+
+
+if __name__ == "__main__":
+    main()

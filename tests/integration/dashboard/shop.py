@@ -1,0 +1,166 @@
+"""A shop whose checkout has become slow, on a local controller.
+
+`price` got slow with its version 3, and `checkout` waits for `price`. `invoice` fails since its
+version 2, with its jobs, and `stock` fails now and then. The minutes before the present are written
+into the jobs' store, as if the shop had been open since yesterday.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import random
+import time
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from funker.jobs.history.rollup_store import MinutesStore
+from funker.jobs.queue.store import Store
+from funker.telemetry.rollups import MINUTE_S, CallMinute, place_of
+from tests.integration.local.conftest import Machine
+from tests.ports import free_port
+
+CHECKOUT = '''
+import funker
+
+def handle(cart: str, items: int = 1):
+    """Turn a cart into an order, and say what it costs."""
+    print(f"cart {cart}: {items} item(s)")
+    left = funker.call("stock", cart=cart)
+    total = funker.call("price", cart=cart, items=items)
+    return {"order": f"o-{cart}", "total": total, "currency": "EUR", "left": left}
+'''
+PRICE = '''
+import time
+
+def handle(cart: str, items: int = 1):
+    """What the items of a cart cost."""
+    time.sleep(%s)
+    return 7.44 * items
+'''
+STOCK = '''
+def handle(cart):
+    """How many are left."""
+    if cart.startswith("x"):
+        raise ConnectionError("warehouse 'berlin' closed the connection")
+    return 14
+'''
+INVOICE = '''
+import os
+
+def handle(order, email):
+    """Send an invoice."""
+    return {"sent": email, "by": %s}
+'''
+ORDER = '''
+import funker
+
+def handle(order, total):
+    """Charge a card, and wait for an approval."""
+    payment = funker.step("charge", "pay_{}".format, order)
+    funker.step("ask the boss", print, "please approve")
+    return [payment, funker.wait_for("approved", within="14d")]
+'''
+PRESENT_S = 24 * 60 * MINUTE_S
+#: Minutes ago: the deploys that broke something.
+BROKEN = 24
+
+
+class Shop:
+    def __init__(self, machine: Machine) -> None:
+        self.machine = machine
+        self.port = free_port()
+        self.url = f"http://localhost:{self.port}"
+
+    def open(self) -> None:
+        """Deploy the functions, and write the past."""
+        machine = self.machine
+        machine.backend.up({"FUNKER_HTTP": str(self.port), "FUNKER_REMOTE_DEPLOY": "1"})
+        self.deploy("stock", STOCK)
+        for seconds in (0.02, 0.01, 0.15):
+            self.deploy("price", PRICE % seconds)
+        self.deploy("checkout", CHECKOUT)
+        for sender in ("'shop'", "os.environ['SENDER']"):
+            self.deploy("invoice", INVOICE % sender)
+        self.deploy("report", "def handle(): return 'done'", "--schedule", "0 6 * * *")
+        self.deploy("thumbnail", "def handle(image): return image", "--min", "0", "--idle", "1s")
+        machine.down()
+        self._age()
+        with contextlib.closing(Store(str(machine.state.jobs))) as store:
+            MinutesStore(store).add([*past(time.time())], "past")
+        machine.backend.up({})
+
+    def deploy(self, name: str, code: str, *options: str) -> None:
+        place = self.machine.write(code, name)
+        self.machine.funker.ok("deploy", "--isolation", "process", *options, str(place))
+
+    def trade(self) -> None:
+        """Make some calls and jobs."""
+        for cart in ("c1", "c2", "x3"):
+            self.machine.funker("call", "checkout", f"cart={cart}", "items=2")
+        for order in ("o-1", "o-2"):
+            self.machine.funker.ok("submit", "invoice", f"order={order}", "email=ada@shop.example")
+
+    def token(self, name: str, *call: str) -> str:
+        words = [word for each in call for word in ("--call", each)]
+        made = self.machine.funker.ok("keys", "create", name, *words, "--json").json
+        return str(made["token"])
+
+    def _age(self) -> None:
+        """Make the functions a day old, and their last versions half an hour."""
+        functions = self.machine.state.functions
+        for file in functions.glob("*.json"):
+            record = json.loads(file.read_text())
+            file.write_text(json.dumps({**record, "created": record["created"] - PRESENT_S}))
+        for file in functions.glob("*.versions"):
+            versions: list[dict[str, Any]] = json.loads(file.read_text())
+            age = BROKEN * MINUTE_S if len(versions) > 1 else PRESENT_S
+            for number, version in enumerate(versions):
+                version["at"] = time.time() - age - number * 7 * 3600
+                version["by"] = "ann@laptop"
+                version["message"] = _NOTES.get((file.stem, version["number"]), "")
+            file.write_text(json.dumps(versions))
+
+
+_NOTES: Mapping[tuple[str, int], str] = {
+    ("price", 3): "ask the tax office for each item",
+    ("price", 2): "cache discounts",
+    ("invoice", 2): "read the sender from the settings",
+    ("checkout", 1): "first version",
+}
+
+
+def past(now: float) -> Iterator[CallMinute]:
+    """Yield the minutes of a day, with traffic as in a shop."""
+    chance = random.Random(7)
+    this = int(now // MINUTE_S)
+    for ago in range(24 * 60, 0, -1):
+        at, is_broken = (this - ago) * MINUTE_S, ago <= BROKEN
+        busy = 0.6 + 0.4 * abs(((this - ago) / 720) % 2 - 1)
+        calls = max(1, round(chance.gauss(40, 6) * busy))
+        price = 310 if is_broken else 48
+        yield _minute(chance, "price", 3 if is_broken else 2, at, calls, price)
+        yield _minute(chance, "stock", 1, at, calls, 6, errors=(chance.random() < 0.5 and 2) or 0)
+        others = {"price": calls * price, "stock": calls * 6}
+        yield _minute(chance, "checkout", 1, at, calls, price + 30, others=others)
+        if ago % 3 == 0:
+            errors = 4 if is_broken else 0
+            yield _minute(chance, "invoice", 2 if is_broken else 1, at, 4, 90, errors=errors)
+
+
+def _minute(
+    chance: random.Random,
+    function: str,
+    version: int,
+    at: int,
+    calls: int,
+    median_ms: float,
+    *,
+    errors: int = 0,
+    others: Mapping[str, int] | None = None,
+) -> CallMinute:
+    times = [round(median_ms * chance.lognormvariate(0, 0.25)) for _ in range(calls - errors)]
+    took: dict[int, int] = {}
+    for ms in times:
+        took[place_of(ms)] = took.get(place_of(ms), 0) + 1
+    return CallMinute(function, version, at, calls, errors, calls, sum(times), took, others or {})

@@ -1,0 +1,288 @@
+"""The page in a browser, as people use it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from tests.integration.dashboard.conftest import ALL, Console, Visit
+from tests.integration.dashboard.shop import INVOICE, Shop
+from tests.integration.jobs.test_store_faults import full_disk
+
+Enter = Callable[..., Page]
+
+
+@pytest.fixture(scope="module")
+def token(shop: Shop) -> str:
+    return shop.token("ann", *ALL)
+
+
+def row(page: Page, name: str) -> str:
+    return page.get_by_role("row").filter(has=page.get_by_role("link", name=name)).inner_text()
+
+
+def test_why_checkout_is_slow_takes_two_clicks(shop: Shop, enter: Enter, token: str) -> None:
+    page = enter(shop, token)
+    expect(page.get_by_role("heading")).to_contain_text(" need a look")
+    # On a busy machine, the functions are compared one after another.
+    expect(page.get_by_role("row").filter(has_text="Slow, because price is")).to_be_visible()
+    page.get_by_role("link", name="checkout").click()
+    expect(page.get_by_text("Slow, because price is", exact=True)).to_be_visible()
+    expect(page.get_by_text("of the time goes into waiting for price")).to_be_visible()
+    page.get_by_role("link", name="Look at price").click()
+    expect(page.get_by_text("Slow since version 3", exact=True)).to_be_visible()
+    expect(page.get_by_text("“ask the tax office for each item”")).to_be_visible()
+    expect(page.get_by_text("It makes checkout slow, too.")).to_be_visible()
+    # The command line says the same.
+    listed = {each["name"]: each for each in shop.machine.funker.ok("ls", "--json").json}
+    assert [each["says"] for each in listed["price"]["troubles"]] == ["Slow since version 3"]
+
+
+def test_a_call_shows_what_it_called_and_what_went_in_and_out(
+    shop: Shop, enter: Enter, token: str
+) -> None:
+    page = enter(shop, token, "function/checkout")
+    page.get_by_role("button", name="Failed").click()
+    page.get_by_role("link", name=re.compile("cart x3")).click()
+    expect(page.get_by_role("heading", level=1)).to_contain_text("checkout failed after")
+    expect(page.get_by_text("the error began in stock")).to_be_visible()
+    expect(page.get_by_text('"cart": "x3"')).to_be_visible()
+    expect(page.get_by_text("warehouse 'berlin'").first).to_be_visible()
+    page.get_by_role("link", name="Call it again").click()
+    expect(page.get_by_label("cart")).to_have_value("x3")
+    page.get_by_label("cart").fill("c9")
+    page.get_by_role("button", name="Call", exact=True).click()
+    expect(page.get_by_text('"order": "o-c9"')).to_be_visible()
+    page.get_by_role("link", name="see the call").click()
+    expect(page.get_by_role("heading", level=1)).to_contain_text("checkout answered in")
+    assert page.locator(".timeline li .name").all_inner_texts() == ["checkout", "stock", "price"]
+
+
+@pytest.mark.release
+def test_a_store_that_fails_is_told_above_the_list(shop: Shop, enter: Enter, token: str) -> None:
+    page = enter(shop, token)
+    expect(page.get_by_role("alert")).to_have_count(0)
+    with full_disk(shop.machine):
+        # A disk counts as full after half a minute.
+        expect(page.get_by_role("alert")).to_contain_text("jobs aren't stored", timeout=90_000)
+        expect(page.get_by_role("link", name="checkout")).to_be_visible()
+        page.get_by_role("link", name="See the nodes").click()
+        expect(page.get_by_role("heading", level=1)).to_have_text("The only node is ready")
+    expect(page.get_by_role("alert")).to_have_count(0, timeout=90_000)
+
+
+def test_a_failed_job_is_tried_again(shop: Shop, enter: Enter, token: str) -> None:
+    page = enter(shop, token, "jobs")
+    expect(page.get_by_role("heading", level=1)).to_have_text("2 jobs failed for good")
+    shop.deploy("invoice", INVOICE % "'me'")
+    page.get_by_role("button", name="Try all 2 again").click()
+    page.get_by_role("button", name="Cancel").click()
+    page.get_by_role("button", name="Try all 2 again").click()
+    page.get_by_text("Run 2 jobs again?").wait_for()
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("heading", level=1)).to_have_text("No job has failed")
+    page.get_by_role("button", name="Done").click()
+    expect(page.locator(".jobs").get_by_role("link", name="invoice")).to_have_count(2)
+    page.get_by_role("button", name="Run now").click()
+    page.get_by_role("button", name="Run now").click()
+    expect(page.locator(".jobs").get_by_role("link", name="report")).to_have_count(1)
+
+
+def test_a_key_with_few_rights_sees_little_and_is_offered_no_more(
+    shop: Shop, enter: Enter, console: Console
+) -> None:
+    page = enter(shop, shop.token("joe", "checkout"))
+    expect(page.get_by_role("link", name="checkout")).to_be_visible()
+    assert "Slow, because another function is" in row(page, "checkout")
+    assert page.get_by_role("navigation").get_by_role("link").all_inner_texts() == ["Functions"]
+    page.get_by_role("link", name="checkout").click()
+    page.get_by_role("heading", name="Call it").wait_for()
+    assert "price" not in page.inner_text("body")
+    for missing in ("Versions", "Output"):
+        expect(page.get_by_role("heading", name=missing)).to_have_count(0)
+    page.get_by_role("link", name=re.compile("ms$")).first.click()
+    expect(page.get_by_text("Only keys that may use").first).to_be_visible()
+    assert page.locator(".timeline li .name").all_inner_texts() == ["checkout"]
+    page.goto(f"{shop.url}/#/function/price")
+    expect(page.get_by_role("alert")).to_contain_text("there is no function price")
+    for function in ("funker.jobs", "funker.fleet", "price"):
+        status = page.evaluate(
+            """async ([name, token]) => (await fetch(`/function/${name}`, {
+                method: "POST", headers: {authorization: `Bearer ${token}`}, body: "{}",
+            })).status""",
+            [function, page.evaluate("sessionStorage.getItem('funker-key')")],
+        )
+        assert status == 403, function
+    expect(page.get_by_role("alert")).to_be_visible()
+    console.refused = (404, 403)
+
+
+def test_a_key_runs_only_schedules_of_its_functions(shop: Shop, enter: Enter) -> None:
+    page = enter(shop, shop.token("jim", "price", "funker.jobs"), "jobs")
+    expect(page.locator(".schedules").get_by_role("link", name="report")).to_be_visible()
+    expect(page.get_by_role("heading", level=1)).to_have_text("None of your jobs has failed")
+    expect(page.get_by_role("button", name="Run now")).to_have_count(0)
+
+
+def test_text_of_functions_stays_text(shop: Shop, enter: Enter, token: str) -> None:
+    evil = "<img src=x onerror=alert(1)>"
+    shop.deploy(
+        "evil",
+        f'def handle(x=\'{evil}\'):\n    """{evil}"""\n    print(x)\n    raise ValueError(x)',
+    )
+    for _ in range(3):
+        assert shop.machine.funker("call", "evil").code == 1
+    page = enter(shop, token, "function/evil")
+    expect(page.get_by_text(f"Every call fails: ValueError: {evil}").first).to_be_visible()
+    page.get_by_role("link", name=re.compile("ValueError")).first.click()
+    expect(page.get_by_role("heading", name="Error")).to_be_visible()
+    assert page.locator("img").count() == 0
+
+
+def test_the_page_works_by_keyboard(shop: Shop, enter: Enter, token: str) -> None:
+    page = enter(shop, token)
+    page.get_by_role("table").wait_for()
+    page.keyboard.press("Tab")
+    expect(page.get_by_role("link", name="Skip to the content")).to_be_focused()
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("main")).to_be_focused()
+    page.keyboard.press("/")
+    page.keyboard.type("pric")
+    expect(page.get_by_role("row")).to_have_count(3)  # also checkout, which waits for price
+    page.keyboard.press("Enter")
+    expect(page).to_have_title("price · Funker")
+    page.go_back()
+    expect(page).to_have_title(re.compile(r"^\(\d\) Funker$"))
+    expect(page.get_by_label("Filter functions")).to_have_value("pric")
+
+
+@pytest.mark.parametrize(
+    ("scheme", "width"),
+    [
+        ("light", 390),
+        ("dark", 1440),
+        pytest.param("dark", 390, marks=pytest.mark.release),
+        pytest.param("light", 1440, marks=pytest.mark.release),
+    ],
+)
+def test_axe_finds_nothing(
+    shop: Shop, enter: Enter, token: str, axe: Callable[[Page], list[str]], scheme: str, width: int
+) -> None:
+    size = {"width": width, "height": 800}
+    # axe adds styles of its own, which the page's policy refuses.
+    page = enter(shop, token, color_scheme=scheme, viewport=size, bypass_csp=True)
+    call = shop.machine.funker.ok("calls", "checkout", "--failed", "-n", "1", "-o", "name").stdout
+    pages = {
+        "": ".functions",
+        "function/checkout": ".output",
+        "function/price": ".problem",
+        f"call/{call.strip()}": ".timeline",
+        "jobs": ".jobs",
+        "nodes": ".nodes",
+    }
+    for route, sign in pages.items():
+        page.goto(f"{shop.url}/#/{route}")
+        page.locator(sign).first.wait_for()
+        assert axe(page) == [], route
+        assert page.evaluate("document.documentElement.scrollWidth") <= width, route
+
+
+def test_a_code_signs_in_once(
+    shop: Shop, visit: Visit, axe: Callable[[Page], list[str]], console: Console
+) -> None:
+    address = shop.machine.funker.ok("open").stdout.strip()
+    page = visit(address)
+    expect(page.get_by_role("table")).to_be_visible()
+    assert page.url == f"{shop.url}/#/"
+    # Another tab gets the key from this one.
+    other = page.context.new_page()
+    other.goto(f"{shop.url}/#/function/price")
+    expect(other.get_by_role("heading", level=1)).to_have_text("price")
+    page.get_by_role("button", name="Sign out").click()
+    for tab in (page, other):
+        expect(tab.get_by_role("button", name="Sign in")).to_be_visible()
+    page.reload()
+    expect(page.get_by_role("button", name="Sign in")).to_be_visible()
+    again = visit(address, bypass_csp=True)
+    expect(again.get_by_role("alert")).to_contain_text("this address has been used")
+    assert axe(again) == []
+    console.refused = (403,)
+
+
+@pytest.mark.parametrize(
+    "route",
+    [
+        "",
+        pytest.param("jobs", marks=pytest.mark.release),
+        pytest.param("nodes", marks=pytest.mark.release),
+    ],
+)
+def test_a_removed_key_ends_the_session(
+    shop: Shop, enter: Enter, console: Console, route: str
+) -> None:
+    page = enter(shop, shop.token("zoe", *ALL), route)
+    page.get_by_role("heading", level=1).wait_for()
+    shop.machine.funker.ok("keys", "rm", "zoe")
+    expect(page.get_by_role("alert")).to_contain_text("no longer valid")
+    expect(page.get_by_role("button", name="Sign in")).to_be_visible()
+    console.refused = (403,)
+
+
+#: Returns the requests of a poll that becomes due before the page is rendered again.
+SIGN_OUT_AND_POLL = """(button) => {
+    const requested = [], original = fetch;
+    window.fetch = (url, options) => (requested.push(url), original(url, options));
+    button.click();
+    document.dispatchEvent(new Event("visibilitychange"));
+    return requested;
+}"""
+
+
+def test_polling_stops_immediately_at_sign_out(shop: Shop, enter: Enter, token: str) -> None:
+    page = enter(shop, token)
+    page.locator(".functions .row").first.wait_for()
+    assert page.get_by_role("button", name="Sign out").evaluate(SIGN_OUT_AND_POLL) == []
+
+
+def test_a_form_sends_what_was_typed(shop: Shop, enter: Enter, token: str) -> None:
+    code = (
+        "def handle(id, price: str | None = None, sizes: list[int] = []): return [id, price, sizes]"
+    )
+    shop.deploy("typed", code)
+    page = enter(shop, token, "function/typed")
+    page.get_by_label("id").fill("12345678901234567890")
+    page.get_by_label("price").fill("0.50")
+    page.get_by_label("sizes").fill("1, 2")
+    page.get_by_role("button", name="Call", exact=True).click()
+    assert "JSON" in page.get_by_label("sizes").evaluate("field => field.validationMessage")
+    page.get_by_label("sizes").fill("[1, 2]")
+    page.get_by_role("button", name="Call", exact=True).click()
+    answer = page.locator(".call-form pre")
+    expect(answer).to_contain_text('"0.50"')
+    assert "12345678901234567890" in answer.inner_text()
+    page.get_by_role("link", name="see the call").click()
+    page.get_by_role("link", name="Call it again").click()
+    expect(page.get_by_label("id")).to_have_value("12345678901234567890")
+    expect(page.get_by_label("price")).to_have_value("0.50")
+
+
+@pytest.mark.release
+def test_going_back_a_version(shop: Shop, enter: Enter, token: str) -> None:
+    page = enter(shop, token, "function/price")
+    page.get_by_role("button", name="Go back to version 2").click()
+    page.get_by_text("Go back to version 2? Calls wait until it is up.").wait_for()
+    page.get_by_role("button", name="Go back", exact=True).first.click()
+    expect(page.get_by_text("Back to 2")).to_be_visible()
+    expect(page.get_by_text("Slow since version 3")).to_have_count(0)
+    (newest, *_) = shop.machine.backend.versions("price")
+    assert (newest.number, newest.repeats, newest.about.by) == (4, 2, "ann")
+    # Without the right to deploy, the page shows the command.
+    page.goto("about:blank")
+    shop.machine.funker.ok("up", "--no-remote-deploy")
+    shop.deploy("price", "def handle(cart, items=1): return 1")
+    page.goto(f"{shop.url}/#/function/price")
+    expect(page.get_by_text("funker rollback price VERSION")).to_be_visible()
+    expect(page.get_by_role("button", name="Go back")).to_have_count(0)

@@ -1,0 +1,78 @@
+"""A router on another node gets the notes of the previous router from the anchor there."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from funker.protocol.key_files import make_keys, router_keys
+from funker.router.core.state.dispatch_log import NOT_HANDED_OUT
+from funker.router.failover.dispatch_log_file import HandoutRing
+from funker.router.failover.dispatch_log_remote import RemoteHandouts
+from tests.ports import free_port
+from tests.waiting import until
+from tests.warm_python import Popen
+
+#: Seconds for an answer, far more than any test needs.
+PATIENCE = 30.0
+FIRST, SECOND = "1e" * 16, "2e" * 16
+ID, OTHER_ID = "1d" * 16, "0d" * 16
+REPLICA = b"R" + b"aa" * 16
+
+
+@pytest.fixture
+def port() -> int:
+    return free_port()
+
+
+@pytest.fixture(autouse=True)
+def anchor(tmp_path: Path, port: int) -> Iterator[subprocess.Popen[bytes]]:
+    """Start the anchor of the first router's node. The key files are `router` and `client`."""
+    for name, text in zip(("router", "client"), make_keys(), strict=True):
+        (tmp_path / name).write_text(text)
+    settings = {
+        "FUNKER_LISTEN": f"tcp://127.0.0.1:{port}",
+        "FUNKER_HANDOUTS": str(tmp_path / "one"),
+        "FUNKER_KEY_FILE": str(tmp_path / "client"),
+    }
+    command = [sys.executable, "-W", "error", "-m", "funker.router.anchor"]
+    with Popen(command, env={**os.environ, **settings}) as process:
+        yield process
+        process.terminate()
+        assert process.wait(PATIENCE) == 0
+
+
+def test_a_router_finds_notes_from_another_node(tmp_path: Path, port: int) -> None:
+    first = HandoutRing(tmp_path / "one", FIRST)
+    first.note(ID, REPLICA, 1)
+    loans = RemoteHandouts(f"127.0.0.1:{port}", router_keys(str(tmp_path / "router")))
+    second = HandoutRing(tmp_path / "two", SECOND, loans)
+    asked_at = time.monotonic()
+    given = until(lambda: second.find({FIRST: 1}, ID, asked_at))
+    assert given.peer == REPLICA
+    assert abs(given.at - asked_at) < PATIENCE
+    assert second.find({FIRST: 1}, OTHER_ID, asked_at) == NOT_HANDED_OUT
+
+    first.note(OTHER_ID, REPLICA, 1)
+    now = time.monotonic()
+    assert second.find({FIRST: 1}, OTHER_ID, now) is None, "what was lent is older than this"
+    assert until(lambda: second.find({FIRST: 1}, OTHER_ID, now)).peer == REPLICA
+
+
+def test_an_anchor_sends_notes_only_to_the_router(tmp_path: Path, port: int) -> None:
+    HandoutRing(tmp_path / "one", FIRST)
+    (tmp_path / "wrong").write_text(make_keys()[0])
+    wrong = RemoteHandouts(f"127.0.0.1:{port}", router_keys(str(tmp_path / "wrong")))
+    right = RemoteHandouts(f"127.0.0.1:{port}", router_keys(str(tmp_path / "router")))
+    give_up = time.monotonic() + PATIENCE
+    while right.fetch(FIRST, 0.0) is None:
+        assert wrong.fetch(FIRST, 0.0) is None
+        assert time.monotonic() < give_up
+        time.sleep(0.01)
+    assert wrong.fetch(FIRST, 0.0) is None

@@ -1,0 +1,287 @@
+"""The controller's stack files give the same service specs as `docker stack deploy`."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from funker import packaged
+from funker.backends.swarm.control_plane import compose, jobs_node
+from funker.backends.swarm.control_plane.compose import Identities
+from funker.protocol.errors import FunkerError
+from funker.spec import SpecError
+
+ROOT = Path(__file__).resolve().parents[5]
+IDS = Identities(
+    networks={"funker": "net1"},
+    secrets={
+        "funker-router-key": "secret1",
+        "funker-client-key": "secret2",
+        "funker-gateway-key": "secret3",
+        "funker-store": "secret4",
+        "funker-caddy-key": "secret5",
+    },
+)
+FILES = ("compose.yaml", "compose.publish.yaml", "compose.http.yaml", "compose.postgresql.yaml")
+#: A router's notes for the next router, in memory.
+HANDOUTS = {
+    "Type": "volume",
+    "Source": "funker_handouts",
+    "Target": "/run/funker-handouts",
+    "VolumeOptions": {
+        "Labels": {"com.docker.stack.namespace": "funker"},
+        "DriverConfig": {
+            "Options": {
+                "type": "tmpfs",
+                "device": "tmpfs",
+                "o": "size=64m,mode=0700,uid=10001,gid=10001",
+            }
+        },
+    },
+}
+
+
+def load(*names: str, **variables: str) -> dict[str, Any]:
+    return compose.load([packaged.text(name) for name in names], variables)
+
+
+def specs(*names: str, **variables: str) -> dict[str, dict[str, Any]]:
+    made = compose.service_specs(load(*names, **variables), "funker", IDS)
+    return {spec["Name"]: spec for spec in made}
+
+
+def test_the_router_s_service_is_what_docker_s_own_command_writes() -> None:
+    assert specs("compose.yaml", FUNKER_IMAGE="sha256:abc")["funker_router"] == {
+        "Name": "funker_router",
+        "Labels": {
+            "com.docker.stack.namespace": "funker",
+            "com.docker.stack.image": "sha256:abc",
+        },
+        "TaskTemplate": {
+            "ContainerSpec": {
+                "Image": "sha256:abc",
+                "Labels": {"com.docker.stack.namespace": "funker", "funker.control": "router"},
+                "Command": ["python3", "-m", "funker.router"],
+                "Env": [
+                    "FUNKER_ANCHORS=funker-anchor:5573",
+                    "FUNKER_HANDOUTS=/run/funker-handouts",
+                    "FUNKER_LOG=",
+                    "FUNKER_LOG_LEVEL=",
+                    "FUNKER_MAX_BODY=",
+                    "FUNKER_QUEUE_BYTES=",
+                    "FUNKER_QUEUE_LIMIT=",
+                    "FUNKER_ROUTERS=1",
+                ],
+                "User": "10001:10001",
+                "Init": True,
+                "ReadOnly": True,
+                "CapabilityDrop": ["ALL"],
+                "Privileges": {
+                    "CredentialSpec": None,
+                    "NoNewPrivileges": False,
+                    "SELinuxContext": None,
+                },
+                "StopGracePeriod": 3_000_000_000,
+                "Secrets": [
+                    {
+                        "SecretID": "secret1",
+                        "SecretName": "funker-router-key",
+                        "File": {
+                            "Name": "funker-router-key",
+                            "UID": "0",
+                            "GID": "0",
+                            "Mode": 0o444,
+                        },
+                    }
+                ],
+                "Mounts": [HANDOUTS],
+            },
+            "Resources": {"Limits": {"MemoryBytes": 2 * 1024**3}},
+            "RestartPolicy": {"Condition": "any", "Delay": 0},
+            "Placement": {
+                "Constraints": ["node.platform.os==linux", "node.labels.funker.avoid.router!=true"],
+                "MaxReplicas": 1,
+            },
+            "Networks": [{"Target": "net1", "Aliases": ["funker-router", "router"]}],
+        },
+        "Mode": {"Replicated": {"Replicas": 1}},
+        "UpdateConfig": {"Parallelism": 1, "FailureAction": "continue", "Order": "stop-first"},
+        "EndpointSpec": {"Mode": "dnsrr"},
+    }
+
+
+def test_the_reconciler_alone_has_the_docker_socket_and_is_on_a_manager() -> None:
+    made = specs("compose.yaml", FUNKER_DOCKER_SOCKET="/run/other.sock")
+    mounts = {name: _container(spec).get("Mounts") for name, spec in made.items()}
+    assert mounts == {
+        "funker_router": [HANDOUTS],
+        "funker_reconciler": [
+            {"Type": "bind", "Source": "/run/other.sock", "Target": "/var/run/docker.sock"}
+        ],
+        "funker_jobs": [
+            {
+                "Type": "volume",
+                "Source": "funker_jobs",
+                "Target": "/var/lib/funker",
+                "VolumeOptions": {"Labels": {"com.docker.stack.namespace": "funker"}},
+            }
+        ],
+        "funker_gateway": None,
+        "funker_anchor": [HANDOUTS],
+    }
+    placement = made["funker_reconciler"]["TaskTemplate"]["Placement"]
+    assert placement["Constraints"] == ["node.role==manager", "node.platform.os==linux"]
+
+
+def test_each_part_has_only_its_own_key() -> None:
+    secrets = {
+        name: [secret["SecretName"] for secret in _container(spec)["Secrets"]]
+        for name, spec in specs("compose.yaml").items()
+    }
+    assert secrets == {
+        "funker_router": ["funker-router-key"],
+        "funker_reconciler": ["funker-router-key"],
+        "funker_jobs": ["funker-router-key"],
+        "funker_gateway": ["funker-gateway-key"],
+        "funker_anchor": ["funker-client-key"],
+    }
+
+
+def test_the_anchor_is_on_every_node() -> None:
+    assert specs("compose.yaml")["funker_anchor"]["Mode"] == {"Global": {}}
+
+
+def test_nothing_is_published_without_the_other_files() -> None:
+    assert all("Ports" not in spec["EndpointSpec"] for spec in specs("compose.yaml").values())
+
+
+def test_the_other_files_publish_router_and_gateway_on_their_nodes() -> None:
+    made = specs(*FILES, FUNKER_PUBLISH="7000", FUNKER_HTTP="80")
+    for name, inside, outside in (("router", 5571, 7000), ("gateway", 8080, 80)):
+        port = {"Protocol": "tcp", "TargetPort": inside, "PublishedPort": outside}
+        assert made.pop(f"funker_{name}")["EndpointSpec"] == {
+            "Mode": "dnsrr",
+            "Ports": [{**port, "PublishMode": "host"}],
+        }
+    assert all("Ports" not in spec["EndpointSpec"] for spec in made.values())
+
+
+def test_jobs_in_postgresql_get_the_url_as_a_secret_and_can_have_several_processes() -> None:
+    made = specs("compose.yaml", "compose.postgresql.yaml", FUNKER_JOBS_REPLICAS="3")
+    jobs = made["funker_jobs"]
+    assert "FUNKER_STORE_FILE=/run/secrets/funker-store" in _container(jobs)["Env"]
+    names = [secret["SecretName"] for secret in _container(jobs)["Secrets"]]
+    assert names == ["funker-router-key", "funker-store"]
+    assert jobs["Mode"] == {"Replicated": {"Replicas": 3}}
+
+
+def test_a_placement_moves_all_parts_except_the_jobs_which_stay_with_their_disk() -> None:
+    made = specs("compose.yaml", FUNKER_PLACEMENT="node.id==abc")
+    jobs = made.pop("funker_jobs")["TaskTemplate"]["Placement"]["Constraints"]
+    assert jobs == [jobs_node.CONSTRAINT, "node.platform.os==linux"]
+    for spec in made.values():
+        assert "node.id==abc" in spec["TaskTemplate"]["Placement"]["Constraints"]
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("${A}", "1"),
+        ("${A:-2}", "1"),
+        ("${B:-2}", "2"),
+        ("${EMPTY:-2}", "2"),
+        ("${B:-}", ""),
+        ("x${A}y${B:-/z}", "x1y/z"),
+        ("$${A}", "${A}"),
+        ("no $ at all", "no $ at all"),
+    ],
+)
+def test_variables_are_filled_in_as_docker_does(text: str, expected: str) -> None:
+    loaded = compose.load([f'services: "{text}"'], {"A": "1", "EMPTY": ""})
+    assert loaded["services"] == expected
+
+
+def test_a_variable_without_value_and_default_is_an_error() -> None:
+    with pytest.raises(SpecError, match="FUNKER_X"):
+        compose.load(["services: ${FUNKER_X}"], {})
+
+
+@pytest.mark.parametrize(
+    "addition",
+    [
+        "services: {router: {healthcheck: {}}}",
+        "services: {router: {deploy: {labels_: {}}}}",
+        "services: {router: {deploy: {resources: {reservations: {}}}}}",
+        "configs: {}",
+    ],
+)
+def test_unknown_keys_of_compose_files_are_refused(addition: str) -> None:
+    stack = compose.load([packaged.text("compose.yaml"), addition], {})
+    with pytest.raises(ValueError, match="unknown keys"):
+        compose.service_specs(stack, "funker", IDS)
+
+
+def test_the_network_s_subnet_is_a_setting() -> None:
+    assert compose.subnet(load("compose.yaml")) == "10.213.0.0/16"
+    assert compose.subnet(load("compose.yaml", FUNKER_SUBNET="10.9.0.0/16")) == "10.9.0.0/16"
+
+
+def test_the_dockerfile_installs_the_package_s_dependencies() -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    extras = project["optional-dependencies"]
+    wanted = [*project["dependencies"], *extras["postgresql"], *extras["tracing"]]
+    declared = {re.split("[><=]", each)[0] for each in wanted}
+    (words,) = re.findall(r"constraints\.txt \\\s+([a-z][^&]+)", packaged.text("Dockerfile"))
+    assert set(re.sub(r"[\\']", "", words).split()) == declared
+
+
+def test_a_missing_file_is_an_error_with_its_name() -> None:
+    with pytest.raises(FunkerError, match=r"nothing\.yaml is missing from this installation"):
+        packaged.text("nothing.yaml")
+
+
+def _container(spec: dict[str, Any]) -> dict[str, Any]:
+    container: dict[str, Any] = spec["TaskTemplate"]["ContainerSpec"]
+    return container
+
+
+def test_caddy_alone_has_open_ports_and_shares_a_key_with_the_gateway() -> None:
+    made = specs("compose.yaml", "compose.https.yaml", FUNKER_EMAIL="ada@example.com")
+    ports = {name: spec["EndpointSpec"].get("Ports") for name, spec in made.items()}
+    assert [port["PublishedPort"] for port in ports.pop("funker_caddy")] == [80, 443]
+    assert not any(ports.values())
+    holders = [
+        name
+        for name, spec in made.items()
+        if "funker-caddy-key" in str(_container(spec)["Secrets"])
+    ]
+    assert holders == ["funker_gateway", "funker_caddy"]
+    caddy = _container(made["funker_caddy"])
+    assert "FUNKER_EMAIL=ada@example.com" in caddy["Env"]
+    assert caddy["CapabilityAdd"] == ["CAP_NET_BIND_SERVICE"]
+    assert "$$" not in caddy["Command"][-1]
+
+
+def test_jobs_outlive_the_stack() -> None:
+    assert compose.volume_names(load("compose.yaml"), "funker") == ["funker_handouts"]
+
+
+def test_the_registry_is_on_a_network_without_functions_and_its_doors_are_on_every_node() -> None:
+    identities = Identities(networks={"registry": "net2"}, secrets={})
+    made = compose.service_specs(load("compose.registry.yaml"), "funker", identities)
+    registry, door = made
+    for spec in made:
+        assert [each["Target"] for each in spec["TaskTemplate"]["Networks"]] == ["net2"]
+    assert registry["TaskTemplate"]["Placement"]["Constraints"] == [
+        "node.role==manager",
+        "node.labels.funker.avoid.registry!=true",
+    ]
+    assert [each["Source"] for each in _container(registry)["Mounts"]] == ["funker_registry"]
+    assert "Command" not in _container(registry), "the image knows what it is"
+    assert "Ports" not in registry["EndpointSpec"]
+    assert door["Mode"] == {"Global": {}}
+    assert [port["PublishedPort"] for port in door["EndpointSpec"]["Ports"]] == [5000]

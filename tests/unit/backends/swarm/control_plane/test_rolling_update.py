@@ -1,0 +1,128 @@
+"""Where a component's replicas go in an update, and when the next replica may stop."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from funker import packaged
+from funker.backends.swarm.control_plane import compose, node_hold
+from funker.backends.swarm.control_plane.rolling_update import ORDER
+from funker.backends.swarm.control_plane.update_progress import progress
+from funker.backends.swarm.services.service_reader import constraints_of
+
+FILES = ("compose.yaml", "compose.http.yaml", "compose.https.yaml")
+PORT_IN_USE = "no suitable node (host-mode port already in use on 2 nodes)"
+
+
+def specs(image: str = "new", **variables: str) -> dict[str, dict[str, Any]]:
+    stack = compose.load([*map(packaged.text, FILES)], {"FUNKER_IMAGE": image, **variables})
+    return compose.specs_by_part(stack, "funker")
+
+
+def nodes(**states: str) -> list[dict[str, Any]]:
+    """Return the nodes a, b and c: `nodes(b="down", c="pause")`."""
+    return [
+        {
+            "ID": name,
+            "Spec": {"Availability": "pause" if states.get(name) == "pause" else "active"},
+            "Status": {"State": "down" if states.get(name) == "down" else "ready"},
+        }
+        for name in "abc"
+    ]
+
+
+def tasks(text: str, part: str = "gateway", gateways: str = "") -> list[dict[str, Any]]:
+    """Parse words like `old:a:running`: image, node and state. The node is also the task's ID."""
+    found = []
+    for word in text.split():
+        image, node, state = word.split(":")
+        found.append(
+            {
+                "ID": node,
+                "NodeID": node or None,
+                "Spec": specs(image, FUNKER_GATEWAYS=gateways)[part]["TaskTemplate"],
+                "DesiredState": "shutdown" if state in ("stopping", "failed") else "running",
+                "Status": {
+                    "State": "running" if state == "stopping" else state,
+                    "Err": PORT_IN_USE if state == "pending" else "",
+                },
+            }
+        )
+    return found
+
+
+def test_every_component_has_a_place_in_the_order_and_those_that_stay_have_the_constraint() -> None:
+    registry = compose.load([packaged.text("compose.registry.yaml")], {})
+    parts = {**specs(), **compose.specs_by_part(registry, "funker")}
+    assert sorted(parts) == sorted(ORDER)
+    assert ORDER[-1] == "gateway"
+    held = [name for name in parts if node_hold.constraint(name) in constraints_of(parts[name])]
+    assert sorted(held) == sorted(node_hold.PARTS)
+
+
+@pytest.mark.parametrize(
+    ("running", "variables", "taken", "chosen"),
+    [
+        ("old:b:running", {}, "", "b"),
+        ("old:a:failed old:b:running", {}, "", "b"),
+        ("old:a:running old:c:running", {"FUNKER_GATEWAYS": "2"}, "", "ac"),
+        ("old:c:running", {"FUNKER_GATEWAYS": "2"}, "", "ac"),
+        ("old:c:running", {"FUNKER_GATEWAYS": "2"}, "a", "bc"),
+        ("old:b:running", {}, "b", ""),
+        ("old:b:running", {"FUNKER_PLACEMENT": "node.id!=b"}, "", ""),
+        ("old::pending", {}, "", ""),
+    ],
+)
+def test_replicas_stay_on_their_nodes_if_they_can(
+    running: str, variables: dict[str, str], taken: str, chosen: str
+) -> None:
+    spec = specs(**variables)["gateway"]
+    assert node_hold.choose(spec, tasks(running), nodes(), set(taken)) == set(chosen)
+
+
+@pytest.mark.parametrize(
+    ("now", "probed", "verdict"),
+    [
+        ("old:a:stopping new::pending old:b:running", "", "wait"),
+        ("new:a:starting old:b:running", "", "wait"),
+        ("new:a:running old:b:running", "", "wait"),
+        ("new:a:failed new::new old:b:running", "a", "wait"),
+        ("new:a:running old:b:running", "a", "next"),
+        ("new:a:running old:b:stopping new::pending", "a", "wait"),
+        ("new:a:running new:b:running", "a", "wait"),
+        ("new:a:running new:b:running", "ab", "complete"),
+        ("new::pending old:b:running", "", "no node"),
+    ],
+)
+def test_the_second_gateway_stops_only_when_the_first_answers(
+    now: str, probed: str, verdict: str
+) -> None:
+    state = progress(specs(FUNKER_GATEWAYS="2")["gateway"], tasks(now, gateways="2"), nodes())
+    verdicts = {
+        "next": state.may_replace_next(set(probed)),
+        "complete": state.is_complete(set(probed)),
+        "no node": state.scheduling_error,
+    }
+    assert ([name for name, holds in verdicts.items() if holds] or ["wait"]) == [verdict]
+
+
+def test_a_replica_without_a_node_does_not_block_the_update_of_the_others() -> None:
+    spec, one_left = specs(FUNKER_GATEWAYS="2")["gateway"], nodes(b="down", c="down")
+    state = progress(spec, tasks("new::pending old:a:running", gateways="2"), one_left)
+    assert (state.may_replace_next(set()), state.scheduling_error) == (True, "")
+    state = progress(spec, tasks("new::pending new:a:running", gateways="2"), one_left)
+    assert state.is_complete({"a"})
+
+
+def test_the_anchor_of_a_paused_node_is_not_waited_for() -> None:
+    now = tasks("new:a:running new:b:running old:c:running", "anchor")
+    assert not progress(specs()["anchor"], now, nodes()).is_complete({"a", "b"})
+    assert progress(specs()["anchor"], now, nodes(c="pause")).is_complete({"a", "b"})
+
+
+def test_a_replica_on_a_node_that_a_new_placement_excludes_is_waited_for() -> None:
+    spec = specs(FUNKER_PLACEMENT="node.id==b")["gateway"]
+    assert not progress(spec, tasks("new:a:running"), nodes()).is_complete({"a"})
+    assert progress(spec, tasks("new:b:running"), nodes()).is_complete({"b"})

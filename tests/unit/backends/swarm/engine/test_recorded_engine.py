@@ -1,0 +1,138 @@
+"""Recorded answers of an engine with containerd's image store (Docker 28.5.2)."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from threading import Thread
+from typing import Any
+
+import pytest
+
+from funker.backends.swarm import images
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.docker_context import Endpoint
+from funker.backends.swarm.services import logs
+from funker.images.builder import Image
+from funker.images.registry import push
+
+DIGEST = "sha256:d1990f569f6ebbc4c0872035a0ea22e1b9cf6345e7e7781f547eb3d6806e408b"
+REGISTRY = "10.77.1.254:5000"
+PUSHED = f"{REGISTRY}/x@{DIGEST}"
+IMAGE = {
+    "Id": DIGEST,
+    "RepoTags": [f"{REGISTRY}/x:1", "theirs/x:1"],
+    "RepoDigests": [PUSHED, f"theirs/x@{DIGEST}"],
+    "Os": "linux",
+    "Architecture": "amd64",
+    "Config": {"Cmd": ["python3"], "Entrypoint": None},
+}
+LISTED = {"Id": DIGEST, "RepoTags": IMAGE["RepoTags"], "Labels": None, "Created": 1797766476}
+PUSH = [
+    {"status": f"The push refers to repository [{REGISTRY}/x]"},
+    {"status": "Pushed", "progressDetail": {}, "id": "da182e867b03"},
+    {"status": f"d1990f569f6e: digest: {DIGEST} size: 744"},
+]
+UNKNOWN = {"message": "manifest unknown: manifest unknown"}
+NODE = "58hav3hrsdci9afu1shgrmivq"
+TASK = "u7mzgqgyyrlam5t81g3ybezrx"
+LINE = (
+    f"2026-12-20T11:34:58.125773383Z com.docker.swarm.node.id={NODE},"
+    f"com.docker.swarm.service.id=7s9brbncrtg2sqqtv0ug533zp,com.docker.swarm.task.id={TASK} hello\n"
+)
+COMPLAINT = (
+    "Error grabbing logs: rpc error: code = Unknown desc = warning: incomplete log stream. some "
+    "logs could not be retrieved for the following reasons: node ujlb1i8h01ceh63wn9d0ih33x is not "
+    "available"
+)
+
+Recorded = Callable[[dict[str, Any]], Engine]
+
+
+@pytest.fixture
+def recorded() -> Iterator[Recorded]:
+    """An engine that gives these answers by path, and 404 to all else."""
+    answers: dict[str, Any] = {"/version": {"ApiVersion": "1.51"}}
+
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_GET(self) -> None:
+            self.rfile.read(int(self.headers.get("content-length") or 0))
+            path = self.path.partition("?")[0].removeprefix("/v1.51").replace("%40", "@")
+            answer = answers.get(path, UNKNOWN)
+            body = answer if isinstance(answer, bytes) else json.dumps(answer).encode()
+            self.send_response(404 if answer is UNKNOWN else 200)
+            self.send_header("transfer-encoding", "chunked")  # as streams are
+            self.end_headers()
+            if body:
+                self.wfile.write(b"%x\r\n%s\r\n" % (len(body), body))
+            self.wfile.write(b"0\r\n\r\n")
+
+        def do_POST(self) -> None:
+            self.do_GET()
+
+        def log_message(self, *_: object) -> None:
+            """Says nothing."""
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        Thread(target=server.serve_forever).start()
+        engine = Engine(Endpoint(f"tcp://127.0.0.1:{server.server_port}"))
+
+        def answering(more: dict[str, Any]) -> Engine:
+            answers.update(more)
+            return engine
+
+        yield answering
+        engine.close()
+        server.shutdown()
+
+
+def test_the_digest_of_a_push_is_read_from_the_engine_s_message(recorded: Recorded) -> None:
+    messages = "\r\n".join(map(json.dumps, PUSH)).encode()
+    engine = recorded(
+        {f"/images/{DIGEST}/tag": b"", f"/images/{REGISTRY}/x/push": messages},
+    )
+    image = Image(DIGEST, "funker/x:1", "x", "linux/amd64")
+    assert push(image, REGISTRY, docker=engine.client) == PUSHED
+
+
+@pytest.mark.parametrize(
+    ("reference", "in_registry", "deployed"),
+    [
+        (f"{REGISTRY}/x:1", True, PUSHED),
+        (f"{REGISTRY}/x:1", False, DIGEST),
+        ("theirs/x", False, DIGEST),
+    ],
+)
+def test_only_a_pushed_image_is_deployed_for_all_nodes(
+    recorded: Recorded, reference: str, in_registry: bool, deployed: str
+) -> None:
+    engine = recorded({"/images/json": [LISTED], f"/images/{DIGEST}/json": IMAGE})
+    if in_registry:
+        recorded({f"/distribution/{PUSHED}/json": {"Descriptor": {"digest": DIGEST}}})
+    adopted = images.adopt(engine, reference, "x", port=None, base=None, registry=None)
+    assert adopted.image == deployed
+
+
+def test_the_engine_s_complaints_come_after_the_log_s_lines(recorded: Recorded) -> None:
+    frames = [(1, LINE), (3, f"{COMPLAINT}\n")]
+    stream = b"".join(
+        bytes([kind, 0, 0, 0]) + len(text).to_bytes(4, "big") + text.encode()
+        for kind, text in frames
+    )
+    engine = recorded(
+        {
+            "/services/s1/logs": stream,
+            f"/tasks/{TASK}": {"Slot": 1},
+            f"/nodes/{NODE}": {"Description": {"Hostname": "node1"}},
+        }
+    )
+    service = {"ID": "s1", "Spec": {"Name": "add"}}
+    lines = list(logs.read(engine, service, follow=False, tail=None, since=None))
+    assert [(line.replica, line.node, line.stream, line.text) for line in lines] == [
+        ("add.1", "node1", "stdout", "hello"),
+        ("", "", "stderr", COMPLAINT),
+    ]
+    assert logs.tail(engine, service, 9) == "hello"

@@ -1,0 +1,193 @@
+"""A swarm of two nodes for unit tests: the engine's API for services and tasks, in this process.
+
+A job's tasks are complete at once, and all other tasks run. `troubles` changes that for a node.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import re
+from collections.abc import Callable, Iterator, Mapping
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from threading import Thread
+from typing import Any
+from urllib.parse import parse_qs, unquote, urlsplit
+
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.docker_context import Endpoint
+
+API = "1.51"
+CREATED = "2026-01-31T12:00:00.123456789Z"
+NODES = [
+    {
+        "ID": f"node-{number}",
+        "Spec": {"Availability": "active", "Role": "manager", "Labels": {}},
+        "Status": {"State": "ready", "Addr": f"192.0.2.{number}"},
+        "Description": {
+            "Hostname": hostname,
+            "Platform": {"OS": "linux", "Architecture": "x86_64"},
+            "Resources": {"NanoCPUs": 2 * 10**9, "MemoryBytes": 2**32},
+            "Engine": {"EngineVersion": "28.5.2"},
+        },
+    }
+    for number, hostname in enumerate(("one", "two"), 1)
+]
+
+
+class PretendSwarm:
+    """Stores services and configs. `engine` is a connection to the first node."""
+
+    def __init__(self) -> None:
+        #: The services and configs by ID, as the API shows them.
+        self.services: dict[str, dict[str, Any]] = {}
+        self.configs: dict[str, dict[str, Any]] = {}
+        #: What clients have created and removed, in order. A created service is JSON.
+        self.changes: list[Any] = []
+        #: The state and the error of all tasks on a node, by the node's ID.
+        self.troubles: dict[str, tuple[str, str]] = {}
+        #: The line that each task prints.
+        self.output = ""
+        self._numbers = itertools.count(1)
+        self._server = ThreadingHTTPServer(("127.0.0.1", 0), _handler(self.answer))
+        Thread(target=self._server.serve_forever).start()
+        address = f"tcp://127.0.0.1:{self._server.server_port}"
+        self.engine = Engine(Endpoint(address))
+
+    def close(self) -> None:
+        self.engine.close()
+        self._server.shutdown()
+        self._server.server_close()
+
+    def add(self, spec: Mapping[str, Any]) -> None:
+        """Store a service that another command has created."""
+        identity = f"service-{next(self._numbers)}"
+        self.services[identity] = {
+            "ID": identity,
+            "Version": {"Index": 1},
+            "CreatedAt": CREATED,
+            "UpdatedAt": CREATED,
+            "Spec": dict(spec),
+        }
+
+    def answer(self, method: str, path: str, filters: Mapping[str, Any], body: Any) -> Any:
+        """Return JSON, bytes, or the status of an error. None: there is no such thing."""
+        match method, path.strip("/").split("/"):
+            case "GET", ["version"]:
+                return {"ApiVersion": API}
+            case "GET", ["info"]:
+                return {"Swarm": {"NodeID": NODES[0]["ID"]}}
+            case "GET", ["nodes"]:
+                return NODES
+            case "GET", ["nodes", identity]:
+                return next(node for node in NODES if node["ID"] == identity)
+            case "GET", ["services"]:
+                return [each for each in self.services.values() if _fits(each, filters)]
+            case "GET", ["services", name]:
+                return self._find(name)
+            case "GET", ["services", name, "logs"]:
+                return b"".join(self._lines(name))
+            case "POST", ["services", "create"]:
+                self.changes.append(body)
+                self.add(body)
+                return {"ID": next(reversed(self.services))}
+            case "DELETE", ["services", name] if (service := self._find(name)) is not None:
+                self.changes.append(f"removed {service['Spec']['Name']}")
+                del self.services[service["ID"]]
+                return b""
+            case "GET", ["tasks"]:
+                wanted = [self._find(name) for name in filters.get("service", ())]
+                if None in wanted:
+                    return None
+                return [task for each in wanted if each for task in self._tasks(each)]
+            case "GET", ["tasks", identity]:
+                tasks = (task for each in self.services.values() for task in self._tasks(each))
+                return next((task for task in tasks if task["ID"] == identity), None)
+            case "GET", ["configs"]:
+                return [each for each in self.configs.values() if _fits(each, filters)]
+            case "POST", ["configs", "create"]:
+                if body["Name"] in {config["Spec"]["Name"] for config in self.configs.values()}:
+                    return HTTPStatus.CONFLICT
+                identity = f"config-{next(self._numbers)}"
+                self.configs[identity] = {"ID": identity, "CreatedAt": CREATED, "Spec": body}
+                return {"ID": identity}
+            case "DELETE", ["configs", identity] if identity in self.configs:
+                del self.configs[identity]
+                return b""
+        return None
+
+    def _find(self, name: str) -> dict[str, Any] | None:
+        found = (s for s in self.services.values() if name in (s["ID"], s["Spec"]["Name"]))
+        return next(found, None)
+
+    def _tasks(self, service: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
+        spec = service["Spec"]
+        placement = spec["TaskTemplate"].get("Placement") or {}
+        text = " ".join(placement.get("Constraints") or [])
+        only, others = re.findall(r"node\.id==(\S+)", text), re.findall(r"node\.id!=(\S+)", text)
+        nodes = [node["ID"] for node in NODES if node["ID"] not in others]
+        nodes = [node for node in nodes if node in (only or nodes)]
+        replicated = spec["Mode"].get("Replicated")
+        for slot, node in enumerate(nodes[: replicated["Replicas"]] if replicated else nodes, 1):
+            usual = ("complete" if "GlobalJob" in spec["Mode"] else "running", "")
+            state, problem = self.troubles.get(node, usual)
+            yield {
+                "ID": f"task-{service['ID']}-{node}",
+                "ServiceID": service["ID"],
+                "NodeID": node,
+                "Slot": slot if replicated else None,
+                "CreatedAt": CREATED,
+                "DesiredState": "running",
+                "Spec": spec["TaskTemplate"],
+                "Status": {"State": state, "Err": problem, "Timestamp": CREATED},
+            }
+
+    def _lines(self, name: str) -> Iterator[bytes]:
+        service = self._find(name)
+        assert service is not None
+        for task in self._tasks(service):
+            about = {"node": task["NodeID"], "task": task["ID"]}
+            details = ",".join(f"com.docker.swarm.{name}.id={id}" for name, id in about.items())
+            line = f"{CREATED} {details} {self.output}\n".encode()
+            yield bytes([1, 0, 0, 0]) + len(line).to_bytes(4, "big") + line
+
+
+def _fits(item: Mapping[str, Any], filters: Mapping[str, Any]) -> bool:
+    """Return whether an item has the name's beginning and the label."""
+    names, labels = filters.get("name", [""]), filters.get("label", [""])
+    own = {**(item["Spec"].get("Labels") or {})}
+    pairs = {*own, *(f"{name}={value}" for name, value in own.items()), ""}
+    return item["Spec"]["Name"].startswith(tuple(names)) and bool(pairs & {*labels})
+
+
+def _handler(answer: Callable[..., Any]) -> type[BaseHTTPRequestHandler]:
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_GET(self) -> None:
+            sent = self.rfile.read(int(self.headers.get("content-length") or 0))
+            url = urlsplit(self.path)
+            filters = json.loads(parse_qs(url.query).get("filters", ["{}"])[0])
+            path = unquote(url.path).removeprefix(f"/v{API}")
+            found = answer(self.command, path, filters, json.loads(sent or "null"))
+            status = HTTPStatus.OK
+            if found is None or isinstance(found, HTTPStatus):
+                status = found or HTTPStatus.NOT_FOUND
+                found = {"message": status.phrase}
+            body = found if isinstance(found, bytes) else json.dumps(found).encode()
+            self.send_response(status)
+            self.send_header("content-length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+        def do_POST(self) -> None:
+            self.do_GET()
+
+        def do_DELETE(self) -> None:
+            self.do_GET()
+
+        def log_message(self, *_: object) -> None:
+            """Says nothing."""
+
+    return Handler

@@ -1,0 +1,102 @@
+"""A lost relay doesn't let a broken version pass its trial."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from types import SimpleNamespace
+
+import pytest
+
+from funker.backends.errors import BackendError, DeployFailed, Unverified
+from funker.backends.swarm.rollout import preflight, replica_readiness
+from funker.protocol.errors import RouterUnavailable
+from funker.protocol.messages import Pong
+from tests.unit.backends.swarm.pretend_swarm import PretendSwarm
+from tests.unit.backends.swarm.services.test_temporary_service import function
+
+LOST = RouterUnavailable("the relay is gone")
+LOADED = Pong(number=0, function="add", state="idle")
+ABSENT = Pong(number=0, function="add", state="absent")
+BROKEN = Pong(number=0, function="add", state="failed", message="no database")
+
+
+@pytest.fixture
+def swarm():
+    with contextlib.closing(PretendSwarm()) as swarm:
+        yield swarm
+        assert not swarm.services
+
+
+@pytest.fixture
+def tried(swarm, monkeypatch):
+    """Run a trial whose relays answer or fail like this, the last relay again and again."""
+
+    monkeypatch.setattr(replica_readiness, "RELAY_RETRY_S", 2.0)
+    monkeypatch.setattr(replica_readiness, "_RELAY_PAUSE_S", 0.01)
+
+    def tried(*relays, then=("running", ""), stable_s=0.0):
+        left = [*relays]
+
+        def open_relay(*_):
+            outcome = left.pop(0) if len(left) > 1 else left[0]
+
+            pongs = iter(outcome) if isinstance(outcome, list) else itertools.repeat(outcome)
+
+            def ping(_):
+                swarm.troubles["node-1"] = then
+                if isinstance(outcome, Exception):
+                    raise outcome
+                return next(pongs, None) or outcome[-1]
+
+            return SimpleNamespace(ping=ping, close=lambda: None)
+
+        monkeypatch.setattr(replica_readiness, "open_relay", open_relay)
+        return preflight.try_out(swarm.engine, function(), stable_s=stable_s)
+
+    return tried
+
+
+@pytest.mark.parametrize("trouble", [LOST, BackendError("the swarm has no leader")])
+def test_another_relay_finds_the_broken_handler(tried, trouble):
+    with pytest.raises(DeployFailed, match="add can't load its handler: no database"):
+        tried(trouble, BROKEN)
+
+
+def test_another_relay_brings_the_pong_that_has_the_health_check(tried):
+    assert tried(*[LOST] * 5, LOADED) == LOADED
+
+
+def test_without_any_relay_a_crash_fails_the_trial(tried):
+    with pytest.raises(DeployFailed, match=r"ends before it is ready: task: non-zero exit \(1\)"):
+        tried(LOST, then=("failed", "task: non-zero exit (1)"))
+
+
+@pytest.mark.parametrize("then", [("running", ""), ("failed", "network not found")])
+def test_without_any_relay_no_version_passes(tried, then):
+    with pytest.raises(Unverified, match="can't verify that add loads its handler: the relay is"):
+        tried(LOST, then=then)
+
+
+def test_a_replica_that_exits_without_an_error_has_not_passed(tried, monkeypatch):
+    monkeypatch.setattr(replica_readiness, "_FIRST_PONG_S", 0.5)
+    with pytest.raises(DeployFailed, match="doesn't answer pings"):
+        tried(ABSENT, then=("complete", ""))
+
+
+def test_a_slow_pong_is_no_crash(tried):
+    assert tried([LOADED, ABSENT, ABSENT, LOADED], stable_s=0.1) == LOADED
+
+
+@pytest.mark.parametrize(
+    ("later", "then"),
+    [
+        (LOADED.replace(crash="exited with status 1"), ("running", "")),
+        (LOADED.replace(state="boot"), ("running", "")),
+        (LOADED.replace(session="another"), ("running", "")),
+        (ABSENT, ("failed", "task: non-zero exit (1)")),
+    ],
+)
+def test_a_replica_has_to_stay_up(tried, later, then):
+    with pytest.raises(DeployFailed, match="after it is ready"):
+        tried([LOADED, later], then=then, stable_s=30)

@@ -1,0 +1,234 @@
+"""Advice for services with settings that lose or delay calls."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from funker.backends.swarm.services.lint import advise, advise_joining, advise_server
+from funker.backends.swarm.services.references import with_key
+from funker.backends.swarm.services.service_reader import aliases_of, is_routed
+from funker.backends.swarm.services.service_settings import SwarmFacts
+from funker.backends.swarm.services.service_spec import service_spec
+from funker.backends.swarm.services.update_config import UPDATE_IN_PLACE
+from funker.images.plan import LABEL_RUNTIME
+from funker.spec import FunctionSpec, Secret
+
+OURS = ["id-of-funker"]
+KEY = {"SecretName": "funker-client-key", "File": {"Name": "funker-client-key"}}
+SECOND = 10**9
+ROLLBACK = {"Order": "start-first", "FailureAction": "rollback"}
+STACK = {"com.docker.stack.namespace": "shop"}
+
+
+def service(
+    *,
+    networks: tuple[str, ...] = ("id-of-funker",),
+    secrets: tuple[dict[str, Any], ...] = (KEY,),
+    env: tuple[str, ...] = (),
+    labels: dict[str, str] | None = None,
+    **aliased: list[str],
+) -> dict[str, Any]:
+    return {
+        "Name": "add",
+        "Labels": labels or {},
+        "TaskTemplate": {
+            "ContainerSpec": {"Secrets": list(secrets), "Env": list(env)},
+            "Networks": [{"Target": each, "Aliases": aliased.get(each, [])} for each in networks],
+        },
+    }
+
+
+@pytest.mark.parametrize(
+    ("spec", "routed"),
+    [
+        (service(), True),
+        (service(networks=("other", "id-of-funker")), True),
+        (service(networks=("other",)), False),
+        (service(secrets=()), False),
+        (service(secrets=(), env=("FUNKER_KEY_FILE=/key",)), True),
+        (service(secrets=({"File": {"Name": "/run/secrets/funker-client-key"}},)), True),
+        (service(secrets=({"SecretName": "funker-client-key", "File": {"Name": "x"}},)), False),
+        (service(env=("FUNKER_ROUTER=direct",)), False),
+        (service(env=("FUNKER_ROUTER=router:5571",)), True),
+    ],
+)
+def test_replicas_join_the_router_with_its_key_on_its_network(
+    spec: dict[str, Any], routed: bool
+) -> None:
+    assert is_routed(spec, OURS) is routed
+
+
+def test_old_services_have_their_networks_outside_of_the_task_template() -> None:
+    spec = service()
+    spec["Networks"] = spec["TaskTemplate"].pop("Networks")
+    assert is_routed(spec, OURS)
+
+
+@pytest.mark.parametrize("spec", [service(), service(secrets=(), env=("FUNKER_ROUTER=direct",))])
+def test_services_that_can_join_or_must_not_join_get_no_advice(spec: dict[str, Any]) -> None:
+    assert advise_joining(spec, OURS) == []
+
+
+def test_advice_for_a_stack_file_has_lines_for_the_service_and_the_end_of_the_file() -> None:
+    (item,) = advise_joining(service(secrets=(), labels=STACK), OURS)
+    assert item.problem == "replicas can't join the router: they lack its key"
+    assert item.lines == (
+        "secrets: [funker-client-key]\n"
+        "# and at the end of the file\n"
+        "secrets:\n  funker-client-key:\n    external: true"
+    )
+    (both,) = advise_joining(service(secrets=(), networks=(), labels=STACK), OURS)
+    assert both.problem.endswith("they lack its network and its key")
+    assert both.lines.startswith("networks: [funker]\nsecrets: [funker-client-key]\n")
+    assert "networks:\n  funker:\n    external: true" in both.lines
+
+
+def test_advice_for_a_service_without_a_stack_is_a_command() -> None:
+    (item,) = advise_joining(service(secrets=()), OURS)
+    assert item.lines == "docker service update --secret-add funker-client-key add"
+    (both,) = advise_joining(service(secrets=(), networks=("other",)), OURS)
+    assert both.lines == (
+        "docker service update --network-add funker --secret-add funker-client-key add"
+    )
+
+
+def test_aliases_come_from_networks_and_from_the_replicas_variable() -> None:
+    spec = service(
+        networks=("one", "two"), one=["a"], two=["b", "a"], env=("FUNKER_ALIASES=b, c,",)
+    )
+    assert aliases_of(spec) == {"a", "b", "c"}
+
+
+MINE = Secret(source="mine", target="funker-client-key")
+
+
+@pytest.mark.parametrize(
+    ("settings", "there", "sources"),
+    [
+        ({}, ["db", "funker-client-key"], ["funker-client-key"]),
+        ({}, ["db"], []),
+        ({"env": {"FUNKER_ROUTER": "direct"}}, ["funker-client-key"], []),
+        ({"secrets": [MINE]}, ["mine", "funker-client-key"], ["mine"]),
+        (
+            {"secrets": [Secret(source="db", target="db")]},
+            ["db", "funker-client-key"],
+            ["db", "funker-client-key"],
+        ),
+    ],
+)
+def test_a_deployed_function_gets_the_swarm_s_key(
+    settings: dict[str, Any], there: list[str], sources: list[str]
+) -> None:
+    spec = with_key(FunctionSpec(name="add", image="sha256:0", **settings), there)
+    assert [secret.source for secret in spec.secrets] == sources
+    assert all(secret.mode == 0o444 for secret in spec.secrets)
+    assert with_key(spec, there) == spec
+
+
+def made(**fields: Any) -> dict[str, Any]:
+    """Return the service of a function with these settings."""
+    spec = FunctionSpec(name="add", image="sha256:" + "a" * 64, **fields)
+    return service_spec(spec, SwarmFacts(networks={"funker": "n0"}))
+
+
+def test_services_that_deploy_makes_need_no_advice() -> None:
+    assert advise(made(timeout=600)) == []
+
+
+def test_docker_s_defaults_get_advice_with_lines_to_paste() -> None:
+    bare = {
+        "TaskTemplate": {
+            "ContainerSpec": {"Image": "add:1", "Env": ["FUNKER_TIMEOUT=2m"]},
+            "Networks": [{"Target": "n", "Aliases": ["add"]}],
+        }
+    }
+    given = {item.lines: item for item in advise(bare)}
+    assert given["stop_grace_period: 165s"].serious
+    assert given["deploy:\n  restart_policy:\n    condition: any\n    delay: 0s"].serious
+    assert "deploy:\n  endpoint_mode: dnsrr" in given
+    assert "image: add:1@sha256:..." in given
+    assert any('  FUNKER_FUNCTION: "{{.Service.Name}}"' in lines for lines in given)
+    assert any('  FUNKER_ALIASES: "add"' in lines for lines in given)
+    assert any("start-first" in lines for lines in given)
+
+
+@pytest.mark.parametrize(
+    ("policy", "problem"),
+    [
+        ({"Condition": "none"}, "isn't replaced"),
+        ({"Condition": "on-failure", "Delay": 0}, "isn't replaced"),
+        ({"Condition": "any"}, "waits 5s"),
+        ({"Condition": "any", "Delay": 1_000_000_000}, "waits 1s"),
+        ({"Condition": "any", "Delay": 0, "MaxAttempts": 3}, "after 3 attempts"),
+    ],
+)
+def test_advice_on_a_restart_policy_names_the_effect(policy: dict[str, Any], problem: str) -> None:
+    service = made()
+    service["TaskTemplate"]["RestartPolicy"] = policy
+    (item,) = advise(service)
+    assert problem in item.problem
+
+
+@pytest.mark.parametrize(
+    ("isolation", "labels", "update", "advised"),
+    [
+        ("process", STACK, {"Order": "start-first", "FailureAction": "continue"}, "rollback"),
+        ("process", STACK, ROLLBACK | {"Monitor": 30 * SECOND}, "delay: 10s"),
+        ("process", STACK, ROLLBACK | {"Delay": 10 * SECOND}, "monitor: 30s"),
+        ("process", STACK, ROLLBACK | {"Monitor": 30 * SECOND, "Delay": 10 * SECOND}, ""),
+        ("none", STACK, {"Order": "start-first", "FailureAction": "continue"}, "rollback"),
+        ("process", {}, {"Order": "start-first", "FailureAction": "continue"}, ""),
+        ("container", STACK, {"Order": "start-first", "FailureAction": "continue"}, ""),
+        ("container", STACK, {}, "continue"),
+        ("none", {}, UPDATE_IN_PLACE, ""),
+    ],
+)
+def test_a_broken_version_is_rolled_back_where_replicas_stay(
+    isolation: str, labels: dict[str, str], update: dict[str, Any], advised: str
+) -> None:
+    spec = service(labels=labels, env=(f"FUNKER_ISOLATION={isolation}",))
+    lines = [each.lines for each in advise(spec | {"UpdateConfig": update})]
+    found = [each for each in lines if "update_config" in each]
+    assert len(found) == bool(advised)
+    assert all(advised in each for each in found)
+
+
+@pytest.mark.parametrize(("isolation", "advised"), [("container", True), ("none", False)])
+def test_a_health_check_is_for_replicas_that_stay(isolation: str, advised: bool) -> None:
+    spec = service(env=(f"FUNKER_ISOLATION={isolation}",))
+    spec["TaskTemplate"]["ContainerSpec"]["Healthcheck"] = {"Test": ["CMD", "true"]}
+    assert any("health check" in advice.problem for advice in advise(spec)) == advised
+
+
+SERVER = {"Labels": {LABEL_RUNTIME: "1"}, "Env": ["FUNKER_SERVER_PORT=80", "FUNKER_ISOLATION=none"]}
+HEALTH = "healthcheck:"
+
+
+@pytest.mark.parametrize(
+    ("labels", "env", "image", "lines"),
+    [
+        ({"funker.port": "80"}, (), SERVER, [HEALTH]),
+        ({"funker.port": "80"}, (), {}, [HEALTH]),
+        (
+            {"funker.port": "80"},
+            (),
+            {"Env": ["PORT=80"]},
+            ["image: ${IMAGE}  # IMAGE=$(funker", HEALTH],
+        ),
+        ({"funker.port": "81"}, (), SERVER, ["environment:", HEALTH]),
+        ({"funker.port": "81"}, ("FUNKER_SERVER_PORT=81",), SERVER, [HEALTH]),
+        ({}, (), SERVER, ["deploy:"]),
+        ({}, ("FUNKER_ISOLATION=container",), SERVER, []),
+        ({}, (), {}, []),
+    ],
+)
+def test_a_web_server_in_a_stack_file_needs_its_port_in_image_and_label(
+    labels: dict[str, str], env: tuple[str, ...], image: dict[str, Any], lines: list[str]
+) -> None:
+    spec = service(labels=STACK | labels, env=env)
+    spec["TaskTemplate"]["ContainerSpec"]["Image"] = "ghcr.io/me/shop:2@sha256:1"
+    advice = [each.lines for each in advise_server(spec, image)]
+    assert [found[: len(line)] for found, line in zip(advice, lines, strict=True)] == lines
+    assert [*advise_server(spec | {"Labels": labels}, image)] == [], "a deploy has made it"

@@ -1,0 +1,202 @@
+"""Nodes for a function, and nodes with its image. No engine."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from funker.backends.errors import ImageMissing, NoNodeFits
+from funker.backends.swarm.image_pull_check import proven
+from funker.backends.swarm.services.placement import cores, own_volumes, place, scattered
+from funker.backends.swarm.services.service_status import node_reports
+from funker.spec import FunctionSpec, Mount
+
+ID = "sha256:" + "a" * 64
+DIGEST = "registry.example/add@sha256:" + "b" * 64
+CORE = 1_000_000_000
+
+
+def spec(**fields: Any) -> FunctionSpec:
+    return FunctionSpec(**{"name": "add", "image": ID, **fields})
+
+
+def node(number: int, **labels: str) -> dict[str, Any]:
+    return {
+        "ID": f"id{number}",
+        "Spec": {"Role": "manager" if number == 1 else "worker", "Labels": labels},
+        "Description": {
+            "Hostname": f"node{number}",
+            "Platform": {"OS": "linux", "Architecture": "x86_64"},
+        },
+    }
+
+
+def test_a_swarm_of_one_binds_nothing() -> None:
+    assert place(spec(), [node(1)], builder="id1", pinned=False).node == ""
+
+
+def test_a_local_image_binds_its_function_to_its_node_and_says_so() -> None:
+    placement = place(spec(), [node(1), node(2)], builder="id1", pinned=False)
+    assert placement.node == "id1"
+    assert "node1 only" in placement.warning
+    assert "--registry" in placement.warning
+
+
+def test_a_pushed_image_runs_everywhere() -> None:
+    assert place(spec(image=DIGEST), [node(1), node(2)], builder="id1", pinned=False).node == ""
+
+
+def test_a_bound_function_stays_bound_when_the_other_nodes_leave() -> None:
+    assert place(spec(), [node(1)], builder="id1", pinned=True).node == "id1"
+
+
+def test_a_local_image_can_t_run_where_it_is_not() -> None:
+    wish = spec(constraints=("node.role==worker",))
+    with pytest.raises(ImageMissing, match=r"node1 alone.*only run on node2"):
+        place(wish, [node(1), node(2)], builder="id1", pinned=False)
+
+
+@pytest.mark.parametrize(
+    "wish",
+    [
+        {"constraints": ("node.labels.disk==ssd",)},
+        {"constraints": ("node.hostname!=node1", "node.hostname!=node2")},
+        {"platform": "linux/arm64"},
+    ],
+)
+def test_a_constraint_that_no_node_meets_is_an_error(wish: dict[str, Any]) -> None:
+    with pytest.raises(NoNodeFits, match="no node"):
+        place(spec(**wish), [node(1), node(2)], builder="id1", pinned=False)
+
+
+def test_architectures_have_several_names() -> None:
+    nodes = [node(1, disk="SSD")]
+    wish = spec(platform="linux/amd64", constraints=("node.labels.disk==ssd",))
+    assert place(wish, nodes, builder="id1", pinned=False).node == ""
+
+
+LEDGER = {"source": "ledger", "target": "/ledger"}
+
+
+@pytest.mark.parametrize(
+    ("mount", "names"),
+    [
+        (LEDGER, ["ledger"]),
+        (LEDGER | {"volume_options": {"type": "none", "device": "/srv"}}, ["ledger"]),
+        (LEDGER | {"volume_options": {"type": "nfs", "device": ":/ledger"}}, []),
+        (LEDGER | {"volume_options": {"type": "cifs", "device": "//nas/ledger"}}, []),
+        (LEDGER | {"volume_driver": "rexray"}, []),
+        ({"target": "/scratch"}, []),
+        ({"type": "tmpfs", "target": "/tmp"}, []),
+        ({"type": "bind", "source": "/srv", "target": "/srv"}, []),
+    ],
+)
+def test_each_node_has_the_data_of_a_local_volume_for_itself(mount: Any, names: Any) -> None:
+    assert own_volumes([Mount(**mount)]) == names
+
+
+@pytest.mark.parametrize(
+    ("able", "where", "home"),
+    [
+        ((1, 2), {}, "node1"),
+        ((1, 2), {"here": "node2"}, "node2"),
+        ((1, 2), {"had": "node2", "here": "node1"}, "node2"),
+        ((2,), {"had": "node1"}, "node1"),
+        ((2,), {}, None),
+        ((2,), {"here": "node1"}, None),
+        ((2,), {"had": "node2"}, None),
+    ],
+)
+def test_a_function_that_can_leave_its_volume_gets_a_warning(
+    able: Any, where: Any, home: str | None
+) -> None:
+    warning = scattered("add", ["ledger"], [node(number) for number in able], **where)
+    assert warning == "" if home is None else f"--constraint node.hostname=={home}`" in warning
+    assert scattered("add", [], [node(1), node(2)], **where) == ""
+
+
+def sized(identity: str, cores: float, **fields: Any) -> dict[str, Any]:
+    return {
+        "ID": identity,
+        "Spec": {"Availability": "active", "Labels": {"disk": "ssd"}, **fields},
+        "Status": {"State": "ready"},
+        "Description": {
+            "Platform": {"OS": "linux", "Architecture": "x86_64"},
+            "Resources": {"NanoCPUs": int(cores * CORE)},
+        },
+    }
+
+
+@pytest.mark.parametrize(
+    ("placed", "number"),
+    [
+        ({}, 6),
+        ({"Constraints": ["node.id==n1"]}, 4),
+        ({"Constraints": ["node.id != n1"]}, 2),
+        ({"Constraints": ["node.labels.disk==ssd"]}, 6),
+        ({"Constraints": ["node.labels.disk==tape"]}, 1),
+        ({"Platforms": [{"OS": "linux", "Architecture": "amd64"}]}, 6),
+        ({"Platforms": [{"OS": "linux", "Architecture": "arm64"}]}, 1),
+    ],
+)
+def test_only_nodes_that_can_run_replicas_count_as_cores(
+    placed: dict[str, Any], number: int
+) -> None:
+    drained = sized("n3", 8, Availability="drain")
+    down = sized("n4", 8) | {"Status": {"State": "down"}}
+    nodes = [sized("n1", 4), sized("n2", 2.5), drained, down]
+    assert cores({"Placement": placed}, nodes) == number
+
+
+def test_a_node_that_runs_an_image_of_a_registry_has_access_to_the_registry() -> None:
+    def of(image: str) -> dict[str, Any]:
+        return {"ContainerSpec": {"Image": image}}
+
+    tasks = [
+        {"NodeID": name, "Status": {"State": state}, "Spec": of(image)}
+        for name, state, image in (
+            ("same", "running", "registry.example/other@sha256:" + "c" * 64),
+            ("starts", "preparing", DIGEST),
+            ("other", "running", "elsewhere.example/add@sha256:" + "b" * 64),
+            ("built", "running", ID),
+        )
+    ]
+    assert proven(of(DIGEST), tasks) == {"same"}
+
+
+def test_a_report_lists_what_runs_on_a_node_and_what_the_node_lacks() -> None:
+    def service(name: str, *, part: str = "") -> dict[str, Any]:
+        labels = {"funker.control": part} if part else {}
+        container = {"Image": DIGEST, "Labels": labels}
+        marks = {} if part else {"funker.function": "true"}
+        spec = {"Name": name, "Labels": marks, "TaskTemplate": {"ContainerSpec": container}}
+        return {"ID": name, "Spec": spec}
+
+    def task(service: str, place: int, state: str = "running", problem: str = "") -> dict[str, Any]:
+        status = {"State": state, "Err": problem}
+        where = {"ServiceID": service, "NodeID": f"id{place}"}
+        return {**where, "Status": status, "DesiredState": "running"}
+
+    nodes = [node(number) for number in (3, 2, 1)]
+    for each in nodes:
+        each["Status"] = {"State": "ready"}
+    nodes[0]["Spec"]["Availability"] = "drain"
+    nodes[2]["ManagerStatus"] = {"Leader": True}
+    services = [service("add"), service("mail"), service("funker_anchor", part="anchor")]
+    tasks = [
+        *(task("add", 1) for _ in range(2)),
+        task("funker_anchor", 1),
+        {**task("add", 2, "rejected", "No such image: add"), "DesiredState": "shutdown"},
+        task("funker_anchor", 2, "starting"),
+        task("mail", 2, "complete"),
+        task("elsewhere", 2),
+        {**task("add", 3), "DesiredState": "shutdown"},
+    ]
+    first, second, third = node_reports(nodes, services, tasks)
+    assert (first.name, first.state, first.role) == ("node1", "ready", "leader")
+    assert (first.functions, first.controller, first.lacks) == ({"add": 2}, ("anchor",), ())
+    assert (second.functions, second.lacks) == ({}, ("the image of add",))
+    assert (third.state, third.lacks) == ("drain", ())
+    (lonely,) = node_reports([nodes[1]], services, [])
+    assert lonely.lacks == ("the controller's image",)

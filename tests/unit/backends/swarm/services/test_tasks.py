@@ -1,0 +1,249 @@
+"""Reading from tasks which replicas live, why others don't, and when a new version is up."""
+
+from __future__ import annotations
+
+import itertools
+from typing import Any
+
+import pytest
+
+from funker.backends.errors import DeployFailed, ImageMissing, NoNodeFits
+from funker.backends.swarm.services.service_reader import replicas_wanted
+from funker.backends.swarm.services.tasks import (
+    TaskWatch,
+    dead_slots,
+    leaving_tasks,
+    surplus_replicas,
+    why_ending,
+    why_missing,
+)
+
+_times = itertools.count()
+
+
+def spec(replicas: int) -> dict[str, Any]:
+    return {"Name": "add", "Mode": {"Replicated": {"Replicas": replicas}}}
+
+
+def task(
+    slot: int, state: str, desired: str = "running", error: str = "", ended: str = "00:00"
+) -> dict[str, Any]:
+    return {
+        "ID": f"task{next(_times)}",
+        "CreatedAt": f"2026-01-01T00:00:00.{next(_times):06}Z",
+        "Slot": slot,
+        "DesiredState": desired,
+        "Status": {"State": state, "Err": error, "Timestamp": f"2026-01-01T{ended}:00.123456789Z"},
+    }
+
+
+@pytest.mark.parametrize(
+    ("tasks", "number"),
+    [
+        ([], 2),
+        ([task(1, "running"), task(2, "running")], 0),
+        ([task(1, "running"), task(2, "preparing")], 0),
+        ([task(1, "running"), task(2, "ready", "ready")], 0),
+        ([task(1, "running"), task(2, "pending", error="no suitable node")], 0),
+        ([task(1, "running"), task(2, "failed", "shutdown")], 1),
+        ([task(1, "complete", "shutdown"), task(2, "complete", "shutdown")], 2),
+        ([task(1, "running"), task(2, "failed", "shutdown"), task(2, "starting")], 0),
+        ([task(1, "running"), task(2, "running"), task(3, "running", "remove")], 0),
+    ],
+)
+def test_a_slot_is_dead_if_the_swarm_wants_none_of_its_tasks(
+    tasks: list[dict[str, Any]], number: int
+) -> None:
+    assert dead_slots(spec(2), tasks) == number
+
+
+@pytest.mark.parametrize(
+    ("tasks", "number"),
+    [
+        ([], 0),
+        ([task(1, "running"), task(2, "running")], 0),
+        ([task(1, "running"), task(2, "running"), task(3, "running")], 1),
+        ([task(1, "running"), task(2, "running"), task(3, "running", "remove")], 0),
+        ([task(1, "running"), task(2, "complete", "shutdown"), task(2, "starting")], 0),
+        ([task(1, "running"), task(2, "running"), task(2, "running")], 1),
+        ([task(1, "running"), task(2, "running"), task(2, "running", "shutdown")], 0),
+        ([task(1, "running"), task(2, "running"), task(2, "starting")], 0),
+        ([task(1, "running"), task(2, "complete"), task(2, "ready", "ready")], 0),
+    ],
+)
+def test_replicas_are_surplus_if_the_swarm_stops_none_of_them(
+    tasks: list[dict[str, Any]], number: int
+) -> None:
+    assert surplus_replicas(spec(2), tasks) == number
+
+
+def test_a_global_service_has_no_number_of_replicas() -> None:
+    service = {"Name": "add", "Mode": {"Global": {}}}
+    assert replicas_wanted(service) is None
+    assert dead_slots(service, []) == 0
+    assert surplus_replicas(service, [task(1, "running")]) == 0
+
+
+def test_tasks_that_shall_end_and_still_run_are_leaving() -> None:
+    going = task(1, "running", "remove")
+    tasks = [going, task(2, "running"), task(3, "shutdown", "remove"), task(4, "complete")]
+    assert leaving_tasks(tasks) == [going]
+
+
+@pytest.mark.parametrize(
+    ("tasks", "words"),
+    [
+        ([task(1, "running"), task(2, "starting")], ""),
+        (
+            [task(1, "running"), task(2, "pending", error="no suitable node (2 nodes)")],
+            "no suitable node (2 nodes)",
+        ),
+        (
+            [task(1, "running"), task(2, "failed", "shutdown", "task: non-zero exit (1)")],
+            "1 replica has ended, and the restart policy starts none: task: non-zero exit (1)",
+        ),
+        (
+            [task(1, "complete", "shutdown"), task(2, "complete", "shutdown")],
+            "2 replicas have ended, and the restart policy starts none",
+        ),
+        (
+            [
+                task(1, "running"),
+                task(2, "rejected", "shutdown", "No such image: add:1"),
+                task(2, "ready", "ready"),
+            ],
+            "replicas end: No such image: add:1",
+        ),
+        ([task(1, "running"), task(2, "failed", "shutdown", "old"), task(2, "running")], ""),
+        # A replica that ended with its node.
+        ([task(1, "running"), task(2, "failed", "shutdown", "end"), task(2, "starting")], ""),
+    ],
+)
+def test_the_reason_for_missing_replicas_is_the_swarm_s(
+    tasks: list[dict[str, Any]], words: str
+) -> None:
+    assert why_missing(spec(2), tasks) == words
+
+
+def slot(*tasks: tuple[str, int, int]) -> list[dict[str, Any]]:
+    """Tasks that followed one another: each a state, and the seconds when it began and ended."""
+
+    def at(seconds: int) -> str:
+        return f"2026-01-01T00:{seconds // 60:02}:{seconds % 60:02}.123456789Z"
+
+    return [
+        {
+            "CreatedAt": at(began),
+            "Slot": 1,
+            "Status": {"State": state, "Err": "x", "Timestamp": at(ended)},
+        }
+        for state, began, ended in tasks
+    ]
+
+
+@pytest.mark.parametrize(
+    ("tasks", "is_ending"),
+    [
+        (slot(("failed", 0, 2), ("failed", 2, 4)), True),
+        (slot(("failed", 0, 2), ("failed", 2, 4), ("starting", 4, 4)), True),
+        (slot(("failed", 0, 2), ("failed", 2, 4), ("running", 4, 6)), False),
+        # After a pause, a new replica may do better.
+        (slot(("failed", 0, 2), ("failed", 2, 4), ("starting", 9, 9)), False),
+        (slot(("failed", 0, 2), ("failed", 2, 4), ("failed", 9, 11), ("starting", 11, 11)), False),
+        # Replicas that have worked for minutes, or have answered their call.
+        (slot(("failed", 0, 300), ("failed", 300, 600), ("starting", 600, 600)), False),
+        (slot(("failed", 0, 2), ("complete", 2, 4), ("failed", 4, 6)), False),
+    ],
+)
+def test_replicas_end_again_and_again_if_one_fails_right_after_the_other(
+    tasks: list[dict[str, Any]], *, is_ending: bool
+) -> None:
+    assert bool(why_ending(tasks)) == is_ending
+
+
+# --- a new version ------------------------------------------------------------------------------
+
+TEMPLATE = {"ContainerSpec": {"Image": "sha256:1"}, "RestartPolicy": {"Condition": "any"}}
+
+
+def new(identity: str, state: str, *, slot: int = 1, error: str = "", old: bool = False) -> Any:
+    template = {**TEMPLATE, "RestartPolicy": {}} if old else TEMPLATE
+    status = {"State": state, "Err": error}
+    return {"ID": identity, "Slot": slot, "Spec": template, "Status": status}
+
+
+def watch(wanted: int = 2) -> TaskWatch:
+    return TaskWatch("add", TEMPLATE, wanted=wanted)
+
+
+def test_a_slot_that_was_up_once_stays_counted_though_its_replica_answered_a_call() -> None:
+    watched = watch()
+    assert not watched.look([new("a", "running"), new("b", "starting", slot=2)], now=1)
+    assert not watched.has_served
+    assert watched.look([new("a", "complete"), new("b", "running", slot=2)], now=2)
+    assert watched.has_served
+
+
+def test_tasks_of_another_version_or_of_long_ago_don_t_count() -> None:
+    watched = watch(1)
+    assert not watched.look([new("old", "running", old=True), new("past", "complete")], now=1)
+    assert watched.look([new("new", "running")], now=2)
+    assert not watched.has_served
+
+
+def test_a_deploy_fails_when_the_scheduler_keeps_finding_no_node() -> None:
+    watched = watch(1)
+    stuck = new("a", "pending", error="no suitable node (insufficient resources on 1 node)")
+    assert not watched.look([stuck], now=1)
+    with pytest.raises(NoNodeFits, match="insufficient resources") as caught:
+        watched.look([stuck], now=10)
+    assert "--reserve-memory" in caught.value.hint
+
+
+def test_a_deploy_waits_for_the_port_of_a_stopping_replica() -> None:
+    watched = watch(1)
+    stuck = new("a", "pending", error="no suitable node (host-mode port already in use on 1 node)")
+    before = {**new("b", "running", old=True), "DesiredState": "shutdown"}
+    for now in (1, 10):
+        assert not watched.look([stuck, before], now=now)
+    watched.look([stuck], now=11)
+    with pytest.raises(NoNodeFits, match="port already in use"):
+        watched.look([stuck], now=20)
+
+
+def test_a_missing_local_image_is_an_error_at_once() -> None:
+    watched = watch(1)
+    watched.look([new("a", "preparing")], now=1)
+    with pytest.raises(ImageMissing, match="No such image") as caught:
+        watched.look([new("a", "rejected", error="No such image: sha256:aa")], now=2)
+    assert "--registry" in caught.value.hint
+
+
+def test_some_nodes_may_fail_to_pull_an_image_before_another_succeeds() -> None:
+    refused = [new(name, "rejected", error="No such image: r/add@sha256:aa") for name in "abcd"]
+    watched = watch(1)
+    watched.look([], now=0)
+    assert not watched.look(refused, now=1)
+    assert watched.look([*refused, new("e", "running")], now=3)
+    watched = watch(1)
+    watched.look([], now=0)
+    assert not watched.look(refused, now=1)
+    with pytest.raises(ImageMissing, match="No such image") as caught:
+        watched.look(refused, now=12)
+    assert "docker login" in caught.value.hint
+
+
+def test_a_deploy_fails_when_replicas_end_again_and_again() -> None:
+    watched = watch(1)
+    watched.look([], now=0)
+    ended = [new(name, "failed", error="task: non-zero exit (1)") for name in "abc"]
+    with pytest.raises(DeployFailed, match="non-zero exit"):
+        watched.look(ended, now=1)
+
+
+def test_a_deploy_fails_when_replicas_take_too_long() -> None:
+    watched = watch(2)
+    tasks = [new("a", "running"), new("b", "starting", slot=2)]
+    assert not watched.look(tasks, now=1000), "each replica may load for long"
+    with pytest.raises(DeployFailed, match="only 1 of 2 replicas"):
+        watched.look(tasks, now=2000)

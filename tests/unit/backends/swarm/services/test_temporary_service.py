@@ -1,0 +1,222 @@
+"""Services that exist for a moment: trials of versions and ports, checks, and jobs on each node.
+
+Other releases and the reconciler find what a killed command has left by names and labels. So each
+service is compared with a record. After a wanted change, run
+`python -m tests.unit.backends.swarm.services.test_temporary_service`, which writes the record.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import secrets
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from funker.backends.errors import ControllerFailed, ImageMissing
+from funker.backends.labelled_store import VERSION_LABEL, Item
+from funker.backends.swarm import image_pull_check, pruning_job
+from funker.backends.swarm.control_plane import jobs_volumes, migrate_0_1, service_writer
+from funker.backends.swarm.control_plane.jobs_volumes import JobsVolume
+from funker.backends.swarm.rollout import preflight, replica_readiness
+from funker.backends.swarm.rollout.preflight import TRIAL_LABEL
+from funker.backends.swarm.services.components import PART_LABEL
+from funker.backends.swarm.services.network import STACK_LABEL
+from funker.backends.swarm.services.service_settings import SwarmFacts
+from funker.backends.swarm.services.service_spec import service_spec
+from funker.protocol.messages import Pong
+from funker.spec import FunctionSpec
+from tests.unit.backends.swarm.pretend_swarm import NODES, PretendSwarm
+
+FILE = Path(__file__).parents[4] / "vectors" / "temporary_services.json"
+RECORD = json.loads(FILE.read_text("utf-8"))
+IMAGE = "registry.example/add@sha256:" + "a" * 64
+LABELS = {STACK_LABEL: "funker"}
+
+
+def function() -> dict[str, Any]:
+    spec = FunctionSpec(name="add", image=IMAGE, replicas=5, env={"KEY": "value"})
+    return service_spec(spec, SwarmFacts(networks={"funker": "n0"}))
+
+
+def part(name: str, **more: Any) -> dict[str, Any]:
+    """Return a service of the controller."""
+    socket = "/var/run/docker.sock"
+    return {
+        "Name": f"funker_{name}",
+        "Labels": LABELS,
+        "TaskTemplate": {
+            "ContainerSpec": {
+                "Image": "funker-controller@sha256:" + "b" * 64,
+                "Labels": {PART_LABEL: name},
+                "Command": ["python3", "-m", f"funker.{name}.server"],
+                "Env": ["FUNKER_IMAGES_KEEP=7d", "FUNKER_BASE=debian"],
+                "User": "65532:65532",
+                "Init": True,
+                "ReadOnly": True,
+                "CapabilityDrop": ["ALL"],
+                "Mounts": [
+                    {"Type": "bind", "Source": socket, "Target": socket},
+                    {"Type": "volume", "Source": "funker_jobs", "Target": "/jobs"},
+                ],
+            },
+            "Placement": {"Constraints": ["node.role==manager", "node.platform.os==linux"]},
+        },
+        "Mode": {"Replicated": {"Replicas": 1}},
+        "UpdateConfig": None,
+        "EndpointSpec": None,
+        **more,
+    }
+
+
+def gateway() -> dict[str, Any]:
+    port = {"TargetPort": 8080, "PublishedPort": 8080, "Protocol": "tcp", "PublishMode": "host"}
+    endpoint = {"Mode": "vip", "Ports": [port]}
+    return part("gateway", Mode={"Replicated": {"Replicas": 2}}, EndpointSpec=endpoint)
+
+
+def prune(swarm: PretendSwarm) -> None:
+    swarm.add(part("reconciler"))
+    assert pruning_job.start(swarm.engine)
+
+
+def read_first_key(swarm: PretendSwarm) -> None:
+    swarm.output = "ROUTER_PUBLIC=abc"
+    secret = Item("secret", "funker-client-key", {}, id="secret-0")
+    assert migrate_0_1._router_key(swarm.engine, secret, IMAGE) == "abc"
+
+
+LOADED_REPLICA = SimpleNamespace(ping=lambda _: Pong(number=0, state="idle"), close=lambda: None)
+#: What creates the services, by the service's name.
+CASES: dict[str, Callable[[PretendSwarm], object]] = {
+    "add-trial-0001": lambda swarm: preflight.try_out(swarm.engine, function()),
+    "funker-reach-0001": lambda swarm: image_pull_check.lacking(
+        swarm.engine, function(), here="node-1", label=TRIAL_LABEL
+    ),
+    "funker-pull": lambda swarm: image_pull_check.pull_on_nodes(
+        swarm.engine, IMAGE, {"node-2"}, labels=LABELS
+    ),
+    "funker-port": lambda swarm: service_writer.check_port(swarm.engine, gateway()),
+    "funker-jobs-volumes": lambda swarm: jobs_volumes.look(swarm.engine, part("jobs"), NODES),
+    "funker-first-keys": read_first_key,
+    "funker-prune": prune,
+}
+
+
+@pytest.fixture
+def swarm() -> Iterator[PretendSwarm]:
+    with pretended() as swarm:
+        yield swarm
+
+
+@contextlib.contextmanager
+def pretended() -> Iterator[PretendSwarm]:
+    """Yield a swarm on which names end with 0001, and replicas have loaded their handler."""
+    swarm = PretendSwarm()
+    with (
+        contextlib.closing(swarm),
+        mock.patch.object(secrets, "token_hex", return_value="0001"),
+        mock.patch.object(replica_readiness, "open_relay", return_value=LOADED_REPLICA),
+    ):
+        yield swarm
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_the_service_is_the_recorded_one_and_goes(name: str, swarm: PretendSwarm) -> None:
+    CASES[name](swarm)
+    assert swarm.changes[0] == RECORD[name]
+    if name == "funker-prune":
+        assert pruning_job.clear(swarm.engine)
+    assert swarm.changes[1:] == [f"removed {name}"]
+    assert not swarm.configs
+
+
+@pytest.mark.parametrize(
+    "name", ["funker-pull", "funker-port", "funker-jobs-volumes", "funker-first-keys"]
+)
+def test_a_command_removes_what_a_killed_one_has_left(name: str, swarm: PretendSwarm) -> None:
+    swarm.add(RECORD[name])
+    CASES[name](swarm)
+    assert swarm.changes == [f"removed {name}", RECORD[name], f"removed {name}"]
+
+
+@pytest.mark.parametrize("name", ["add-trial-0001", "funker-reach-0001"])
+@pytest.mark.parametrize("remover", ["next deploy", "reconciler"])
+def test_what_a_killed_deploy_has_left_is_removed(
+    name: str, remover: str, swarm: PretendSwarm
+) -> None:
+    swarm.add(RECORD[name])
+    if remover == "reconciler":
+        preflight.clear_old_trials(swarm.engine)
+    else:
+        preflight.clear_trials(swarm.engine, "add")
+    assert swarm.changes == [f"removed {name}"]
+
+
+@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize("labels", [function()["Labels"], {}], ids=["function", "other service"])
+def test_a_user_s_service_with_the_same_name_stays(
+    name: str, labels: dict[str, str], swarm: PretendSwarm
+) -> None:
+    swarm.add(function() | {"Name": name, "Labels": labels})
+    CASES[name](swarm)
+    assert pruning_job.clear(swarm.engine)
+    created, removed = swarm.changes
+    assert (created["Name"], removed) == (f"{name}-2", f"removed {name}-2")
+
+
+def test_the_versions_of_a_function_named_like_the_pruning_job_stay(swarm: PretendSwarm) -> None:
+    swarm.engine.api.create_config("funker-prune-version-1", b"{}", {VERSION_LABEL: "funker-prune"})
+    assert pruning_job.clear(swarm.engine)
+    assert swarm.configs
+
+
+def test_only_one_job_removes_images(swarm: PretendSwarm) -> None:
+    prune(swarm)
+    assert not pruning_job.start(swarm.engine)
+    swarm.troubles = {"node-2": ("running", "")}
+    assert not pruning_job.clear(swarm.engine)
+
+
+def test_a_port_in_use_is_an_error_that_names_the_node(swarm: PretendSwarm) -> None:
+    swarm.troubles = {"node-2": ("failed", "address already in use")}
+    with pytest.raises(ControllerFailed, match="the port 8080 is taken on two"):
+        service_writer.check_port(swarm.engine, gateway())
+    assert not swarm.services
+
+
+def test_nodes_without_a_way_to_the_image_are_named(swarm: PretendSwarm) -> None:
+    swarm.troubles = {"node-2": ("rejected", "No such image: add")}
+    warning = image_pull_check.lacking(swarm.engine, function(), here="node-1", label=TRIAL_LABEL)
+    assert "no replica can run on two" in warning
+    assert not swarm.services
+
+
+def test_a_node_that_can_t_pull_an_image_is_an_error(swarm: PretendSwarm) -> None:
+    swarm.troubles = {"node-2": ("rejected", "No such image: add")}
+    image_pull_check.pull_on_nodes(swarm.engine, IMAGE, {"node-1"}, labels=LABELS)
+    with pytest.raises(ImageMissing, match=f"two can't pull {IMAGE}: No such image"):
+        image_pull_check.pull_on_nodes(swarm.engine, IMAGE, {"node-1", "node-2"}, labels=LABELS)
+    assert not swarm.services
+
+
+def test_the_jobs_volumes_are_read_on_each_node(swarm: PretendSwarm) -> None:
+    swarm.output = '{"jobs": 3, "open": 1, "changed": 5.0}'
+    found = jobs_volumes.look(swarm.engine, part("jobs"), NODES)
+    assert found == {
+        node: JobsVolume(node=node, jobs=3, open=1, changed=5.0) for node in ("node-1", "node-2")
+    }
+
+
+if __name__ == "__main__":
+    record = {}
+    for name, create in CASES.items():
+        with pretended() as swarm:
+            create(swarm)
+            record[name] = swarm.changes[0]
+    FILE.write_text(f"{json.dumps(record, indent=1)}\n", "utf-8")

@@ -1,0 +1,85 @@
+"""Which function has an address that several functions want."""
+
+from __future__ import annotations
+
+import pytest
+
+from funker.backends.base import DeployedFunction
+from funker.backends.errors import AddressTaken
+from funker.backends.route_conflicts import require_free, with_owners
+from funker.spec import FunctionSpec
+from funker.spec.environments import PROJECT_LABEL, OwnNames
+from tests.deployed import deployed
+
+HOST = "shop.example.com"
+PRODUCTION = {PROJECT_LABEL: "shop"}
+STAGING = {
+    PROJECT_LABEL: "shop/staging",
+    **OwnNames("shop", "staging", "-staging", ("cart",)).label(),
+}
+
+
+def function(
+    name: str, host: str = HOST, path: str = "", created: float = 0.0, **labels: str
+) -> DeployedFunction:
+    http = {"funker.http.host": host, "funker.http.path": path, "funker.http.public": "true"}
+    return deployed(name=name, created=created, labels=http | labels)
+
+
+def wanting(name: str, path: str = "", **labels: str) -> FunctionSpec:
+    image = "sha256:" + "0" * 64
+    return FunctionSpec(name=name, image=image, http_host=HOST, http_path=path, labels=labels)
+
+
+@pytest.mark.parametrize("host", [HOST, "Shop.Example.com.", f"{HOST}:80"])
+def test_a_deploy_can_t_take_the_address_of_another_function(host: str) -> None:
+    with pytest.raises(AddressTaken, match=f"{HOST}/cart: it belongs to cart") as refused:
+        require_free(wanting("again", "/cart"), [function("cart", host, "/cart/")])
+    assert "--http-host" in refused.value.hint
+
+
+def test_functions_with_other_paths_share_a_host_name() -> None:
+    there = [function("all"), function("cart", path="/cart"), function("carts", path="/carts")]
+    require_free(wanting("price", "/price"), there)
+    assert with_owners(there) == there
+
+
+def test_an_owner_keeps_the_address_at_each_deploy() -> None:
+    both = [function("late", created=2.0), function("shop", created=1.0)]
+    require_free(wanting("shop"), both)
+    with pytest.raises(AddressTaken, match="it belongs to shop"):
+        require_free(wanting("late"), both)
+
+
+def test_an_older_function_can_t_take_an_address_either() -> None:
+    there = [function("old", "old.example.com", created=1.0), function("new", created=2.0)]
+    with pytest.raises(AddressTaken, match="it belongs to new"):
+        require_free(wanting("old"), there)
+
+
+def test_an_address_moves_between_functions_that_are_deployed_together() -> None:
+    require_free(wanting("new"), [function("old")], leaving={"old"})
+
+
+def test_of_two_functions_with_the_same_address_the_older_keeps_it() -> None:
+    late, shop, other = with_owners(
+        [function("late", created=2.0), function("shop", created=1.0), function("other", "o.test")]
+    )
+    assert (shop.http["host"], shop.warnings) == (HOST, ())
+    assert other.http["host"] == "o.test"
+    assert late.http == {"public": True}
+    assert late.warnings == (f"{HOST} belongs to shop, which is older",)
+    assert late.problem == late.warnings[0]
+
+
+def test_a_function_shares_its_address_with_its_copies_in_environments() -> None:
+    """Whichever was deployed first, requests reach production."""
+    production = function("cart", created=2.0, **PRODUCTION)
+    staging = function("cart-staging", created=1.0, **STAGING)
+    require_free(wanting("cart", **PRODUCTION), [staging])
+    require_free(wanting("cart-staging", **STAGING), [production])
+    owner, copy = with_owners([production, staging])
+    assert (owner.http["host"], copy.http) == (HOST, {"public": True})
+    assert not copy.warnings
+    with pytest.raises(AddressTaken, match="it belongs to cart-staging"):
+        require_free(wanting("cart"), [staging])  # another project's function

@@ -1,0 +1,30 @@
+"""An action for many functions at once."""
+
+from __future__ import annotations
+
+import threading
+
+import pytest
+
+from funker.cli.parallel import AT_ONCE, side_by_side
+from funker.protocol.errors import FunctionNotFound
+from tests.waiting import PATIENCE
+
+
+def test_many_wait_together_and_one_s_error_is_its_own():
+    together = threading.Barrier(AT_ONCE, timeout=PATIENCE)
+
+    def do(name):
+        together.wait()
+        if name == "3":
+            raise FunctionNotFound("gone")
+
+    names = [str(number) for number in range(2 * AT_ONCE)]
+    found = dict(side_by_side(names, do))
+    assert list(found) == names
+    assert {name: str(error) for name, error in found.items() if error} == {"3": "gone"}
+
+
+def test_a_mistake_of_ours_is_raised():
+    with pytest.raises(ZeroDivisionError):
+        list(side_by_side(["a"], lambda _: 1 / 0))

@@ -1,0 +1,131 @@
+"""The settings of callers: where the router is, how much to send, how long to wait."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from funker.client import caller_settings
+from funker.client.caller_settings import max_body, own_service, router_address, router_wait, way
+from funker.protocol import dns
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_files import Keys, client_keys
+from funker.protocol.messages import MAX_BODY
+
+ROUTER, CLIENT, SECRET = ("R" * 39 + "=", "C" * 40, "=" * 40)
+CLIENT_KEY = f"ROUTER_PUBLIC={ROUTER}\nCLIENT_PUBLIC={CLIENT}\nCLIENT_SECRET={SECRET}\n"
+
+
+@pytest.fixture
+def key_file(tmp_path: Path) -> Path:
+    path = tmp_path / "key"
+    path.write_text(CLIENT_KEY)
+    return path
+
+
+@pytest.mark.parametrize(
+    ("told", "address"),
+    [
+        ("10.0.0.1:7000", "10.0.0.1:7000"),
+        ("router.example", "router.example:5571"),
+        ("ipc:///run/funker/router", "ipc:///run/funker/router"),
+        ("tcp://10.0.0.1:7000", "tcp://10.0.0.1:7000"),
+        ("direct", ""),
+    ],
+)
+def test_the_environment_has_the_router_s_address(told: str, address: str) -> None:
+    assert router_address({"FUNKER_ROUTER": told}) == address
+
+
+def test_a_caller_with_a_key_uses_the_router_s_default_name(key_file: Path) -> None:
+    assert router_address({"FUNKER_KEY_FILE": str(key_file)}) == "funker-router:5571"
+    told = {"FUNKER_KEY_FILE": str(key_file), "FUNKER_ROUTER": "direct"}
+    assert router_address(told) == ""
+
+
+@pytest.mark.parametrize("told", ["host:", ":5571", "host:port", "host:0", "host:65536"])
+def test_an_invalid_address_is_refused(told: str, key_file: Path) -> None:
+    with pytest.raises(FunkerError, match="FUNKER_ROUTER: expected HOST:PORT"):
+        router_address({"FUNKER_ROUTER": told})
+    key_file.write_text(f"{CLIENT_KEY}ROUTER_ADDRESS={told}\n")
+    with pytest.raises(FunkerError, match="ROUTER_ADDRESS: expected HOST:PORT") as caught:
+        router_address({"FUNKER_KEY_FILE": str(key_file)})
+    assert str(key_file) in caught.value.message
+
+
+@pytest.mark.parametrize("told", ["127.0.0.1:7000", "ipc:///run/funker/router"])
+def test_a_key_file_may_have_the_router_s_address(key_file: Path, told: str) -> None:
+    key_file.write_text(f"{CLIENT_KEY}ROUTER_ADDRESS={told}\n")
+    environ = {"FUNKER_KEY_FILE": str(key_file)}
+    assert router_address(environ) == told
+    assert router_address({**environ, "FUNKER_ROUTER": "other:1"}) == "other:1"
+    assert client_keys(environ) == Keys(ROUTER.encode(), CLIENT.encode(), SECRET.encode())
+
+
+@pytest.mark.parametrize(("told", "seconds"), [("", 3.0), ("0", 0.0), ("1.5", 1.5)])
+def test_the_wait_for_a_router_can_be_set(told: str, seconds: float) -> None:
+    assert router_wait({"FUNKER_ROUTER_WAIT": told}, 3.0) == seconds
+
+
+@pytest.mark.parametrize("told", ["-1", "soon", "inf", "nan"])
+def test_an_invalid_wait_is_refused(told: str) -> None:
+    with pytest.raises(FunkerError, match="FUNKER_ROUTER_WAIT: expected a number of seconds"):
+        router_wait({"FUNKER_ROUTER_WAIT": told}, 3.0)
+
+
+@pytest.mark.parametrize(("text", "size"), [("", MAX_BODY), ("0", 0), ("1000", 1000)])
+def test_the_largest_body_can_be_set(text: str, size: int) -> None:
+    assert max_body({"FUNKER_MAX_BODY": text}) == size
+
+
+@pytest.mark.parametrize("text", ["-1", "16M", "1" * 16])
+def test_an_invalid_limit_is_refused(text: str) -> None:
+    with pytest.raises(FunkerError, match="FUNKER_MAX_BODY: expected a number of bytes"):
+        max_body({"FUNKER_MAX_BODY": text})
+
+
+def test_the_way_changes_with_the_settings_and_the_key_file(key_file: Path) -> None:
+    environ = {"FUNKER_KEY_FILE": str(key_file)}
+    ways = [way(environ), way(environ), way({**environ, "FUNKER_ROUTER": "direct"})]
+    key_file.unlink()
+    ways.append(way(environ))
+    assert ways[0] == ways[1]
+    assert len(set(ways)) == 3
+
+
+def test_a_caller_s_service_comes_from_a_variable_or_is_looked_up_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    asked = []
+
+    def own_name() -> str:
+        asked.append(1)
+        return "shop_front.1.kx3v9.shop_default"
+
+    monkeypatch.setattr(dns, "own_name", own_name)
+    monkeypatch.setattr(caller_settings, "_known_service", caller_settings._KnownService())
+    told = {"FUNKER_SERVICE": "shop_web", "FUNKER_FUNCTION": "shop_add"}
+    assert own_service(told) == "shop_web"
+    assert own_service({"FUNKER_FUNCTION": "shop_add"}) == "shop_add"
+    assert not asked
+    assert [own_service({}) for _ in range(3)] == ["shop_front"] * 3
+    assert len(asked) == 1
+
+
+def test_a_caller_that_has_no_name_yet_asks_again_but_not_for_each_call(monkeypatch):
+    asked = []
+
+    def named_after_ten_seconds():
+        asked.append(now)
+        return "shop_front" if now >= 10 else ""
+
+    monkeypatch.setattr(caller_settings, "_known_service", caller_settings._KnownService())
+    monkeypatch.setattr(dns, "own_service", named_after_ten_seconds)
+    monkeypatch.setattr(caller_settings, "time", SimpleNamespace(monotonic=lambda: now))
+    for tick in range(2100):
+        now = tick / 100
+        service = own_service({})
+    assert service == "shop_front"
+    assert len(asked) < 15

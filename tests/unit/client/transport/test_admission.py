@@ -1,0 +1,56 @@
+"""Coroutines that make many calls at once leave time for other tasks."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from funker.client.transport.admission import AT_ONCE, take_turn, without_wait
+from funker.protocol.errors import DeadlineExceeded
+from funker.protocol.messages import Call
+
+
+async def test_many_concurrent_calls_leave_time_for_other_tasks() -> None:
+    begun = 0
+    most = 0
+
+    async def begin() -> None:
+        nonlocal begun
+        await take_turn()
+        begun += 1
+
+    tasks = [asyncio.create_task(begin()) for _ in range(100 * AT_ONCE)]
+    tasks[-1].cancel()
+    while not all(task.done() for task in tasks):
+        before = begun
+        await asyncio.sleep(0)
+        most = max(most, begun - before)
+    assert begun == len(tasks) - 1
+    assert most <= 2 * AT_ONCE
+
+
+async def test_sequential_calls_don_t_wait() -> None:
+    loop = asyncio.get_running_loop()
+    for _ in range(10 * AT_ONCE):
+        next_pass = asyncio.Event()
+        loop.call_soon(next_pass.set)
+        await take_turn()
+        assert not next_pass.is_set()
+        await asyncio.sleep(0)
+
+
+def test_each_event_loop_has_its_own_queue() -> None:
+    async def many() -> None:
+        await asyncio.gather(*(take_turn() for _ in range(3 * AT_ONCE)))
+
+    for _ in range(2):
+        asyncio.run(many())
+
+
+def test_the_deadline_includes_the_wait():
+    call = Call(id="1", function="add", deadline_ms=6000)
+    assert without_wait(call, 1.5).deadline_ms == 4500
+    with pytest.raises(DeadlineExceeded, match="behind other calls") as caught:
+        without_wait(call, 6.0)
+    assert caught.value.retry_safe

@@ -1,0 +1,994 @@
+"""A caller's session with its router, rule by rule."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from funker.client.transport.router_session import (
+    ACKED_S,
+    ELSEWHERE_S,
+    GRACE_S,
+    HANG_UPS,
+    KEEP_S,
+    PING_S,
+    QUERY_S,
+    READING_S,
+    RETURN_S,
+    ROUTER_WAIT_S,
+    SILENCE_S,
+    STALE_S,
+    TOGETHER_S,
+    VISITED,
+    Action,
+    AskBack,
+    Asked,
+    CancelAsked,
+    EndCall,
+    EndQuery,
+    Event,
+    Heard,
+    Noted,
+    Reconnect,
+    RouterSession,
+    SendToRouter,
+    Settled,
+    Submitted,
+    Tick,
+)
+from funker.protocol.defaults import DEADLINE_S
+from funker.protocol.heartbeat import Connected, Disconnected, HungUp, Refused
+from funker.protocol.messages import (
+    Accept,
+    Ack,
+    Busy,
+    Bye,
+    Call,
+    Cancel,
+    Error,
+    Message,
+    Part,
+    Ping,
+    Pong,
+    Query,
+    Reply,
+    Result,
+)
+from tests.unit.steps import lines_run
+
+ID, OTHER_ID, THIRD_ID = "1d" * 16, "0d" * 16, "3d" * 16
+DEADLINE_S_ = 60.0
+JUST = 1e-6
+TOO_LARGE = "the answer has 3 bytes, the limit is 2"
+
+
+class Caller:
+    """A session and its clock. `sees` returns the actions after an event, `waits` while time
+    passes.
+    """
+
+    def __init__(self, *, attached: bool = True) -> None:
+        self.now = 1000.0
+        self.session = RouterSession(self.now)
+        self.pings = 0
+        self.stamp = 100
+        if attached:
+            self.connects()
+            self.pong()
+
+    def sees(self, event: Event) -> list[Action]:
+        actions = self.session.on(event, self.now)
+        self.pings += sum(isinstance(m, Ping) for m in sent(actions))
+        return actions
+
+    def hears(self, message: Message) -> list[Action]:
+        return self.sees(Heard(message))
+
+    def connects(self) -> list[Action]:
+        return self.sees(Connected())
+
+    def submits(self, id: str = ID, **fields: Any) -> list[Action]:
+        return self.sees(Submitted(a_call(id, **fields)))
+
+    def pong(self, epoch: str = "one", *, known: bool = True, number: int = 0) -> list[Action]:
+        """The router answers a PING, by default the latest."""
+        self.stamp += 1
+        number = number or self.pings
+        return self.hears(Pong(number=number, epoch=epoch, known=known, stamp=self.stamp))
+
+    def waits(self, seconds: float) -> list[Action]:
+        """Return the actions while time passes, with a tick whenever the session asks for one."""
+        end, actions, idle_ticks = self.now + seconds, [], 0
+        while (due := self.session.wakeup()) <= end:
+            self.now = max(due, self.now)
+            step = self.sees(Tick())
+            actions += step
+            idle_ticks = 0 if step else idle_ticks + 1
+            assert idle_ticks < 3, "it would spin"
+        self.now = end
+        return actions + self.sees(Tick())
+
+    def lives(self, seconds: float, epoch: str = "one") -> list[Action]:
+        """Let time pass while the router answers each PING."""
+        actions: list[Action] = []
+        end = self.now + seconds
+        while self.now < end:
+            step = self.waits(min(PING_S / 2, end - self.now))
+            actions += step
+            if any(isinstance(m, Ping) for m in sent(step)):
+                actions += self.pong(epoch)
+        return actions
+
+
+def a_call(id: str = ID, **fields: Any) -> Call:
+    patience = round(DEADLINE_S_ * 1000)
+    return Call(**{"id": id, "function": "add", "deadline_ms": patience, "body": b"{}"} | fields)
+
+
+def sent(actions: list[Action]) -> list[Message]:
+    return [action.message for action in actions if isinstance(action, SendToRouter)]
+
+
+def calls(actions: list[Action]) -> list[Call]:
+    return [message for message in sent(actions) if isinstance(message, Call)]
+
+
+def pings(actions: list[Action]) -> list[Ping]:
+    return [message for message in sent(actions) if isinstance(message, Ping)]
+
+
+def outcomes(actions: list[Action]) -> list[Result | Error]:
+    return [action.outcome for action in actions if isinstance(action, EndCall)]
+
+
+def failure(actions: list[Action], id: str = ID) -> tuple[str, bool]:
+    (finish,) = [action for action in actions if isinstance(action, EndCall)]
+    assert finish.id == finish.outcome.id == id
+    assert isinstance(finish.outcome, Error)
+    assert finish.outcome.function == "add"
+    return finish.outcome.code, finish.outcome.retry_safe
+
+
+def running(**fields: Any) -> Caller:
+    caller = Caller()
+    caller.submits(**fields)
+    caller.hears(Accept(id=ID, replica="add.1"))
+    return caller
+
+
+# Attaching
+
+
+def test_a_new_connection_begins_with_a_ping() -> None:
+    assert Caller(attached=False).connects() == [SendToRouter(Ping(number=1))]
+
+
+def test_a_call_waits_for_the_first_pong() -> None:
+    caller = Caller(attached=False)
+    assert caller.submits() == []
+    caller.connects()
+    assert caller.pong() == [
+        SendToRouter(a_call(session="one")),
+        SendToRouter(Ping(number=2, echo=101)),
+    ]
+
+
+def test_a_call_to_a_known_router_is_sent_at_once_after_a_ping() -> None:
+    caller = Caller()
+    assert caller.submits() == [
+        SendToRouter(Ping(number=2, echo=101)),
+        SendToRouter(a_call(session="one")),
+    ]
+
+
+def test_the_router_gets_the_rest_of_the_deadline() -> None:
+    caller = Caller(attached=False)
+    caller.submits()
+    caller.connects()
+    caller.now += 1.5
+    (call,) = calls(caller.pong())
+    assert call.deadline_ms == 58_500
+    assert not call.resend
+
+
+def test_a_call_without_a_deadline_has_the_default_one() -> None:
+    caller = Caller()
+    (call,) = calls(caller.submits(deadline_ms=None))
+    assert call.deadline_ms == round(DEADLINE_S * 1000)
+
+
+def test_a_later_call_needs_no_ping_while_the_stamp_is_fresh() -> None:
+    caller = Caller()
+    caller.submits()
+    caller.lives(3)
+    caller.hears(Result(id=ID))
+    caller.now += STALE_S / 5
+    assert caller.submits(OTHER_ID) == [SendToRouter(a_call(OTHER_ID, session="one"))]
+
+
+def test_after_a_pause_a_ping_goes_with_the_call_and_after_its_pong() -> None:
+    caller = running()
+    caller.hears(Result(id=ID))
+    caller.now += 30
+    assert caller.submits(OTHER_ID) == [
+        SendToRouter(Ping(number=3, echo=101)),
+        SendToRouter(a_call(OTHER_ID, session="one")),
+    ]
+    assert caller.pong() == [SendToRouter(Ping(number=4, echo=102))]
+    assert caller.pong() == []
+
+
+def test_a_router_that_had_forgotten_the_caller_meanwhile_gets_a_new_call_once() -> None:
+    caller = running()
+    caller.hears(Result(id=ID))
+    caller.now += 30
+    caller.submits(OTHER_ID)
+    assert calls(caller.pong(known=False)) == []
+
+
+# Outcomes
+
+
+@pytest.mark.parametrize(
+    "outcome", [Result(id=ID, body=b"3"), Error(id=ID, code="function_error", message="no")]
+)
+def test_an_outcome_is_acknowledged_and_ends_the_call(outcome: Result | Error) -> None:
+    caller = running()
+    assert caller.hears(outcome) == [EndCall(ID, outcome), SendToRouter(Ack(id=ID))]
+    assert caller.session.idle
+
+
+def test_a_repeated_outcome_is_acknowledged_again() -> None:
+    caller = running()
+    caller.hears(Result(id=ID))
+    assert caller.hears(Result(id=ID)) == [SendToRouter(Ack(id=ID))]
+
+
+def with_three_calls(**pong: Any) -> Caller:
+    """Return a caller whose first call has just ended."""
+    caller = Caller(attached=False)
+    caller.connects()
+    caller.hears(Pong(number=caller.pings, epoch="one", known=False, stamp=7, **pong))
+    for id in (THIRD_ID, ID, OTHER_ID):
+        caller.submits(id)
+    assert sent(caller.hears(Result(id=THIRD_ID))) == [Ack(id=THIRD_ID)]
+    return caller
+
+
+def test_outcomes_are_acknowledged_together_while_calls_are_open() -> None:
+    caller = with_three_calls(many_acks=True)
+    assert sent(caller.hears(Result(id=ID))) == []
+    assert sent(caller.hears(Result(id=OTHER_ID))) == [Ack(id=ID, ids=(OTHER_ID,))]
+
+
+def test_an_acknowledgement_waits_only_a_moment_for_others() -> None:
+    caller = with_three_calls(many_acks=True)
+    caller.hears(Result(id=ID))
+    assert Ack(id=ID) not in sent(caller.waits(TOGETHER_S - JUST))
+    assert Ack(id=ID) in sent(caller.waits(JUST))
+
+
+def test_a_router_without_many_acks_gets_an_ack_for_each_outcome() -> None:
+    caller = with_three_calls()
+    assert sent(caller.hears(Result(id=ID))) == [Ack(id=ID)]
+
+
+def test_an_older_router_that_comes_back_gets_an_ack_for_each_outcome() -> None:
+    caller = Caller(attached=False)
+    for epoch, known, many_acks in (
+        ("old", False, False),
+        ("new", False, True),
+        ("old", True, False),
+    ):
+        caller.connects()
+        pong = Pong(number=caller.pings, epoch=epoch, known=known, stamp=7, many_acks=many_acks)
+        caller.hears(pong)
+        caller.waits(0.1)
+    caller.submits(ID)
+    caller.submits(OTHER_ID)
+    assert sent(caller.hears(Result(id=ID))) == [Ack(id=ID)]
+
+
+def test_a_router_that_says_bye_gets_the_waiting_acknowledgements() -> None:
+    caller = with_three_calls(many_acks=True)
+    caller.hears(Result(id=ID))
+    assert Ack(id=ID) in sent(caller.hears(Bye(replica="", session="one")))
+
+
+def test_waiting_acknowledgements_go_over_the_next_connection() -> None:
+    caller = with_three_calls(many_acks=True)
+    caller.hears(Result(id=ID))
+    caller.sees(Disconnected())
+    caller.connects()
+    assert Ack(id=ID) in sent(caller.pong())
+
+
+def test_an_error_without_a_call_is_ignored() -> None:
+    assert running().hears(Error(code="protocol_error", message="what?")) == []
+
+
+def test_each_call_gets_its_own_outcome() -> None:
+    caller = running()
+    caller.submits(OTHER_ID)
+    assert caller.hears(Result(id=OTHER_ID))[0] == EndCall(OTHER_ID, Result(id=OTHER_ID))
+    assert not caller.session.idle
+    assert caller.hears(Result(id=ID))[0] == EndCall(ID, Result(id=ID))
+
+
+def test_without_open_calls_nothing_is_sent_and_no_tick_is_due() -> None:
+    caller = Caller()
+    assert caller.session.wakeup() == float("inf")
+    caller.submits()
+    caller.hears(Result(id=ID))
+    caller.waits(KEEP_S)
+    assert caller.session.wakeup() == float("inf")
+    caller.now += 3600
+    assert caller.sees(Tick()) == []
+
+
+def test_a_call_soon_after_another_needs_no_ping() -> None:
+    caller = running()
+    caller.lives(PING_S)
+    caller.hears(Result(id=ID))
+    for _ in range(100):
+        caller.lives(KEEP_S / 100)
+        made = caller.submits(OTHER_ID)
+        assert [type(message) for message in sent(made)] == [Call]
+        caller.hears(Result(id=OTHER_ID))
+
+
+def test_pings_continue_for_a_while_after_the_last_call() -> None:
+    caller = running()
+    caller.hears(Result(id=ID))
+    assert len(pings(caller.lives(KEEP_S))) >= KEEP_S / PING_S
+    assert caller.lives(3600) == []
+
+
+def test_with_open_calls_pings_echo_the_routers_stamp() -> None:
+    caller = running()
+    heard = []
+    for _ in range(6):
+        heard += pings(caller.waits(PING_S))
+        caller.pong()
+    assert [ping.echo for ping in heard] == [101, 102, 103, 104, 105, 106]
+
+
+# Broken connections
+
+
+def test_a_new_connection_gets_the_open_calls_with_the_replicas_that_accepted_them() -> None:
+    caller = running()
+    caller.submits(OTHER_ID)
+    caller.now += 0.1
+    assert sent(caller.connects()) == [Ping(number=3)]
+    left = {"session": "one", "deadline_ms": 59_900, "resend": True, "routers": {"one": 101}}
+    assert sent(caller.pong()) == [
+        a_call(accepted_by="add.1", **left),
+        a_call(OTHER_ID, **left),
+        Ping(number=4, echo=102),
+    ]
+
+
+def test_a_call_during_a_reconnect_is_sent_once() -> None:
+    caller = running()
+    caller.connects()
+    assert caller.submits(OTHER_ID) == []
+    again, new = sorted(calls(caller.pong()), key=lambda call: not call.resend)
+    assert (again.id, again.resend, new.id, new.resend) == (ID, True, OTHER_ID, False)
+    assert calls(caller.pong()) == []
+
+
+def test_a_pong_of_the_old_connection_attaches_nothing() -> None:
+    caller = running()
+    caller.connects()
+    assert caller.pong(number=caller.pings - 1) == []
+    assert calls(caller.pong()) != []
+
+
+def test_a_call_whose_deadline_has_passed_is_not_sent_again() -> None:
+    caller = running()
+    caller.lives(DEADLINE_S_ - 0.2)
+    caller.connects()
+    caller.now += 0.3
+    assert calls(caller.pong()) == []
+
+
+def test_recent_acknowledgements_are_repeated_on_a_new_connection() -> None:
+    caller = running()
+    caller.hears(Result(id=ID))
+    caller.submits(OTHER_ID)
+    caller.connects()
+    caller.now += 2 * ACKED_S  # however long there is no router
+    assert Ack(id=ID) in sent(caller.pong())
+    caller.now += ACKED_S + JUST
+    caller.connects()
+    assert Ack(id=ID) not in sent(caller.pong())
+
+
+def test_a_cancelled_call_is_cancelled_again_and_never_sent_again() -> None:
+    caller = running()
+    caller.sees(CancelAsked(ID))
+    caller.connects()
+    assert sent(caller.pong()) == [Cancel(id=ID), Ping(number=4, echo=102)]
+
+
+def test_silence_causes_a_reconnect() -> None:
+    caller = running()
+    assert Reconnect() not in caller.waits(SILENCE_S - JUST)
+    assert caller.waits(JUST) == [Reconnect()]
+
+
+def test_any_message_ends_the_silence() -> None:
+    caller = running()
+    caller.waits(SILENCE_S - JUST)
+    caller.hears(Accept(id=OTHER_ID))
+    assert Reconnect() not in caller.waits(SILENCE_S - JUST)
+
+
+def test_a_router_that_stays_away_causes_ever_rarer_reconnects() -> None:
+    caller = running()
+    assert caller.waits(2 + 4 + 8 + 16 + 16 + JUST).count(Reconnect()) == 5
+
+
+def test_a_router_on_a_busy_machine_gets_to_answer() -> None:
+    caller = running()
+    assert Reconnect() in caller.waits(3)
+    for _ in range(5):  # each answer takes 3 s
+        caller.connects()
+        if not caller.session.is_attached and Reconnect() not in caller.waits(3):
+            caller.pong()
+    assert caller.session.is_attached
+    assert Reconnect() not in caller.waits(3)
+
+
+def test_silence_without_open_calls_doesnt_count() -> None:
+    caller = Caller()
+    caller.now += 3600
+    assert Reconnect() not in caller.submits()
+    assert Reconnect() not in caller.waits(SILENCE_S - JUST)
+
+
+# Another router
+
+
+def test_another_router_gets_the_calls_two_seconds_after_the_old_routers_last_pong() -> None:
+    caller = running()
+    caller.pong()
+    last_word = caller.now
+    caller.now += 0.3
+    caller.connects()
+    caller.pong("two")
+    assert calls(caller.lives(last_word + ELSEWHERE_S - caller.now - 0.01, "two")) == []
+    again = calls(caller.lives(0.02, "two"))
+    assert [(call.id, call.resend, call.accepted_by) for call in again] == [(ID, True, "add.1")]
+
+
+def test_a_late_new_router_gets_the_calls_at_once() -> None:
+    caller = running()
+    caller.now += ELSEWHERE_S
+    caller.connects()
+    (call,) = calls(caller.pong("two", known=False))
+    assert (call.resend, call.accepted_by) == (True, "add.1")
+
+
+def test_new_calls_go_to_another_router_at_once_and_are_valid_there() -> None:
+    caller = running()
+    caller.connects()
+    assert pings(caller.pong("two")) == [Ping(number=4, echo=caller.stamp)]
+    assert [call.id for call in calls(caller.submits(OTHER_ID))] == [OTHER_ID]
+    assert [call.id for call in calls(caller.lives(ELSEWHERE_S, "two"))] == [ID]
+
+
+def test_a_router_that_forgets_the_caller_meanwhile_doesnt_shorten_the_wait() -> None:
+    caller = running()
+    caller.connects()
+    caller.pong("two", known=False)
+    caller.waits(0.5)
+    assert calls(caller.pong("two", known=False)) == []
+    caller.lives(ELSEWHERE_S - 0.6, "two")
+    assert calls(caller.lives(0.2, "two")) != []
+
+
+def test_the_wait_for_a_third_router_counts_from_the_last_pong_of_any() -> None:
+    caller = running()
+    caller.connects()
+    caller.lives(1.5, "two")
+    caller.pong("two")
+    caller.connects()
+    caller.pong("three")
+    assert calls(caller.lives(ELSEWHERE_S - 0.01, "three")) == []
+    assert [call.id for call in calls(caller.lives(0.02, "three"))] == [ID]
+
+
+def test_a_router_that_comes_back_gets_no_echo_before_the_calls() -> None:
+    caller = running()
+    for epoch in ("two", "one"):
+        caller.connects()
+        caller.pong(epoch)
+        before = caller.lives(ELSEWHERE_S - 0.1, epoch)
+        assert calls(before) == []
+        assert any(ping.echo for ping in pings(before)) == (epoch == "two")
+        resent = sent(caller.lives(0.2, epoch))
+        assert isinstance(resent[0], Call)
+        assert isinstance(resent[1], Ping)
+        assert resent[1].echo
+
+
+@pytest.mark.parametrize(("moved", "safe"), [(False, True), (True, False)])
+def test_a_router_doesnt_decide_alone_on_a_call_that_another_had(moved: bool, safe: bool) -> None:
+    caller = Caller()
+    caller.submits()
+    for epoch in ("two", "one") if moved else ():
+        caller.connects()
+        caller.pong(epoch)
+        caller.lives(ELSEWHERE_S + 0.1, epoch)
+    outcome = Error(id=ID, code="deadline_exceeded", message="waited", retry_safe=True)
+    assert caller.hears(outcome)[0] == EndCall(ID, outcome.replace(retry_safe=safe))
+
+
+def test_many_restarts_of_a_router_need_no_more_memory() -> None:
+    caller = running(deadline_ms=3_600_000)
+    for epoch in range(10 * VISITED):
+        caller.connects()
+        caller.lives(ELSEWHERE_S + 0.1, str(epoch))
+    assert len(caller.session._visited) == VISITED
+
+
+def test_a_router_that_forgot_the_caller_gets_its_calls_again_at_once() -> None:
+    caller = running()
+    caller.waits(PING_S)
+    (call,) = calls(caller.pong(known=False))
+    assert (call.resend, call.accepted_by) == (True, "add.1")
+    assert calls(caller.pong()) == []
+
+
+# Cancelling
+
+
+def test_a_visit_that_is_asked_back_before_it_begins_ends_at_once() -> None:
+    caller = Caller()
+    caller.submits(visit=True, stream=100)
+    actions = caller.hears(Cancel(id=ID))
+    assert sent(actions) == [Cancel(id=ID)]
+    assert failure(actions) == ("replica_lost", True)
+
+
+def test_a_visit_that_has_begun_is_asked_back() -> None:
+    caller = Caller()
+    caller.submits(visit=True, stream=100)
+    caller.hears(Part(id=ID, body=b"address"))
+    assert caller.hears(Cancel(id=ID)) == [AskBack(ID)]
+
+
+def test_an_unsent_call_is_cancelled_at_once() -> None:
+    caller = Caller(attached=False)
+    caller.submits()
+    assert failure(caller.sees(CancelAsked(ID))) == ("cancelled", True)
+
+
+def test_a_call_that_was_sent_is_cancelled_by_the_routers_word() -> None:
+    caller = running()
+    assert caller.sees(CancelAsked(ID)) == [SendToRouter(Cancel(id=ID))]
+    assert caller.sees(CancelAsked(ID)) == []
+    outcome = Error(id=ID, code="cancelled", message="the caller cancelled it")
+    assert caller.hears(outcome)[0] == EndCall(ID, outcome)
+
+
+def test_an_answer_may_overtake_a_cancellation() -> None:
+    caller = running()
+    caller.sees(CancelAsked(ID))
+    assert caller.hears(Result(id=ID))[0] == EndCall(ID, Result(id=ID))
+
+
+def test_without_the_routers_word_a_call_is_cancelled_after_the_grace() -> None:
+    caller = running()
+    caller.sees(CancelAsked(ID))
+    assert not [a for a in caller.waits(GRACE_S - JUST) if isinstance(a, EndCall)]
+    assert failure(caller.waits(JUST)) == ("cancelled", False)
+
+
+@pytest.mark.parametrize("id", [OTHER_ID, ID])
+def test_cancelling_an_ended_or_unknown_call_does_nothing(id: str) -> None:
+    caller = running()
+    caller.hears(Result(id=ID))
+    assert caller.sees(CancelAsked(id)) == []
+
+
+# Deadlines
+
+
+def test_a_sent_call_waits_past_its_deadline_for_the_routers_word() -> None:
+    caller = running()
+    actions = caller.lives(DEADLINE_S_ + GRACE_S - 0.01)
+    assert not [a for a in actions if isinstance(a, EndCall)]
+    outcome = Error(id=ID, code="deadline_exceeded", message="waited 60 s")
+    assert caller.hears(outcome)[0] == EndCall(ID, outcome)
+
+
+def test_without_the_routers_word_the_deadline_is_exceeded_after_the_grace() -> None:
+    caller = running()
+    actions = caller.lives(DEADLINE_S_ + GRACE_S + 0.01)
+    assert failure(actions) == ("deadline_exceeded", False)
+    assert caller.session.idle
+
+
+def test_a_call_lost_with_its_router_isnt_safe_to_retry() -> None:
+    caller = running()
+    assert failure(caller.waits(DEADLINE_S_ + GRACE_S)) == ("router_unavailable", False)
+
+
+def test_a_long_deadline_doesnt_delay_a_short_one() -> None:
+    caller = running()
+    caller.submits(OTHER_ID, deadline_ms=1000)
+    assert failure(caller.lives(1 + GRACE_S + 0.01), OTHER_ID) == ("deadline_exceeded", False)
+
+
+# Without a router
+
+
+def test_without_a_router_a_call_ends_after_a_while_and_is_safe_to_retry() -> None:
+    caller = Caller(attached=False)
+    caller.submits()
+    assert outcomes(caller.waits(ROUTER_WAIT_S - JUST)) == []
+    actions = caller.waits(JUST)
+    assert failure(actions) == ("router_unavailable", True)
+    (error,) = outcomes(actions)
+    assert isinstance(error, Error)
+    assert error.message == "no router at the router for 3.0 s"
+    assert "funker up" in error.hint
+
+
+def test_the_wait_for_a_router_takes_at_most_half_of_the_deadline() -> None:
+    caller = Caller(attached=False)
+    caller.submits(deadline_ms=1000)
+    assert outcomes(caller.waits(0.5 - JUST)) == []
+    assert failure(caller.waits(JUST)) == ("router_unavailable", True)
+
+
+def test_after_a_long_time_without_a_router_the_wait_is_short() -> None:
+    caller = Caller(attached=False)
+    caller.now += 1
+    caller.submits()
+    assert failure(caller.waits(ROUTER_WAIT_S - 1)) == ("router_unavailable", True)
+    assert outcomes(caller.submits(OTHER_ID)) == []
+    assert outcomes(caller.waits(RETURN_S - JUST)) == []
+    assert failure(caller.waits(JUST), OTHER_ID) == ("router_unavailable", True)
+
+
+@pytest.mark.parametrize("loss", [Disconnected(), Connected()])
+def test_a_call_without_a_connection_waits_unsent(loss: Event) -> None:
+    caller = running(deadline_ms=200_000)
+    caller.now += 100
+    caller.sees(loss)
+    assert calls(caller.submits(OTHER_ID)) == []
+    assert failure(caller.waits(ROUTER_WAIT_S), OTHER_ID) == ("router_unavailable", True)
+
+
+def test_a_process_that_was_busy_past_the_deadline_reads_before_it_ends_the_call() -> None:
+    caller = running()
+    caller.now += DEADLINE_S_ + 10
+    assert outcomes(caller.sees(Tick())) == []
+    result = Result(id=ID, body=b"1")
+    assert outcomes(caller.hears(result)) == [result]
+
+    caller = running()
+    caller.now += DEADLINE_S_ + 10
+    assert failure(caller.waits(READING_S)) == ("router_unavailable", False)
+
+
+def test_a_call_of_a_process_that_stays_busy_ends() -> None:
+    caller = running()
+    actions = []
+    for _ in range(40):  # each pass of its event loop takes longer than the grace
+        caller.now += 2
+        actions += caller.sees(Tick())
+    assert failure(actions) == ("router_unavailable", False)
+
+
+def test_a_silent_router_is_gone_since_its_last_message() -> None:
+    caller = running()
+    assert caller.waits(SILENCE_S) != []
+    caller.submits(OTHER_ID)
+    assert outcomes(caller.waits(ROUTER_WAIT_S - SILENCE_S - JUST)) == []
+    assert failure(caller.waits(JUST), OTHER_ID) == ("router_unavailable", True)
+
+
+def test_a_router_that_starts_in_time_gets_the_call() -> None:
+    caller = Caller(attached=False)
+    caller.submits()
+    caller.waits(ROUTER_WAIT_S - 0.1)
+    caller.connects()
+    (call,) = calls(caller.pong())
+    assert (call.id, call.resend) == (ID, False)
+    assert outcomes(caller.lives(DEADLINE_S_ - ROUTER_WAIT_S)) == []
+
+
+def test_a_call_that_a_router_may_have_is_never_safe_to_retry() -> None:
+    caller = running()
+    for event in (Disconnected(), Connected(), Disconnected(), HungUp(), HungUp(), HungUp()):
+        caller.sees(event)
+        caller.waits(1)
+    caller.sees(Refused("it doesn't know the key"))
+    assert failure(caller.waits(DEADLINE_S_)) == ("router_unavailable", False)
+
+
+@pytest.mark.parametrize(("moved", "safe"), [(False, True), (True, False)])
+def test_the_routers_error_for_an_unreachable_function_is_passed_on(
+    moved: bool, safe: bool
+) -> None:
+    caller = Caller()
+    caller.submits()
+    if moved:
+        caller.connects()
+        caller.lives(ELSEWHERE_S + 0.1, "two")
+    own = Error(id=ID, code="router_unavailable", message="no key there", hint="h", retry_safe=True)
+    assert caller.hears(own)[0] == EndCall(ID, own.replace(retry_safe=safe))
+
+
+def test_a_late_pong_of_a_closed_connection_attaches_nothing() -> None:
+    caller = Caller(attached=False)
+    caller.connects()
+    caller.sees(Disconnected())
+    caller.pong()
+    assert calls(caller.submits()) == []
+
+
+# Keys
+
+
+def test_a_refusal_ends_only_unsent_calls() -> None:
+    caller = running()
+    caller.connects()
+    caller.submits(OTHER_ID)
+    actions = caller.sees(Refused("it doesn't know the key"))
+    assert failure(actions, OTHER_ID) == ("unauthorized", True)
+    (error,) = outcomes(actions)
+    assert isinstance(error, Error)
+    assert error.message == "the router refuses this process: it doesn't know the key"
+    assert "funker-client-key" in error.hint
+
+
+def test_each_call_after_a_refusal_tries_again() -> None:
+    caller = Caller(attached=False)
+    for n in range(3):
+        caller.submits(f"{n:032x}")
+        failed = caller.sees(Refused("no"))
+        assert failure(failed, f"{n:032x}") == ("unauthorized", True)
+        caller.now += 100
+    assert caller.submits() == [Reconnect()]
+    assert caller.submits(OTHER_ID) == []
+    caller.connects()
+    assert {call.id for call in calls(caller.pong())} == {ID, OTHER_ID}
+
+
+def test_a_refusal_doesnt_end_calls_that_routers_have() -> None:
+    caller = running()
+    caller.sees(Refused("no"))
+    assert Reconnect() in caller.waits(ROUTER_WAIT_S + 1)
+    assert (
+        outcomes(caller.submits(OTHER_ID)) == []
+    )  # not `router_unavailable`: the call must not go directly
+    assert failure(caller.sees(Refused("no")), OTHER_ID) == ("unauthorized", True)
+
+
+def test_repeated_broken_handshakes_mean_another_key() -> None:
+    caller = Caller(attached=False)
+    caller.submits()
+    for _ in range(HANG_UPS):
+        assert not outcomes(caller.waits(ROUTER_WAIT_S / (HANG_UPS + 1)))
+        caller.sees(HungUp())
+    assert failure(caller.waits(ROUTER_WAIT_S)) == ("unauthorized", True)
+    caller.connects()
+    caller.sees(Disconnected())
+    caller.submits()
+    assert failure(caller.waits(RETURN_S)) == ("router_unavailable", True)
+
+
+@pytest.mark.parametrize("times", [HANG_UPS - 1, 20])
+def test_broken_handshakes_followed_by_silence_mean_a_dead_router(times: int) -> None:
+    caller = Caller(attached=False)
+    caller.submits()
+    for _ in range(times):
+        caller.sees(HungUp())
+    assert failure(caller.waits(ROUTER_WAIT_S)) == ("router_unavailable", True)
+
+
+# Questions
+
+
+def answers(actions: list[Action]) -> list[EndQuery]:
+    return [action for action in actions if isinstance(action, EndQuery)]
+
+
+def test_a_question_is_sent_and_answered_by_number() -> None:
+    caller = Caller()
+    query = Query(number=7, what="status")
+    assert SendToRouter(query) in caller.sees(Asked(query))
+    assert caller.hears(Reply(number=8)) == []
+    reply = Reply(number=7, body=b"{}")
+    assert caller.hears(reply) == [EndQuery(7, reply)]
+    assert caller.session.idle
+    assert caller.hears(reply) == []
+
+
+def test_a_question_waits_for_a_router_and_is_repeated_on_each_connection() -> None:
+    caller = Caller(attached=False)
+    query = Query(number=7, what="status")
+    assert caller.sees(Asked(query)) == []
+    for _ in range(2):
+        caller.connects()
+        assert SendToRouter(query) in caller.pong()
+
+
+def test_a_question_keeps_pings_going_until_it_is_given_up() -> None:
+    caller = Caller()
+    caller.sees(Asked(Query(number=7, what="status")))
+    assert answers(caller.lives(QUERY_S - 0.1)) == []
+    (answer,) = answers(caller.lives(0.2))
+    assert isinstance(answer.outcome, Error)
+    assert (answer.number, answer.outcome.code) == (7, "router_unavailable")
+    assert "didn't answer" in answer.outcome.message
+    assert caller.session.wakeup() == float("inf")
+
+
+def test_a_question_may_wait_for_news_until_its_router_leaves() -> None:
+    caller = Caller()
+    query = Query(number=7, what="status", seen=1, wait_ms=60_000)
+    caller.sees(Asked(query))
+    assert answers(caller.lives(60 + QUERY_S - 0.1)) == []
+    assert len(answers(caller.lives(0.2))) == 1
+    caller.sees(Asked(query))
+    caller.sees(Disconnected())
+    assert answers(caller.waits(QUERY_S - JUST)) == []
+    (answer,) = answers(caller.waits(JUST))
+    assert isinstance(answer.outcome, Error)
+    assert "no router at" in answer.outcome.message
+
+
+def test_a_question_without_a_router_ends_like_a_call() -> None:
+    caller = Caller(attached=False)
+    caller.sees(Asked(Query(number=7, what="status")))
+    (answer,) = answers(caller.waits(ROUTER_WAIT_S))
+    assert isinstance(answer.outcome, Error)
+    assert answer.outcome.code == "router_unavailable"
+    caller.sees(Refused("no"))
+    assert caller.sees(Asked(Query(number=8, what="status"))) == [Reconnect()]
+    (answer,) = answers(caller.sees(Refused("no")))
+    assert isinstance(answer.outcome, Error)
+    assert (answer.number, answer.outcome.code) == (8, "unauthorized")
+
+
+# Routers that shut down
+
+
+def test_a_call_that_a_leaving_router_returns_goes_to_the_next_router() -> None:
+    caller = Caller()
+    caller.submits()
+    caller.submits(OTHER_ID)
+    caller.hears(Bye(replica="", session="one"))
+    assert sent(caller.submits(THIRD_ID)) == [], "nothing is sent to a router that ends"
+    caller.hears(Busy(id=ID, session="one"))
+    caller.hears(Busy(id=OTHER_ID, session="another one"))
+    caller.sees(Disconnected())
+    caller.now += ROUTER_WAIT_S / 2
+    caller.connects()
+    again = {call.id: call for call in calls(caller.pong("two") + caller.waits(ELSEWHERE_S))}
+    assert (again[ID].resend, again[ID].routers) == (True, {})
+    assert (again[OTHER_ID].resend, again[OTHER_ID].routers) == (True, {"one": 101})
+    assert (again[THIRD_ID].resend, again[THIRD_ID].routers) == (False, {})
+
+
+# Returning routers
+
+
+def test_a_router_that_comes_back_first_hears_of_the_calls_that_ended() -> None:
+    caller = Caller()
+    caller.submits()
+    caller.connects()
+    caller.pong("two")
+    assert ID in {call.id for call in calls(caller.lives(ELSEWHERE_S, "two"))}
+    caller.hears(Result(id=ID))
+    caller.lives(10 * ACKED_S, "two")
+    caller.connects()
+    assert sent(caller.pong("one"))[0] == Ack(id=ID), "it may have the call waiting still"
+    caller.lives(10 * ACKED_S, "one")
+    caller.connects()
+    assert Ack(id=ID) not in sent(caller.pong("two")), "who has given the outcome knows"
+
+
+# Cost
+
+
+def test_a_call_costs_the_same_however_many_are_open() -> None:
+    def steps(open_calls: int) -> int:
+        caller = Caller()
+        for n in range(open_calls):
+            caller.submits(f"{n:032x}")
+
+        def work() -> None:
+            for n in range(50):
+                caller.submits(f"f{n:031x}")
+                caller.hears(Accept(id=f"f{n:031x}"))
+                caller.hears(Result(id=f"f{n:031x}"))
+
+        return lines_run(work)
+
+    assert steps(10_000) < 1.1 * steps(10)
+
+
+def test_ended_calls_are_forgotten_long_before_their_deadlines() -> None:
+    caller = Caller()
+    for n in range(5000):
+        caller.submits(f"{n:032x}", deadline_ms=3_600_000)
+        caller.hears(Result(id=f"{n:032x}"))
+    assert len(caller.session._checks) < 200
+    assert len(caller.session._acked) <= 1024
+
+
+# Calls that outlive their caller
+
+
+def test_the_outcome_of_a_kept_call_is_acknowledged_once_settled() -> None:
+    caller = Caller()
+    caller.sees(Noted("one"))
+    caller.submits(keep_ms=1000)
+    for _ in range(2):
+        assert Ack(id=ID) not in sent(caller.hears(Result(id=ID)))
+    assert sent(caller.sees(Settled(ID))) == [Ack(id=ID)]
+    assert Ack(id=ID) in sent(caller.hears(Result(id=ID)))
+
+
+def test_a_kept_call_is_sent_only_to_a_noted_router() -> None:
+    caller = Caller()
+    assert calls(caller.submits(keep_ms=1000)) == []
+    assert calls(caller.waits(1.0)) == []
+    (call,) = calls(caller.sees(Noted("one")))
+    assert (call.resend, call.routers) == (False, {})
+    assert calls(caller.sees(Noted("one"))) == []
+    caller.pong("two")
+    assert calls(caller.waits(ELSEWHERE_S - JUST)) == []
+    (again,) = calls(caller.sees(Noted("two")))
+    assert again.resend
+    assert [*again.routers] == ["one"]
+
+
+@pytest.mark.parametrize("attached", [True, False])
+def test_a_call_of_an_earlier_process_is_repeated_with_its_routers(
+    attached: bool,
+) -> None:
+    caller = Caller(attached=attached)
+    actions = caller.submits(resend=True, routers={"zero": 7})
+    if not attached:
+        assert calls(actions) == []
+        caller.connects()
+        actions = caller.pong()
+    (call,) = calls(actions)
+    assert call.resend
+    assert call.routers == {"zero": 7}
+    assert caller.session.routers == {"one": caller.stamp}
+
+
+def test_an_answer_that_is_too_large_is_an_error_and_acknowledged() -> None:
+    caller = Caller()
+    caller.submits(max_answer=2)
+    caller.submits(OTHER_ID)
+    actions = caller.hears(Result(id=ID, replica="add.1", body=b"123"))
+    (error,) = outcomes(actions)
+    assert (error.code, error.message) == ("payload_too_large", TOO_LARGE)
+    assert Ack(id=ID) in sent(actions)
+    assert outcomes(caller.hears(Result(id=OTHER_ID, body=b"123"))) == [
+        Result(id=OTHER_ID, body=b"123")
+    ]
+
+
+@pytest.mark.parametrize("attached", [True, False])
+def test_a_body_too_large_for_the_router_is_not_sent(attached: bool) -> None:
+    caller = Caller(attached=False)
+    caller.connects()
+    first = Pong(number=1, epoch="one", known=False, stamp=1, max_body=2)
+    actions = [*(caller.hears(first) if attached else ()), *caller.submits(body=b"123")]
+    actions += [*caller.submits(OTHER_ID, body=b"12"), *(() if attached else caller.hears(first))]
+    (error,) = outcomes(actions)
+    assert (error.id, error.code, error.retry_safe) == (ID, "payload_too_large", True)
+    assert [call.id for call in calls(actions)] == [OTHER_ID]

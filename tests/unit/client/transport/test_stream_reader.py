@@ -1,0 +1,138 @@
+"""Reading streamed answers."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import threading
+from typing import Any
+
+import pytest
+
+from funker.client.transport.async_stream_reader import LoopAnswerReader
+from funker.client.transport.stream_reader import AnswerReader, PartDecoder
+from funker.protocol.errors import FunctionError, ProtocolError
+from funker.protocol.flow_control import WINDOW
+from funker.protocol.framing import framed
+from funker.protocol.messages import BYTES, JSON, TEXT, Error, Part, Result
+
+ID = "1d" * 16
+FIRST = Part(id=ID, content_type=TEXT, replica="chat.1", body=b"one")
+FAILED = Error(id=ID, code="function_error", message="ValueError: no")
+
+
+def read(reader: AnswerReader) -> list[bytes]:
+    return list(reader)
+
+
+def read_in_a_loop(reader: AnswerReader) -> list[bytes]:
+    async def all_of_it() -> list[bytes]:
+        assert isinstance(reader, LoopAnswerReader)
+        return [data async for data in reader]
+
+    return asyncio.run(all_of_it())
+
+
+BOTH = pytest.mark.parametrize(
+    ("kind", "read"), [(AnswerReader, read), (LoopAnswerReader, read_in_a_loop)]
+)
+
+
+def made(kind: type[AnswerReader]) -> tuple[AnswerReader, list[int | None]]:
+    told: list[int | None] = []
+    return kind(FIRST, told.append), told
+
+
+@BOTH
+def test_parts_arrive_in_order_before_the_result(kind: Any, read: Any) -> None:
+    reader, told = made(kind)
+    result = Result(id=ID, end=6)
+    for came in (FIRST, Part(id=ID, at=3, body=b"two"), result):
+        reader.end(came)
+    assert read(reader) == [b"one", b"two"]
+    assert reader.result == result
+    assert told == [], "there is room for much more, and nothing to cancel"
+
+
+@BOTH
+def test_an_error_follows_the_parts_before_it(kind: Any, read: Any) -> None:
+    reader, told = made(kind)
+    reader.end(FIRST)
+    reader.end(FAILED)
+    with pytest.raises(FunctionError, match="ValueError: no"):
+        read(reader)
+    assert told == []
+
+
+def test_closing_the_reader_cancels_the_call_once() -> None:
+    reader, told = made(AnswerReader)
+    reader.end(FIRST)
+    for _ in reader:
+        break
+    reader.close()
+    assert told == [None]
+
+
+def test_reading_makes_room_for_more() -> None:
+    reader, told = made(AnswerReader)
+    size = WINDOW // 4
+    for number in range(4):
+        reader.end(Part(id=ID, at=number * size, body=b"x" * size))
+    reader.end(Result(id=ID, end=WINDOW))
+    taken = iter(reader)
+    next(taken)
+    next(taken)
+    assert told == [], "half of the room is left"
+    next(taken)
+    assert told == [3 * size + WINDOW]
+    assert len(list(taken)) == 1
+
+
+def test_a_reader_waits_for_parts_from_another_thread() -> None:
+    reader, _ = made(AnswerReader)
+    thread = threading.Thread(target=lambda: [reader.end(FIRST), reader.end(Result(id=ID, end=3))])
+    taken = iter(reader)
+    thread.start()
+    assert list(taken) == [b"one"]
+    thread.join()
+
+
+@pytest.mark.parametrize(
+    ("content_type", "items", "parts", "values"),
+    [
+        (JSON, True, [b'{"a":1}', b"null", b'"x"'], [{"a": 1}, None, "x"]),
+        (TEXT, False, ["grü".encode(), b"", b"n"], ["grü", "", "n"]),
+        (TEXT, False, ["ü".encode()[:1], "ü".encode()[1:]], ["ü"]),
+        (JSON, False, [b'{"a":', b"1}"], ['{"a":', "1}"]),
+        (BYTES, False, [b"\xff", b""], [b"\xff", b""]),
+    ],
+)
+def test_parts_are_the_values_that_the_function_yields(
+    content_type: str, items: bool, parts: list[bytes], values: list[Any]
+) -> None:
+    decoder = PartDecoder(Part(id=ID, content_type=content_type, items=items))
+    assert decoder.feed(b"".join(map(framed, parts))) == values
+
+
+@pytest.mark.parametrize(("content_type", "items"), [(JSON, True), (TEXT, False)])
+def test_a_part_that_contradicts_its_content_type_is_a_protocol_error(
+    content_type: str, items: bool
+) -> None:
+    decoder = PartDecoder(Part(id=ID, content_type=content_type, items=items))
+    with pytest.raises(ProtocolError, match="a part of the answer can't be read"):
+        decoder.feed(framed(b"\xff"))
+
+
+def test_an_answer_that_ends_within_a_character_is_a_protocol_error() -> None:
+    decoder = PartDecoder(FIRST)
+    assert decoder.feed(framed("grü".encode()[:-1])) == ["gr"]
+    with pytest.raises(ProtocolError, match="a part of the answer can't be read"):
+        decoder.end()
+
+
+def test_a_value_may_be_larger_than_a_message() -> None:
+    value = ["x" * 1000] * 1000
+    sent = framed(json.dumps(value).encode())
+    decoder = PartDecoder(Part(id=ID, items=True))
+    half = len(sent) // 2
+    assert (decoder.feed(sent[:half]), decoder.feed(sent[half:])) == ([], [value])

@@ -1,0 +1,39 @@
+from __future__ import annotations
+
+from funker.gateway.api.dashboard_cache import SharedAnswers
+from funker.jobs.api.responses import accepts_gzip, as_result
+from funker.protocol.key_permissions import PAGE
+from funker.protocol.messages import Call
+
+
+def asked(body: bytes = b"{}", *, credential: str = "ann", encoding: str = "", of: str = PAGE):
+    headers = [["accept-encoding", encoding]] if encoding else []
+    http = {"method": "POST", "path": "", "query": "", "headers": headers}
+    return Call(id="0" * 32, function=of, credential=credential, http=http, body=body)
+
+
+def test_an_answer_serves_those_who_ask_the_same_with_the_same_key() -> None:
+    now = 0.0
+    answers = SharedAnswers(lambda: now)
+    answer = as_result([1], compress=False, good_for_s=2)
+    answers.keep(asked(), answer)
+    assert answers.find(asked()) is answer
+    others = [asked(b"{ }"), asked(credential="joe"), asked(encoding="gzip"), asked(of="add")]
+    assert [answers.find(each) for each in others] == [None] * 4
+    now = 2.0
+    assert answers.find(asked()) is None
+
+
+def test_answers_are_kept_only_if_they_say_so() -> None:
+    answers = SharedAnswers()
+    answers.keep(asked(), as_result([1], compress=False))
+    answers.keep(asked(of="add"), as_result([1], compress=False, good_for_s=2))
+    assert answers.find(asked()) is answers.find(asked(of="add")) is None
+
+
+def test_only_browsers_get_compressed_answers() -> None:
+    assert [accepts_gzip(asked(encoding=each)) for each in ("gzip, br", "br", "")] == [1, 0, 0]
+    assert not accepts_gzip(Call(id="0" * 32, function=PAGE, body=b""))
+    long = as_result(["word"] * 1000, compress=True)
+    assert dict(long.http["headers"])["content-encoding"] == "gzip"
+    assert len(long.body) < 200

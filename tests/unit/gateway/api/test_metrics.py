@@ -1,0 +1,94 @@
+"""Metrics for Prometheus."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client.parser import text_string_to_metric_families
+
+from funker.gateway.api.metrics import RouterCollector
+from funker.protocol.status import BUCKETS_S, CrashLoop, Fact, FunctionStatus, RouterStatus
+
+ROOT = Path(__file__).parents[4]
+#: Two short calls, and one longer than the longest bucket.
+TIMES = {"counts": [2, *[0] * (len(BUCKETS_S) - 1), 1], "sum": 100.5}
+QUICK = {"counts": [2, *[0] * len(BUCKETS_S)], "sum": 0.5}
+SLOW = {"counts": [*[0] * len(BUCKETS_S), 1], "sum": 100.0}
+FIGURES: dict[str, Any] = {
+    "add": {
+        "outcomes": {"ok": 2, "function_error": 1},
+        "runs": {"ok": QUICK, "function_error": SLOW},
+        "queued": TIMES,
+        "recycled": TIMES,
+    }
+}
+STATUS = RouterStatus(
+    functions={
+        "add": FunctionStatus(free=2, queued=3, wanted=4),
+        "web": FunctionStatus(crashes=7, crash_loop=CrashLoop(crashes=3, how="exited")),
+    },
+    refused=5,
+    uptime_s=60.0,
+    snapshot_age_s=1.0,
+    jobs_age_s=45.0,
+    facts=[Fact("schedule", "add", "add is stopped", 60.0)],
+)
+
+
+def samples(*, openfaas: bool = False) -> dict[tuple[str, ...], float]:
+    """The value of each sample by name and sorted labels."""
+    registry = CollectorRegistry()
+    registry.register(RouterCollector(STATUS, FIGURES, openfaas=openfaas))
+    text = generate_latest(registry).decode()
+    return {
+        (sample.name, *sorted(sample.labels.values())): sample.value
+        for family in text_string_to_metric_families(text)
+        for sample in family.samples
+    }
+
+
+def test_metrics_include_calls_times_and_replicas() -> None:
+    told = samples()
+    assert told["funker_calls_total", "add", "ok"] == 2
+    assert told["funker_calls_total", "add", "function_error"] == 1
+    for name in ("funker_call_seconds", "funker_queue_seconds", "funker_recycle_seconds"):
+        assert told[f"{name}_bucket", "0.005", "add"] == 2
+        assert told[f"{name}_bucket", "60", "add"] == 2
+        assert told[f"{name}_count", "add"] == told[f"{name}_bucket", "+Inf", "add"] == 3
+        assert told[f"{name}_sum", "add"] == 100.5
+    assert told["funker_replicas", "add", "free"] == 2
+    assert told["funker_queue_length", "add"] == 3
+    assert told["funker_refused_total",] == 5
+    silent = "the jobs' process is silent, so jobs and schedules don't run"
+    assert told["funker_problem", "", "jobs", silent] == 1
+    stopped = "Can't run its schedule: add is stopped"
+    assert told["funker_problem", stopped, "add", "schedule"] == 1
+    assert not any(name.startswith("gateway_") for name, *_ in told)
+
+
+def test_crashes_are_counted_and_a_crash_loop_is_a_problem() -> None:
+    told = samples()
+    assert (told["funker_crashes_total", "add"], told["funker_crashes_total", "web"]) == (0, 7)
+    assert told["funker_problem", "In a crash loop: the process exited", "crash", "web"] == 1
+
+
+def test_metrics_for_openfaas_are_optional() -> None:
+    told = samples(openfaas=True)
+    assert told["gateway_function_invocation_total", "200", "add.openfaas-fn"] == 2
+    assert told["gateway_function_invocation_total", "500", "add.openfaas-fn"] == 1
+    assert told["gateway_function_invocation_started", "add.openfaas-fn"] == 3
+    assert told["gateway_functions_seconds_count", "200", "add.openfaas-fn"] == 2
+    assert told["gateway_functions_seconds_sum", "500", "add.openfaas-fn"] == 100
+    assert told["gateway_service_count", "add.openfaas-fn"] == 4
+
+
+@pytest.mark.parametrize("file", ["alerts.yml", "dashboard.json"])
+def test_dashboards_and_alerts_refer_to_existing_metrics(file: str) -> None:
+    text = (ROOT / "docs/prometheus" / file).read_text()
+    asked = set(re.findall(r"funker_[a-z_]+", text)) - {"funker_reconciler", "funker_router"}
+    assert asked
+    assert asked <= {name for name, *_ in samples()}

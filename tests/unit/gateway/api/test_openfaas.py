@@ -1,0 +1,66 @@
+"""Translation between OpenFaaS and Funker."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from funker.gateway.api.openfaas import config_of, status_of
+from funker.spec import FunctionConfig
+from funker.spec.openfaas import FunctionDeployment
+
+#: The request of `faas-cli deploy`.
+DEPLOYMENT = {
+    "service": "env",
+    "image": "ghcr.io/openfaas/alpine:latest",
+    "network": "",
+    "envProcess": "env",
+    "envVars": {"COLOUR": "blue"},
+    "constraints": ["node.role == worker"],
+    "secrets": ["token"],
+    "labels": {"com.openfaas.scale.min": "2", "com.openfaas.scale.max": "5", "team": "shop"},
+    "annotations": {"topic": "orders"},
+    "limits": {"memory": "40Mi", "cpu": "100m"},
+    "requests": {"memory": "20Mi"},
+    "readOnlyRootFilesystem": True,
+}
+
+
+def test_a_deployment_becomes_a_valid_config() -> None:
+    config = FunctionConfig(**config_of(FunctionDeployment(**DEPLOYMENT), public=True))
+    assert (config.name, config.image, config.public) == ("env", DEPLOYMENT["image"], True)
+    assert config.env == {"COLOUR": "blue", "fprocess": "env"}
+    assert [secret.target for secret in config.secrets] == ["/var/openfaas/secrets/token"]
+    assert (config.limit_memory, config.limit_cpu) == (64 << 20, 0.1)
+    assert config.reserve_memory == 20 << 20
+    assert config.scale is not None
+    assert (config.scale.min, config.scale.max) == (2, 5)
+    assert config.read_only
+    assert config.labels["com.openfaas.label.team"] == "shop"
+
+
+def test_a_function_s_status_repeats_its_deployment() -> None:
+    config = config_of(FunctionDeployment(**DEPLOYMENT), public=True)
+    function = {
+        **{key: config[key] for key in ("name", "image", "env", "constraints", "read_only")},
+        "labels": config["labels"],
+        "secrets": ["token"],
+        "limits": {"memory": 64 << 20, "cpus": 0.1},
+        "reservations": {"memory": None},
+        "replicas": 2,
+        "running": 1,
+        "created_at": "2026-12-17T10:00:00.000000Z",
+    }
+    told = status_of(function, 7).model_dump(by_alias=True, exclude_none=True)
+    for name in ("envProcess", "envVars", "constraints", "secrets", "annotations"):
+        assert told[name] == DEPLOYMENT[name]
+    assert told["labels"] == {**DEPLOYMENT["labels"], "faas_function": "env"}
+    assert told["limits"] == DEPLOYMENT["limits"]
+    assert (told["replicas"], told["availableReplicas"], told["invocationCount"]) == (2, 1, 7)
+    assert told["namespace"] == "openfaas-fn"
+
+
+def test_a_function_scaled_to_zero_counts_as_available() -> None:
+    function: dict[str, Any] = dict.fromkeys(("image", "created_at"), "")
+    function |= {"name": "env", "labels": {}, "env": {}, "constraints": [], "secrets": []}
+    function |= {"limits": {}, "reservations": {}, "read_only": False, "replicas": 0, "running": 0}
+    assert status_of(function, 0).available_replicas == 1

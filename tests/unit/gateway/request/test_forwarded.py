@@ -1,0 +1,245 @@
+"""What functions learn about their clients."""
+
+from __future__ import annotations
+
+import re
+from ipaddress import ip_address
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from funker.gateway.request.forwarded import IS_OURS, ClientAddresses, trusted_proxies
+from funker.spec.parse.values import SpecError
+
+SECRET = b"caddy's secret"
+CLIENT = "198.51.100.7"
+PROXY = "10.1.0.9"
+FUNCTION = "10.213.0.7"
+ADDRESSES = ClientAddresses(trusted_proxies("10.1.0.0/16, 2001:db8::9"), SECRET)
+
+
+def told(peer: str, *headers: tuple[str, str], prefix: str = "") -> dict[str, str]:
+    """Return what a function learns from a request with these headers."""
+    sent = [(name.encode(), value.encode("latin-1")) for name, value in headers]
+    got = ADDRESSES.forwarded(peer, sent, prefix=prefix.encode())
+    assert len(dict(got)) == len(got)
+    return {name.decode(): value.decode() for name, value in got}
+
+
+FORGED = (
+    ("x-forwarded-for", "192.0.2.1"),
+    ("x-forwarded-host", "evil.example"),
+    ("x-forwarded-proto", "https"),
+    ("x-forwarded-port", "1"),
+    ("x-forwarded-prefix", "/evil"),
+    ("x-real-ip", "192.0.2.2"),
+    ("forwarded", "for=192.0.2.3;host=evil.example"),
+    ("funker-proxy", "a guess"),
+)
+
+
+@pytest.mark.parametrize("forged", [(), FORGED])
+@pytest.mark.parametrize("peer", [CLIENT, FUNCTION])
+def test_a_client_can_t_choose_what_a_function_learns(
+    peer: str, forged: tuple[tuple[str, str], ...]
+) -> None:
+    assert told(peer, ("host", "shop.example:8080"), *forged, prefix="/function/shop") == {
+        "x-forwarded-for": peer,
+        "x-forwarded-host": "shop.example:8080",
+        "x-forwarded-port": "8080",
+        "x-forwarded-prefix": "/function/shop",
+        "x-forwarded-proto": "http",
+        "x-real-ip": peer,
+        "forwarded": f'for={peer};host="shop.example:8080";proto=http',
+    }
+
+
+def test_a_trusted_proxy_speaks_for_its_client() -> None:
+    assert told(
+        PROXY,
+        ("host", "127.0.0.1:8080"),
+        ("x-forwarded-for", CLIENT),
+        ("x-forwarded-host", "shop.example"),
+        ("x-forwarded-proto", "https"),
+        ("x-forwarded-prefix", "/apps/"),
+        prefix="/function/shop",
+    ) == {
+        "x-forwarded-for": f"{CLIENT}, {PROXY}",
+        "x-forwarded-host": "shop.example",
+        "x-forwarded-port": "443",
+        "x-forwarded-prefix": "/apps/function/shop",
+        "x-forwarded-proto": "https",
+        "x-real-ip": CLIENT,
+        "forwarded": f"for={CLIENT};host=shop.example;proto=https, for={PROXY}",
+    }
+
+
+CADDY = ("funker-proxy", SECRET.decode())
+
+
+def test_the_gateway_s_own_caddy_is_known_by_its_secret() -> None:
+    sent = (("host", "shop.example"), ("x-forwarded-for", CLIENT))
+    assert told(FUNCTION, *sent)["x-real-ip"] == FUNCTION
+    assert told(FUNCTION, *sent, CADDY) == {
+        "x-forwarded-for": CLIENT,
+        "x-forwarded-host": "shop.example",
+        "x-forwarded-port": "443",
+        "x-forwarded-proto": "https",
+        "x-real-ip": CLIENT,
+        "forwarded": f"for={CLIENT};host=shop.example;proto=https",
+    }
+
+
+def test_caddy_passes_on_what_its_client_sent_and_only_a_trusted_proxy_counts() -> None:
+    """Caddy appends the client's address to `X-Forwarded-For` and keeps the other headers."""
+    forged = [each for each in FORGED if each[0] not in ("x-forwarded-for", "funker-proxy")]
+    for client, shown in ((CLIENT, CLIENT), (PROXY, "192.0.2.1")):
+        learned = told(FUNCTION, *forged, ("x-forwarded-for", f"192.0.2.1, {client}"), CADDY)
+        assert learned["x-real-ip"] == shown
+        assert ("evil.example" in str(learned)) == (client == PROXY)
+
+
+def test_without_a_caddy_no_secret_is_right() -> None:
+    sent = [(b"funker-proxy", b""), (b"x-forwarded-for", CLIENT.encode())]
+    learned = ClientAddresses(trusted_proxies(""), b"").forwarded(FUNCTION, sent)
+    assert dict(learned)[b"x-real-ip"] == FUNCTION.encode()
+
+
+@pytest.mark.parametrize(
+    ("sent", "chain", "client"),
+    [
+        ("192.0.2.1, 198.51.100.7", "192.0.2.1, 198.51.100.7, 10.1.0.9", CLIENT),
+        ("198.51.100.7,10.1.0.1 , 2001:DB8::9", None, CLIENT),
+        ("198.51.100.7:4711", "198.51.100.7, 10.1.0.9", CLIENT),
+        ("::ffff:198.51.100.7", "198.51.100.7, 10.1.0.9", CLIENT),
+        ("[2001:db8::1]:443", "2001:db8::1, 10.1.0.9", "2001:db8::1"),
+        ("fe80::1%eth0", "fe80::1, 10.1.0.9", "fe80::1"),
+        ("198.51.100.7, unknown", "198.51.100.7, unknown, 10.1.0.9", PROXY),
+        ("198.51.100.7, <script>", "198.51.100.7, unknown, 10.1.0.9", PROXY),
+        ("10.1.0.3, 10.1.0.4", None, "10.1.0.3"),
+        (" , ,", PROXY, PROXY),
+        ("1" * 9999, f"unknown, {PROXY}", PROXY),
+    ],
+)
+def test_the_client_is_the_last_address_that_isn_t_a_trusted_proxy(
+    sent: str, chain: str | None, client: str
+) -> None:
+    learned = told(PROXY, ("x-forwarded-for", sent))
+    assert learned["x-real-ip"] == client
+    assert chain is None or learned["x-forwarded-for"] == chain
+
+
+@pytest.mark.parametrize(
+    ("headers", "client"),
+    [
+        ([("x-real-ip", CLIENT)], CLIENT),
+        ([("forwarded", f"For={CLIENT};proto=https;by=_hidden")], CLIENT),
+        ([("forwarded", 'for="[2001:db8::1]:47", for=10.1.0.7')], "2001:db8::1"),
+        # An open quote can't turn a host name into an address.
+        ([("forwarded", 'for="'), ("forwarded", 'for=1.2.3.4;host=";for=6.6.6.6;x="')], PROXY),
+        # A proxy that doesn't know `Forwarded` passes on what its client sent.
+        ([("forwarded", "for=6.6.6.6"), ("x-forwarded-for", CLIENT)], CLIENT),
+        ([("x-forwarded-for", "6.6.6.6"), ("x-forwarded-for", CLIENT)], CLIENT),
+    ],
+)
+def test_proxies_name_the_client_in_different_headers(
+    headers: list[tuple[str, str]], client: str
+) -> None:
+    assert told(PROXY, *headers)["x-real-ip"] == client
+
+
+@pytest.mark.parametrize(
+    ("host", "proto", "port"),
+    [
+        ("shop.example", "https", "443"),
+        ("shop.example:8443", "https", "8443"),
+        ("[::1]:8080", "http", "8080"),
+        ("shop.example", "wss", "443"),
+        ("shop.example", "gopher", "80"),
+    ],
+)
+def test_the_port_follows_from_the_host_name_and_the_protocol(
+    host: str, proto: str, port: str
+) -> None:
+    learned = told(PROXY, ("host", host), ("x-forwarded-proto", proto))
+    assert (learned["x-forwarded-host"], learned["x-forwarded-port"]) == (host, port)
+
+
+def test_an_unknown_client_has_no_address() -> None:
+    assert told("", ("host", 'a"; for=6.6.6.6')) == {
+        "x-forwarded-proto": "http",
+        "forwarded": "for=unknown;proto=http",
+    }
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "forwarded",
+        "x-real-ip",
+        "x-forwarded-for",
+        "x_forwarded_for",
+        "x-forwarded-x",
+        "funker-proxy",
+    ],
+)
+def test_functions_get_these_headers_from_the_gateway_only(name: str) -> None:
+    assert IS_OURS(name.encode())
+
+
+@pytest.mark.parametrize("name", ["host", "x-forward", "forwarded-by-me", "x-real-ipv6", "via"])
+def test_functions_get_other_headers_from_their_clients(name: str) -> None:
+    assert not IS_OURS(name.encode())
+
+
+@pytest.mark.parametrize("text", ["10.0.0.1/8", "proxy.example", "10.0.0.0/33", "10.0.0.1;"])
+def test_a_wrong_proxy_is_named_in_the_error(text: str) -> None:
+    with pytest.raises(SpecError, match=f"FUNKER_TRUSTED_PROXIES: .*{re.escape(text)}"):
+        trusted_proxies(f"192.0.2.1,{text}")
+
+
+PIECES = st.sampled_from(
+    [
+        *(",", ";", '"', "\\", "=", ":", "%", "[", "]", "/", "//", " ", "\t", "é", "\x00"),
+        *("for=", "host=", "unknown", "https", "evil.example"),
+        *("6.6.6.6", "::1", "fe80::1%a,b", "127.0.0.1", PROXY),
+    ]
+)
+VALUES = st.lists(PIECES, max_size=9).map("".join)
+NAMES = st.sampled_from([name for name, _ in FORGED[:-1]] + ["host"])
+_FORWARDED = re.compile(
+    r'for=("\[[\da-f:]+\]"|[\d.]+|unknown)(;host=([\w.~%-]+|"[\w.~%:\[\]-]+"))?(;proto=https?)?',
+    re.ASCII,
+)
+
+
+@given(st.lists(st.tuples(NAMES, VALUES), max_size=6), st.sampled_from([CLIENT, PROXY, "::1"]))
+def test_no_header_makes_another_header_invalid(headers: list[tuple[str, str]], peer: str) -> None:
+    learned = told(peer, *headers)
+    for address in learned["x-forwarded-for"].split(", "):
+        assert address == "unknown" or str(ip_address(address)) == address
+    assert all(_FORWARDED.fullmatch(each) for each in learned["forwarded"].split(", "))
+    assert learned["x-forwarded-proto"] in ("http", "https")
+    assert learned.get("x-forwarded-port", "1").isdecimal()
+    assert learned.get("x-forwarded-prefix", "/").isprintable()
+
+
+@given(st.lists(st.tuples(NAMES, VALUES), max_size=6))
+def test_the_address_that_a_proxy_appends_is_the_client_s(headers: list[tuple[str, str]]) -> None:
+    chain = ("x-forwarded-for", CLIENT)
+    assert told(PROXY, *headers, chain)["x-real-ip"] == CLIENT
+    learned = told(CLIENT, *headers)
+    assert learned["x-real-ip"] == learned["x-forwarded-for"] == CLIENT
+    assert "x-forwarded-prefix" not in learned
+
+
+def test_the_operator_hears_once_of_a_proxy_that_isn_t_trusted():
+    warnings = []
+    clients = ClientAddresses(trusted_proxies("10.0.0.1"), b"", warnings.append)
+    for peer in ("10.0.0.1", "10.0.0.2", "10.0.0.2", "8.8.8.8"):
+        clients.forwarded(peer, [(b"x-forwarded-for", b"%d.1.1.1" % len(warnings))])
+    clients.forwarded("10.0.0.3", [(b"host", b"a")])
+    assert [each.partition("run: ")[2] for each in warnings] == [
+        "FUNKER_TRUSTED_PROXIES=10.0.0.2 funker up"
+    ]

@@ -1,0 +1,97 @@
+"""What the gateway answers in a function's place, and what it adds for pages of other sites."""
+
+from __future__ import annotations
+
+import pytest
+
+from funker.gateway.http.parser import Head
+from funker.gateway.request.function_cache import Directory
+from funker.gateway.request.routes import target_of
+from funker.gateway.request.to_call import Request
+from funker.gateway.response.from_outcome import respond
+from funker.gateway.response.intercepts import own_answer
+from funker.protocol.messages import Error, Result
+from funker.protocol.status import FunctionStatus
+
+APP = {"port": 3000, "public": True}
+SITE = "https://example.com"
+PREFLIGHT = {"access_control_request_method": "PUT", "access_control_request_headers": "a, b"}
+
+
+def asked(line: str, status: FunctionStatus, **headers: str) -> Request:
+    method, url = line.split()
+    path, _, query = url.partition("?")
+    directory = Directory()
+    directory.learn({"shop": status})
+    pairs = [(name.replace("_", "-").encode(), value.encode()) for name, value in headers.items()]
+    head, target = Head(method, path.encode(), query.encode(), pairs), target_of(path)
+    return Request(head, target, 0, known=directory.known(target))
+
+
+@pytest.mark.parametrize(
+    ("line", "http", "accept", "location"),
+    [
+        ("GET /function/shop", APP, "text/html", b"./shop/"),
+        ("GET /function/shop?a=b", APP, "text/html,*/*", b"./shop/?a=b"),
+        ("GET /function/shop/", APP, "text/html", None),
+        ("GET /function/shop", APP, "*/*", None),
+        ("POST /function/shop", APP, "text/html", None),
+        ("GET /function/shop", {"public": True}, "text/html", None),
+    ],
+)
+def test_only_a_browser_at_a_web_app_gets_the_last_slash(line, http, accept, location):
+    answer = own_answer(asked(line, FunctionStatus(http=http), accept=accept))
+    assert (answer and dict(answer.headers)[b"location"]) == location
+
+
+@pytest.mark.parametrize(
+    ("agent", "fields", "expected"),
+    [
+        ("Uptime-Kuma/1.23", {}, (200, b"shop is asleep\n")),
+        ("Blackbox Exporter/0.25", {"replicas": [object()]}, (200, b"shop is awake\n")),
+        ("Gatus/1.0", {"failing": "password=secret"}, (503, b"shop can't start\n")),
+        ("Gatus/1.0", {"problem": "a label", "warned": True}, (200, b"shop is asleep\n")),
+        ("price-monitor/1.0", {}, None),
+        ("Uptime-Kuma/1.23", {"sleeps": False}, None),
+        ("Uptime-Kuma/1.23", {"http": {"port": 3000}}, None),
+    ],
+)
+def test_monitors_don_t_wake_a_public_app(agent, fields, expected):
+    status = FunctionStatus(**{"http": APP, "sleeps": True, **fields})
+    answer = own_answer(asked("GET /function/shop/", status, user_agent=agent))
+    assert (answer and (answer.status, answer.body)) == expected
+
+
+@pytest.mark.parametrize(
+    ("origins", "origin", "allowed"),
+    [([SITE], SITE, SITE), (["*"], "null", "*"), ([SITE], f"{SITE}.evil", ""), ([SITE], "", "")],
+)
+def test_only_allowed_sites_may_send_requests_and_read_answers(origins, origin, allowed):
+    status = FunctionStatus(http={"origins": origins})
+    preflight = own_answer(asked("OPTIONS /function/shop", status, origin=origin, **PREFLIGHT))
+    assert preflight.status == (204 if allowed else 403)
+    theirs = [["Access-Control-Allow-Origin", "*"], ["access-control-allow-credentials", "true"]]
+    outcomes = (
+        Result(id="a", http={"status": 200, "headers": theirs}),
+        Error(code="unauthorized", message=""),
+    )
+    request = asked("PUT /function/shop", status, origin=origin)
+    for answer in (preflight, *(respond(request, outcome, 0) for outcome in outcomes)):
+        headers = dict(answer.headers)
+        assert headers.get(b"access-control-allow-origin", b"") == allowed.encode()
+        assert b"access-control-allow-credentials" not in headers
+
+
+def test_without_the_setting_a_function_answers_other_sites_itself():
+    request = asked("OPTIONS /function/shop", FunctionStatus(), origin=SITE, **PREFLIGHT)
+    assert own_answer(request) is None
+    own = Result(id="a", http={"status": 204, "headers": [["access-control-allow-origin", "*"]]})
+    assert (b"access-control-allow-origin", b"*") in respond(request, own, 0).headers
+
+
+def test_a_person_gets_an_error_as_a_page_in_which_text_stays_text():
+    request = asked("GET /function/shop/", FunctionStatus(http=APP), accept="text/html")
+    page = respond(request, Error(code="init_failed", message="", hint="See `a<b`."), 0)
+    assert dict(page.headers)[b"content-type"].startswith(b"text/html")
+    assert b"This app can't start." in page.body
+    assert b"See <code>a&lt;b</code>." in page.body

@@ -1,0 +1,38 @@
+"""The end of a streamed response."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+
+from funker.client.transport.async_stream_reader import LoopAnswerReader
+from funker.gateway.http.parser import Head
+from funker.gateway.request.routes import target_of
+from funker.gateway.request.to_call import Request
+from funker.gateway.response import streaming
+from funker.protocol.framing import framed
+from funker.protocol.messages import TEXT, Part
+
+FIRST = Part(id="1d" * 16, content_type=TEXT, body=framed(b"one"))
+
+
+def test_a_gateway_that_shuts_down_reports_an_error() -> None:
+    sent: list[bytes] = []
+
+    async def send(*data: Any) -> None:
+        sent.extend(data)
+
+    async def ended() -> Any:
+        conversation: Any = SimpleNamespace(begin=send, write=send, end=send, is_over=False)
+        head = Head("GET", headers=[(b"accept", b"text/event-stream")])
+        reader = LoopAnswerReader(FIRST, lambda _: None)
+        reader.end(FIRST)
+        request = Request(head, target_of("/function/chat"), 0)
+        task = asyncio.create_task(streaming.send_stream(reader, request, conversation))
+        await asyncio.sleep(0.01)
+        task.cancel()
+        return await task
+
+    assert asyncio.run(ended()).code == "router_unavailable"
+    assert b"event: error" in sent[-1]

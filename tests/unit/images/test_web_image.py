@@ -1,0 +1,109 @@
+"""Images of web servers."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from funker.images.dockerfiles import replica_user
+from funker.images.dockerfiles.runtime_dockerfile import (
+    ENTRYPOINT_APART,
+    PYTHON_APART,
+    plan_runtime,
+)
+from funker.images.plan import LABEL_RUNTIME
+from funker.images.web_image import options, plan_directory, plan_image, server_lines
+
+CONFIG = {"Entrypoint": None, "Cmd": ["fwatchdog"], "User": "app", "Labels": None}
+OURS = {"Labels": {LABEL_RUNTIME: "1"}}
+WATCHDOG = ["ENV FUNKER_SERVER_PORT=8080"]
+
+
+@pytest.mark.parametrize(
+    ("config", "port", "expected"),
+    [
+        ({"Cmd": ["fwatchdog"]}, None, WATCHDOG),
+        ({"Entrypoint": ["/usr/bin/fwatchdog"], "Cmd": None}, None, WATCHDOG),
+        ({"Cmd": ["python3", "fwatchdog.py"]}, None, []),
+        ({}, None, []),
+        ({"Cmd": ["fwatchdog"], **OURS}, None, []),
+        (OURS, 3000, []),
+        ({"Cmd": ["x"]}, 80, ["ENV FUNKER_SERVER_PORT=80 PORT=80 FUNKER_ISOLATION=none"]),
+    ],
+)
+def test_a_server_is_known_by_its_port_or_by_the_watchdog_s_name(
+    config: dict[str, Any], port: int | None, expected: list[str]
+) -> None:
+    assert server_lines(config, port) == expected
+
+
+@pytest.mark.parametrize(
+    ("config", "port", "expected"),
+    [
+        ({}, None, ["--port PORT"]),
+        ({"ExposedPorts": {"80/tcp": {}, "53/udp": {}}}, None, ["--port 80"]),
+        ({"ExposedPorts": {"80/tcp": {}}}, 80, ["--user root"]),
+        ({"ExposedPorts": {"80/tcp": {}}, "User": "app"}, 3000, ["--port 80"]),
+        ({"ExposedPorts": {"80/tcp": {}}, "User": "app"}, 80, []),
+        ({"ExposedPorts": {"80/tcp": {}}, **OURS}, None, []),
+    ],
+)
+def test_the_image_tells_which_options_may_be_missing(
+    config: dict[str, Any], port: int | None, expected: list[str]
+) -> None:
+    assert [*options(config, port)] == expected
+
+
+def planned(script: str = "", image: str = "sha256:1", **config: Any) -> Any:
+    runtime = plan_runtime(base_id="sha256:aa", platform="linux/amd64", runtime={"a.py": b""})
+    directory = plan_directory(runtime, {"a.py": script.encode()})
+    theirs = {"Id": image, "Config": {**CONFIG, **config}}
+    return plan_image("greet", theirs, directory, ["ENV PORT=80"]), directory
+
+
+def test_the_runtime_starts_the_original_command() -> None:
+    plan, directory = planned(Entrypoint=["/init"], StopSignal="SIGQUIT")
+    assert plan.tag.startswith("funker/greet:")
+    assert plan.dockerfile.splitlines() == [
+        "FROM sha256:1",
+        f"COPY --from={directory.tag} /opt/funker /opt/funker",
+        "ENV PORT=80",
+        "ENV FUNKER_STOP_SIGNAL=SIGQUIT",
+        "USER app",
+        "STOPSIGNAL SIGTERM",
+        "HEALTHCHECK NONE",
+        f"ENTRYPOINT {json.dumps(ENTRYPOINT_APART)}",
+        'CMD ["/init", "fwatchdog"]',
+    ]
+
+
+def test_an_unprivileged_user_takes_the_place_of_root() -> None:
+    lines = planned(User="root")[0].dockerfile.splitlines()
+    added = json.dumps([*PYTHON_APART, "/opt/funker/replica_user.py", "10001"])
+    assert lines[3:5] == [f"RUN {added}", "USER 10001:10001"]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (None, "funker:x:7:7:funker:/tmp:/usr/sbin/nologin\n"),
+        ("root:x:0:0::/:/sh", "root:x:0:0::/:/sh\nfunker:x:7:7:funker:/tmp:/usr/sbin/nologin\n"),
+        ("app:x:7:7::/app:/sh\n", "app:x:7:7::/app:/sh\n"),
+    ],
+)
+def test_the_user_has_a_name_in_every_image(tmp_path: Path, before: str | None, after: str) -> None:
+    table = tmp_path / "etc" / "passwd"
+    if before is not None:
+        table.parent.mkdir()
+        table.write_text(before)
+    replica_user.main(tmp_path, "7")
+    assert table.read_text() == after
+    assert (tmp_path / "tmp").stat().st_mode & 0o7777 == 0o1777
+
+
+def test_the_image_s_name_depends_on_all_its_parts() -> None:
+    plans = [planned(), planned("script"), planned(image="sha256:2"), planned(Cmd=["x"])]
+    assert len({plan.tag for plan, _ in plans}) == len(plans)

@@ -1,0 +1,171 @@
+"""Who may begin, fail, answer and list the steps of a job."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Iterator
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from funker.jobs.api.jobs_function import Jobs, NoSuchJob
+from funker.jobs.api.step_requests import Answer, Begin, Fail, Progress, Steps
+from funker.jobs.queue import retries, steps
+from funker.jobs.queue.steps import StepRefused
+from funker.jobs.queue.store import Ended, Job, NewJob, State, Store
+from funker.jobs.queue.store_thread import StoreThread
+from funker.names.lookup import canary_of
+from funker.protocol.key_permissions import ANYBODY, FLEET, JOBS
+from funker.protocol.messages import Call
+from funker.spec import SpecError
+from tests.unit.jobs.queue.test_store import begun
+
+FAILURE = {"message": "declined"}
+HANDLER_REQUESTS = [
+    (Begin, {"name": "ship", "run": "a"}),
+    (Fail, {"name": "charge", "run": "a", "failure": FAILURE}),
+    (Progress, {"fraction": 0.5}),
+]
+
+
+class Order:
+    """A job of the function `order`, which the key `shop` has submitted. Its first call runs."""
+
+    def __init__(self, store: Store) -> None:
+        async def grants(caller: str) -> list[str]:
+            return [FLEET] if caller == "operator" else ["*", JOBS]
+
+        self.store, self.runner_woken = store, asyncio.Event()
+        runner = SimpleNamespace(wake=self.runner_woken.set)
+        self._jobs = Jobs(StoreThread(store), runner, None, SimpleNamespace(grants=grants), None)
+        new = NewJob("order", caller="shop", idempotency_key="order-1")
+        (self.id,) = store.add([new], time.time())
+        self.first_call = retries.call_id(begun(store, time.time())[0])
+
+    @property
+    def job(self) -> Job:
+        return self.store.get(self.id)
+
+    def end_call(self, state: State, **fields: Any) -> None:
+        assert self.store.end(self.job, Ended(state, **fields), time.time())
+
+    async def ask(self, request: type, caller: str = "order", **fields: Any) -> Any:
+        """Send a request as a replica that runs the first call does."""
+        call = Call(id="1d" * 16, function=JOBS, caller=caller, parent=self.first_call)
+        return await request(**{"id": self.id} | fields).answer(self._jobs, call)
+
+
+@pytest.fixture
+def order(tmp_path) -> Iterator[Order]:
+    """On SQLite only: `test_steps.py` runs the queries on both databases."""
+    store = Store(str(tmp_path / "jobs.db"))
+    yield Order(store)
+    store.close()
+
+
+@pytest.mark.parametrize("since", ["runs again", "waits", "is lost", "is removed"])
+async def test_a_replica_whose_call_was_given_up_changes_nothing(order, since):
+    await order.ask(Begin, name="charge", run="a")
+    order.end_call(State.WAITING if since in ("runs again", "waits") else State.LOST)
+    if since == "runs again":
+        assert [job.state for job in begun(order.store, time.time() + 1)] == [State.RUNNING]
+    if since == "is removed":
+        order.store.remove([order.id])
+    before = order.job, steps.of_job(order.store, order.id)
+    for request, fields in HANDLER_REQUESTS:
+        with pytest.raises(StepRefused, match="isn't the present call"):
+            await order.ask(request, **fields)
+    assert (order.job, steps.of_job(order.store, order.id)) == before
+
+
+async def test_only_the_function_of_the_job_takes_its_steps(order):
+    for caller in ("order", canary_of("order"), ""):  # functions of stack files have no key name
+        step = await order.ask(Begin, caller, name="charge", run="a")
+        assert step["state"] == State.RUNNING
+    for caller in ("shop", "mail", "operator", ANYBODY):
+        for request, fields in HANDLER_REQUESTS:
+            with pytest.raises(StepRefused):
+                await order.ask(request, caller, **fields)
+
+
+async def test_a_handler_can_load_the_other_ended_steps(order):
+    for name in ("reserve", "charge", "open"):
+        await order.ask(Begin, name=name, run="a")
+    await order.ask(Answer, name="reserve", value=7)
+    await order.ask(Fail, name="charge", run="a", failure=FAILURE)
+    await order.ask(Answer, "shop", name="not begun", value=True)
+
+    async def loaded(name: str, **fields: bool) -> list[tuple[str, str]]:
+        step = await order.ask(Begin, name=name, run="a", **fields)
+        return [(other["name"], other["state"]) for other in step["steps"]]
+
+    assert await loaded("ship", all=True) == [("reserve", State.DONE), ("charge", State.DEAD)]
+    assert await loaded("reserve", all=True) == [("charge", State.DEAD)]
+    assert await loaded("ship") == []
+
+
+async def test_a_handler_reports_its_progress(order):
+    await order.ask(Progress, fraction=0.5, text="packing")
+    assert json.loads(order.job.progress) == {"fraction": 0.5, "text": "packing"}
+
+
+@pytest.mark.parametrize("caller", ["order", "shop", "operator"])
+async def test_the_function_the_submitter_and_an_operator_may_answer_and_list(order, caller):
+    first = await order.ask(Answer, caller, name="approved", value="yes")
+    assert (first["value"], first["is_new"], first["job_state"]) == ("yes", True, State.RUNNING)
+    second = await order.ask(Answer, caller, id="order-1", name="approved", value="no")
+    assert (second["value"], second["is_new"]) == ("yes", False)
+    assert [step["name"] for step in await order.ask(Steps, caller)] == ["approved"]
+
+
+@pytest.mark.parametrize("caller", ["mail", ANYBODY])
+async def test_other_keys_neither_answer_nor_list(order, caller):
+    for id in (order.id, "order-1"):
+        with pytest.raises(NoSuchJob):
+            await order.ask(Answer, caller, id=id, name="approved", value=True)
+        with pytest.raises(NoSuchJob):
+            await order.ask(Steps, caller, id=id)
+    assert steps.of_job(order.store, order.id) == []
+
+
+async def test_an_answer_wakes_the_paused_job(order):
+    await order.ask(Begin, name="approved", run="a", kind="wait", until="1d")
+    order.end_call(State.WAITING, due_at=time.time() + 86_400, is_paused=True)
+    await order.ask(Answer, "shop", name="approved", body="/w==", content_type="image/png")
+    (step,) = steps.of_job(order.store, order.id)
+    assert (step.answer, step.answer_type) == (b"\xff", "image/png")
+    assert order.job.due_at == step.ended_at
+    assert order.runner_woken.is_set()
+
+
+@pytest.mark.parametrize("state", [State.DONE, State.CANCELLED])
+async def test_a_finished_job_takes_no_answer(order, state):
+    order.end_call(state)
+    with pytest.raises(SpecError, match=f"the job is {state}"):
+        await order.ask(Answer, "shop", name="approved", value=True)
+
+
+async def test_the_late_answer_of_a_lost_job_is_kept(order):
+    await order.ask(Begin, name="charge", run="a")
+    order.end_call(State.LOST)
+    step = await order.ask(Answer, name="charge", value=7)
+    assert (step["state"], step["value"], step["job_state"]) == (State.DONE, 7, State.LOST)
+
+
+async def test_the_list_has_the_failures_and_times_of_steps(order):
+    await order.ask(Begin, name="charge", run="a", passed=0)
+    await order.ask(Fail, name="charge", run="a", failure=FAILURE)
+    (step,) = await order.ask(Steps, "shop")
+    assert step.pop("begun_at") <= step.pop("ended_at")
+    assert step == {
+        "name": "charge",
+        "kind": "step",
+        "state": State.DEAD,
+        "position": 1,
+        "failure": FAILURE,
+        "failures": 1,
+        "until": None,
+    }

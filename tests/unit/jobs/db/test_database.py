@@ -1,0 +1,174 @@
+"""Errors, leases and messages of a shared database."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import aclosing, closing
+from pathlib import Path
+
+import pytest
+import sqlalchemy as sa
+
+from funker.jobs.db import database
+from funker.jobs.db.database import BadStore, StoreUnreachable
+from funker.jobs.queue import steps
+from funker.jobs.queue import store as store_module
+from funker.jobs.queue.store import NewJob, Store
+from funker.jobs.queue.store_thread import StoreThread
+from funker.protocol.errors import FunkerError, QueueFull
+from funker.spec import SpecError
+from tests.postgres import Postgres
+from tests.waiting import until
+
+NOW = 1_000_000.0
+
+
+async def test_passwords_in_the_url_are_never_shown(
+    postgres: Postgres,
+) -> None:
+    store = Store(f"{postgres.database()}&connect_timeout=9&password=secret")
+    assert "secret" not in store.name
+    async with aclosing(store.notifications()) as news:  # type: ignore[type-var]
+        assert await anext(news) == ""
+        store.notify("hello")
+        assert await anext(news) == "hello"
+    store.close()
+
+
+def test_jobs_continue_when_the_database_is_writable_again(postgres: Postgres) -> None:
+    place = postgres.database()
+    operator = Store(place)
+
+    def say(setting: str) -> None:
+        with operator.transaction() as connection:
+            name = connection.exec_driver_sql("SELECT current_database()").scalar()
+            connection.exec_driver_sql(f"ALTER DATABASE {name} {setting}")
+
+    say("SET default_transaction_read_only = on")  # like servers with a full disk
+    store = Store(place)
+    with pytest.raises(QueueFull, match="read-only"):
+        store.add([NewJob("add")], NOW)
+    say("RESET default_transaction_read_only")
+    store.add([NewJob("add")], NOW)
+    for each in (store, operator):
+        each.close()
+
+
+def test_a_lease_expires_even_if_the_database_s_clock_was_set_back(
+    postgres: Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(store_module, "LEASE_S", 0.1)
+    place = postgres.database()
+    gone, other = Store(place), Store(place)
+    ids = gone.add([NewJob("add")], NOW)
+    gone.renew_lease()
+    gone.begin(ids, NOW, {})
+    with gone.transaction() as connection:
+        connection.exec_driver_sql("UPDATE runners SET leased_until = leased_until + 3600")
+    gone.close()
+    held = until(other.renew_lease, "the takeover of the job")
+    assert held == dict.fromkeys(ids, False)
+    other.close()
+
+
+def test_a_process_that_vanishes_in_a_transaction_loses_its_locks(
+    postgres: Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """To the server, a lost node is a connection that stays open and sends nothing."""
+    monkeypatch.setattr(database, "ABANDONED_S", 0.5, raising=False)
+    place = postgres.database()
+    with closing(Store(place)) as lost, ThreadPoolExecutor(1) as thread:
+        ids = lost.add([NewJob("add")], NOW)
+
+        def start_replacement() -> None:
+            with closing(Store(place)) as replacement:  # takes the advisory lock
+                replacement.write_note("looked", "replacement")
+                assert replacement.cancel(ids[0], NOW)
+
+        def vanish() -> None:
+            with lost.transaction():
+                lost.lock()
+                lost.write_note("looked", "lost")
+                lost.locked(ids[0])
+                thread.submit(start_replacement).result(timeout=20)
+
+        with pytest.raises(StoreUnreachable):
+            vanish()
+        assert lost.read_note("looked") == "replacement"
+
+
+@pytest.mark.parametrize(
+    "field", ["function", "content_type", "idempotency_key", "share", "debounce", "source", "id"]
+)
+def test_nul_in_text_is_invalid_input_and_no_outage(postgres: Postgres, field: str) -> None:
+    with closing(Store(postgres.schema())) as store:
+        outages: list[FunkerError] = []
+        store.on_error = outages.append
+        with pytest.raises(SpecError, match="NUL"):
+            store.add([NewJob("add")._replace(**{field: "a\0b"})], NOW)
+        with pytest.raises(SpecError, match="NUL"):
+            store.get("a\0b")
+        assert outages == []
+
+
+async def test_a_transaction_is_repeated_after_a_deadlock(postgres: Postgres) -> None:
+    """`cancel` locks a row and then takes the advisory lock. Debouncing does the reverse."""
+    place = f"{postgres.database()}&options=-cdeadlock_timeout%3D50"
+    held = NewJob("add", share="ann", at_once=1, debounce="page")
+    with closing(Store(place)) as one, closing(Store(place)) as other:
+        outages: list[FunkerError] = []
+        one.on_error = other.on_error = outages.append
+        (id,) = one.add([held], NOW)
+        has_row, has_lock = threading.Event(), threading.Event()
+
+        def cancel(store: Store) -> bool:
+            store.locked(id)
+            has_row.set()
+            has_lock.wait()
+            return store.cancel(id, NOW)
+
+        def debounce(store: Store) -> list[str]:
+            has_row.wait()
+            store.lock()
+            has_lock.set()
+            return store.replaced_by(held)
+
+        cancelled, _ = await asyncio.gather(
+            StoreThread(one).run(cancel), StoreThread(other).run(debounce)
+        )
+        assert cancelled
+        assert outages == []
+
+
+def test_two_processes_that_remove_old_jobs_leave_no_steps(
+    postgres: Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(store_module, "REMOVE_BATCH", 1)
+    place = postgres.schema()
+    with closing(Store(place)) as one, closing(Store(place)) as other:
+        ids = one.add([NewJob("add"), NewJob("add")], NOW)
+        for age, id in enumerate(ids):
+            one.cancel(id, NOW + age)
+        later = one.get(ids[1])
+        assert later is not None
+        steps.answer(one, later, NOW, name="charge", content_type="text/plain", body=b"paid")
+
+        @sa.event.listens_for(one._engine, "before_cursor_execute")
+        def sweep_in_between(_connection: object, _cursor: object, sql: str, *_: object) -> None:
+            if sql.startswith("DELETE FROM jobs") and other.get(ids[0]):
+                other.remove_old(NOW + 10)
+
+        while one.remove_old(NOW + 10) or one.get(ids[1]):
+            pass
+        assert steps.of_job(one, ids[1]) == []
+
+
+def test_an_old_sqlite_is_refused_with_a_remedy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 34, 1))
+    with pytest.raises(BadStore, match=r"SQLite 3\.35 or later, and this Python has 3\.34\.1"):
+        Store(str(tmp_path / "jobs.db"))

@@ -1,0 +1,65 @@
+"""Permissions for the history of calls."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, cast
+
+import pytest
+import sqlalchemy as sa
+
+from funker.client.transport.event_loop import LoopTransport
+from funker.jobs.history.collector import CallHistory
+from funker.jobs.history.records import CallHistoryStore, HeardRouter, HistoryQuery
+from funker.jobs.history.rollup_store import MinutesStore
+from funker.jobs.queue.store import Store
+from funker.protocol.status import CallRecord
+
+ROUTER = HeardRouter("0e" * 16, 1.0, dropped=0, dropped_at=0.0, complete=False)
+
+
+class Grants:
+    """A router that knows a key's permissions."""
+
+    def __init__(self, *grants: str) -> None:
+        self.grants = grants
+        self.routers = {ROUTER.epoch: 1}
+
+    async def query(self, what: str, *, id: str) -> Sequence[str]:
+        assert (what, id) == ("grants", "shop")
+        return self.grants
+
+
+async def told(store: Store, *grants: str, function: str = "") -> list[str]:
+    history = CallHistory(
+        CallHistoryStore(store), MinutesStore(store), cast(LoopTransport, Grants(*grants))
+    )
+    known = await history.grants("shop")
+    found: dict[str, Any] = await history.find(HistoryQuery(), function=function, grants=known)
+    assert found["gaps"] == []
+    return [call["function"] for call in found["calls"]]
+
+
+@pytest.mark.parametrize(
+    ("grants", "names"), [(["*"], ["sell", "buy"]), (["b*"], ["buy"]), ([], [])]
+)
+async def test_callers_see_the_calls_of_functions_that_they_may_call(
+    store: Store, grants: list[str], names: list[str]
+) -> None:
+    calls = [CallRecord("b", "buy", "ok", at=1.0), CallRecord("a", "sell", "ok", at=2.0)]
+    CallHistoryStore(store).add(calls, ROUTER)
+    assert await told(store, *grants) == names
+    assert await told(store, *grants, function="buy") == [name for name in names if name == "buy"]
+
+
+async def test_a_key_for_all_functions_finds_calls_among_any_number_of_names(store: Store) -> None:
+    with store.transaction() as connection:
+        connection.execute(
+            sa.text(
+                "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 66000) "
+                "INSERT INTO receipts (id, function, ended_at, failed, size, record) "
+                "SELECT 'f' || i, 'f' || i, i, i > 0, 1, "
+                """'{"id": "f", "function": "f", "outcome": "function_not_found"}' FROM n"""
+            )
+        )
+    assert await told(store, "*") == ["f"] * 20

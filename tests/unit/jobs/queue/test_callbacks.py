@@ -1,0 +1,73 @@
+"""Jobs that report the end of another job."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from funker.jobs.queue import retries
+from funker.jobs.queue.callback_allowlist import AllowedHosts
+from funker.jobs.queue.callbacks import check, create, with_full_name
+from funker.jobs.queue.store import Job, NewJob, Store
+from funker.protocol.key_permissions import ANYBODY
+from funker.protocol.messages import Error, Result
+from funker.spec.parse.values import SpecError
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "ftp://a/b", "http://", "http://a:b@c/", "http://a:99999/", "http://a b/", "https:///a",
+        "http://a\r\nb", f"http://{'a' * 70}/", "://", "http://[::1", "http://ä", "a" * 256,
+    ],
+)  # fmt: skip
+def test_an_invalid_callback_is_refused_on_submission(text: str) -> None:
+    with pytest.raises(SpecError, match="callback"):
+        check(text, AllowedHosts(), caller=ANYBODY)
+
+
+def test_a_url_receives_the_same_answer_as_an_http_client(tmp_path: Path) -> None:
+    store = Store(f"sqlite:///{tmp_path}/jobs.db")
+    ids = store.add([NewJob("add", callback="https://a/b", caller="shop")], 1.0)
+    (job,) = store.begin(ids, 2.0, {})
+
+    def told(outcome: Result | Error) -> tuple[NewJob, dict[str, str]]:
+        (callback,) = create(job, retries.after_call(job, outcome, 5.0), 5.0)
+        return callback, dict(json.loads(callback.http)["headers"])
+
+    callback, headers = told(Result(id=job.id, content_type="text/plain", body=b"3"))
+    assert (callback.body, callback.content_type, callback.caller) == (b"3", "text/plain", "shop")
+    assert headers == {
+        "X-Call-Id": job.id, "X-Function-Name": "add", "X-Function-Status": "200",
+        "X-Duration-Seconds": "3.000000",
+    }  # fmt: skip
+    given = [["set-cookie", "a=1"], ["set-cookie", "b=2"], ["x-a", "ö"], ["x-call-id", "mine"]]
+    dropped = [["content-length", "1"], ["X-Callback-Url", "other"], ["x-parent-call-id", "1"]]
+    answer = {"status": 201, "headers": [*dropped, *given, ["x-b", "b" * 20_000]]}
+    callback, headers = told(Result(id=job.id, http=answer, body=b"3"))
+    assert json.loads(callback.http)["headers"][4:] == given[:3], "all that there is room for"
+    assert (headers["X-Function-Status"], headers["X-Call-Id"]) == ("201", job.id)
+    callback, headers = told(Error(code="function_timeout", message="too long"))
+    assert headers["X-Function-Status"] == "504"
+    assert json.loads(callback.body)["error"] == "function_timeout"
+    assert isinstance(job, Job)
+    store.close()
+
+
+@pytest.mark.parametrize(
+    ("callback", "meant"),
+    [
+        ("http://funker-gateway:8080/function/done", "http://funker-gateway:8080/function/DONE"),
+        (
+            "http://funker-gateway:8080/async-function/done/x?done",
+            "http://funker-gateway:8080/async-function/DONE/x?done",
+        ),
+        ("https://example.com/function/done", "https://example.com/function/done"),
+        ("done", "done"),
+        ("", ""),
+    ],
+)
+def test_a_gateway_url_gets_the_function_s_full_name(callback: str, meant: str) -> None:
+    assert with_full_name(callback, str.upper) == meant

@@ -1,0 +1,37 @@
+"""Shares take turns, and debounced jobs replace each other, on SQLite and PostgreSQL."""
+
+from __future__ import annotations
+
+from funker.jobs.queue.store import Ended, NewJob, State, Store
+from tests.unit.jobs.queue.test_store import NOW, begun
+
+
+def test_a_thousand_jobs_of_one_share_do_not_delay_another(store: Store) -> None:
+    store.add([NewJob("report", share="big", at_once=2)] * 1000, NOW)
+    store.add([NewJob("report", share="small", at_once=2), NewJob("report")], NOW + 1)
+    first = begun(store, NOW + 1) + begun(store, NOW + 1)  # each look takes in 1000 jobs
+    assert sorted(job.share for job in first) == ["", "big", "big", "small"]
+    assert begun(store, NOW + 2) == []
+    assert store.next_due() is None  # held jobs wake nobody
+
+
+def test_a_job_that_ends_sleeps_or_is_cancelled_gives_its_turn_away(store: Store) -> None:
+    ids = store.add(
+        [NewJob("report", share="big", at_once=1, due_at=NOW - 9 + n) for n in range(4)], NOW
+    )
+    for id, ended in zip(ids, (Ended(State.DONE), Ended(State.WAITING, NOW + 60)), strict=False):
+        (job,) = begun(store)
+        assert job.id == id
+        store.end(job, ended, NOW)
+    store.cancel(ids[2], NOW)
+    assert [job.id for job in begun(store)] == [ids[3]]
+    assert begun(store, NOW + 60) == []  # the sleeper needs a turn again
+
+
+def test_a_debounced_job_replaces_only_the_callers_jobs_that_have_not_begun(store: Store) -> None:
+    job = NewJob("index", debounce="page 1")
+    ids = store.add([job], NOW)
+    begun(store)
+    ids += store.add([job, job._replace(caller="ann"), job._replace(debounce="2"), job], NOW)
+    states = [store.get(id).state for id in ids]
+    assert states == ["running", "cancelled", "waiting", "waiting", "waiting"]

@@ -1,0 +1,80 @@
+"""The state of a job after its call."""
+
+from __future__ import annotations
+
+import pytest
+
+from funker.jobs.queue import retries
+from funker.jobs.queue.store import Job, NewJob, State, Store
+from funker.protocol.messages import Error, Result
+
+NOW = 1_000_000.0
+
+
+def a_job(store: Store, **fields: object) -> Job:
+    ids = store.add([NewJob("add", **fields)], NOW)  # type: ignore[arg-type]
+    (job,) = store.begin(ids, NOW, {})
+    return job
+
+
+def test_an_answer_ends_a_job(store: Store) -> None:
+    ended = retries.after_call(a_job(store), Result(body=b"3", id="1d" * 16), NOW)
+    assert (ended.state, ended.answer, ended.answer_type) == (State.DONE, b"3", "application/json")
+
+
+@pytest.mark.parametrize("kind", ["text/\0", "text/\ud800"])
+def test_any_content_type_can_be_stored(store: Store, kind: str) -> None:
+    job = a_job(store)
+    answer = Result(body=b"3", id="1d" * 16, content_type=kind)
+    assert store.end(job, retries.after_call(job, answer, NOW), NOW)
+    assert [job.state for job in store.ls()] == [State.DONE]
+
+
+def test_a_cancelled_job_is_not_retried(store: Store) -> None:
+    job = a_job(store, retries=3)
+    failed = Error(code="function_error", message="oh")
+    assert retries.after_call(job, failed, NOW).state == State.WAITING
+    assert retries.after_call(job, failed, NOW, cancel_requested=True).state == State.CANCELLED
+
+
+@pytest.mark.parametrize(
+    ("fields", "code", "safe", "state"),
+    [
+        ({}, "function_error", False, State.DEAD),
+        ({"idempotent": True}, "function_error", False, State.DEAD),
+        ({"retries": 1}, "function_error", False, State.WAITING),
+        ({"retries": 1}, "unauthorized", True, State.DEAD),
+        ({}, "replica_lost", False, State.LOST),
+        ({"idempotent": True}, "replica_lost", False, State.WAITING),
+        ({}, "cancelled", False, State.CANCELLED),
+        # The error says nothing about the job, so the job continues to wait.
+        ({}, "queue_full", True, State.WAITING),
+        ({}, "deadline_exceeded", True, State.WAITING),
+        ({}, "deadline_exceeded", False, State.DEAD),
+        ({"expires_at": NOW}, "queue_full", True, State.DEAD),
+    ],
+)
+def test_an_error_ends_a_job_or_leads_to_a_retry(
+    store: Store, fields: dict[str, object], code: str, safe: bool, state: State
+) -> None:
+    ended = retries.after_call(
+        a_job(store, **fields), Error(code=code, message="", retry_safe=safe), NOW
+    )
+    assert ended.state == state
+    assert ended.error is not None
+    assert ended.error["code"] == code
+
+
+def test_each_retry_has_its_own_call_until_none_is_left(
+    store: Store,
+) -> None:
+    job = a_job(store, retries=2)
+    error = Error(code="function_error", message="")
+    ids = {retries.call_id(job)}
+    for _ in range(2):
+        ended = retries.after_call(job, error, NOW)
+        assert ended.state == State.WAITING
+        job = job._replace(failures=ended.failures, attempt=job.attempt + 1)
+        ids.add(retries.call_id(job))
+    assert retries.after_call(job, error, NOW).state == State.DEAD
+    assert len(ids) == 3

@@ -1,0 +1,284 @@
+"""The store's rules for steps, on SQLite and PostgreSQL."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+
+import pytest
+
+from funker.jobs.db import schema
+from funker.jobs.queue import steps
+from funker.jobs.queue.steps import StepRefused
+from funker.jobs.queue.store import Job, NewJob, State, Store
+from funker.protocol.messages import JSON, PAUSE, Error, Result
+from funker.spec import SpecError
+from tests.unit.jobs.queue.test_store import begun
+
+NOW = datetime(2027, 1, 1, 12, tzinfo=UTC).timestamp()
+LOST = Error(code="replica_lost", message="the replica is gone")
+
+
+@pytest.fixture
+def job(store: Store) -> Job:
+    store.add([NewJob("order")], NOW)
+    return begun(store, NOW)[0]
+
+
+def answer(store: Store, job: Job, name: str, body: bytes = b"1") -> bool:
+    return steps.answer(store, job, NOW, name=name, content_type=JSON, body=body)[1]
+
+
+def end(store: Store, job: Job, outcome: Error | str) -> Job:
+    """End the job's call with an error, or with a pause for a step."""
+    if isinstance(outcome, str):
+        outcome = Result(id=job.id, content_type=PAUSE, body=outcome.encode())
+    store.end(job, steps.after_call(store, job, outcome, NOW), NOW)
+    return store.get(job.id)
+
+
+def test_the_first_answer_counts(store: Store, job: Job) -> None:
+    assert [answer(store, job, "approved", body) for body in (b"1", b"2")] == [True, False]
+    wait = steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="1d")
+    assert (wait.state, wait.answer) == (State.DONE, b"1")
+
+
+def test_a_run_may_repeat_its_question_but_no_other_run_gets_the_step(
+    store: Store, job: Job
+) -> None:
+    for _ in range(2):
+        assert steps.begin(store, job, NOW, name="charge", run="a").state == State.RUNNING
+    with pytest.raises(StepRefused):
+        steps.begin(store, job, NOW, name="charge", run="b")
+    assert end(store, job, LOST).state == State.LOST
+
+
+def test_an_answer_between_the_last_look_and_the_pause_wakes_the_job(
+    store: Store, job: Job
+) -> None:
+    steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="14d")
+    answer(store, job, "approved")
+    assert end(store, job, "approved").due_at == NOW
+
+
+@pytest.mark.parametrize(
+    ("until", "hours"),
+    [("2d", 48), (3600, 1), ("2027-01-01T15:00+01:00", 2), ("CRON_TZ=Asia/Tokyo 0 9 * * *", 12)],
+)
+def test_a_sleep_ends_after_a_duration_at_a_time_or_at_a_tick(
+    store: Store, job: Job, until: str, hours: int
+) -> None:
+    steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until=until)
+    assert end(store, job, "nap").due_at == NOW + 3600 * hours
+
+
+def test_a_sleep_without_a_time_is_refused(store: Store, job: Job) -> None:
+    with pytest.raises(SpecError, match="'soon' is no duration, time or schedule"):
+        steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until="soon")
+
+
+def test_three_crashes_at_one_place_end_the_job(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="charge", run="a")
+    answer(store, job, "charge")
+    states = [end(store, job, LOST).state]
+    while states[-1] == State.WAITING:
+        states.append(end(store, begun(store, NOW + 3600)[0], LOST).state)
+    assert states == [State.WAITING, State.WAITING, State.LOST]
+
+
+def test_answers_over_the_limit_are_refused(store: Store, job: Job) -> None:
+    answer(store, job, "first", bytes(steps.MAX_BYTES))
+    with pytest.raises(SpecError, match="the limit is"):
+        answer(store, job, "second")
+    steps.begin(store, job, NOW, name="third", run="a")
+    answer(store, job, "third")
+    assert {step.name: step.state for step in steps.of_job(store, job.id)}["third"] == State.DEAD
+
+
+def test_steps_go_with_their_job(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="charge", run="a")
+    end(store, job, LOST)
+    store.remove([job.id])
+    assert steps.of_job(store, job.id) == []
+
+
+def test_a_new_process_wakes_no_sleeper(store: Store, job: Job, place: str) -> None:
+    steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until="14d")
+    end(store, job, "nap")
+    after = Store(place)
+    after.limit_retry_delays(NOW)
+    assert (after.due(NOW + 3600, limit=10, busy=()), after.next_due()) == ([], NOW + 14 * 86400)
+    after.close()
+
+
+@pytest.mark.parametrize("body", ["hello", "", "approved", "early", "\napproved"])
+def test_the_content_type_alone_is_no_pause(store: Store, job: Job, body: str) -> None:
+    steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="1d")
+    assert end(store, job, "approved").is_paused
+    answer(store, job, "approved")
+    answer(store, job, "early")
+    (second_call,) = begun(store, NOW + 1)
+    ended = end(store, second_call, body)
+    assert (ended.state, ended.answer, ended.answer_type) == (State.DONE, body.encode(), PAUSE)
+
+
+def test_a_call_that_has_taken_a_step_may_pause_for_a_new_call(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="charge", run="a")
+    answer(store, job, "charge")
+    paused = end(store, job, "")
+    assert (paused.state, paused.due_at) == (State.WAITING, NOW)
+
+
+def test_a_pause_with_a_wrong_name_waits_for_the_steps_of_its_call(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until=60)
+    paused = end(store, job, "approved\r\n")
+    assert (paused.due_at, paused.awaits) == (NOW + 60, "approved")
+
+
+@pytest.mark.parametrize(("is_answered", "due_at"), [(False, NOW + 60), (True, NOW)])
+def test_a_pause_counts_if_an_earlier_release_has_stored_its_wait(
+    store: Store, job: Job, is_answered: bool, due_at: float
+) -> None:
+    wait = steps.Step(job.id, "approved", kind="wait", attempt=0, until=NOW + 60, begun_at=NOW)
+    with store.transaction() as connection:
+        connection.execute(schema.steps.insert(), wait._asdict())
+    if is_answered:
+        answer(store, job, "approved")
+    paused = end(store, job, "approved")
+    assert (paused.is_paused, paused.due_at) == (True, due_at)
+
+
+def take(store: Store, job: Job, name: str, passed: int | None) -> int:
+    """Run a step to its end, and return its position."""
+    step = steps.begin(store, job, NOW, name=name, run="a", passed=passed)
+    answer(store, job, name)
+    return step.position
+
+
+def test_a_new_step_before_an_ended_one_is_refused_until_it_is_answered(
+    store: Store, job: Job
+) -> None:
+    assert [take(store, job, name, n) for n, name in enumerate(("pay", "pack", "ship"))] == [
+        1,
+        2,
+        3,
+    ]
+    with pytest.raises(StepRefused, match=f"already done 'pack'.*jobs signal {job.id} 'check'"):
+        steps.begin(store, job, NOW, name="check", run="b", passed=1)
+    assert take(store, job, "in a branch", None) == 0
+    answer(store, job, "check")
+    skipped = steps.begin(store, job, NOW, name="check", run="b", passed=1)
+    assert (skipped.state, skipped.position, skipped.until) == (State.DONE, 4, None)
+
+
+def test_a_new_step_may_come_before_one_that_still_waits(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="approved", run="a", kind="wait", until="1d", passed=0)
+    assert take(store, job, "check", 0) == 2
+
+
+def test_an_idempotent_job_runs_an_open_step_again(store: Store) -> None:
+    store.add([NewJob("order", idempotent=True)], NOW)
+    (job,) = begun(store, NOW)
+    steps.begin(store, job, NOW, name="charge", run="a")
+    assert end(store, job, LOST).state == State.WAITING
+    step = steps.begin(store, begun(store, NOW + 60)[0], NOW + 60, name="charge", run="b")
+    assert (step.state, step.run, step.attempt, step.until) == (State.RUNNING, "b", 2, None)
+
+
+@pytest.mark.parametrize(
+    ("kind", "outcome"),
+    [
+        ("sleep", {"state": State.DONE, "value": None}),
+        ("wait", {"state": State.DEAD, "failure": {"message": "nobody has answered 'it' in time"}}),
+    ],
+)
+def test_a_sleep_or_wait_ends_at_its_first_deadline(
+    store: Store, job: Job, kind: str, outcome: dict[str, object]
+) -> None:
+    def ask(now: float) -> steps.Step:
+        return steps.begin(store, job, now, name="it", run="a", kind=kind, until=60)
+
+    waiting = {"name": "it", "kind": kind, "state": State.WAITING, "position": 0}
+    assert [ask(now).to_json() for now in (NOW, NOW + 59)] == [waiting, waiting]
+    ended = ask(NOW + 60)
+    assert ended.to_json().items() >= (waiting | outcome).items()
+    assert (ended.begun_at, ended.ended_at) == (NOW, NOW + 60)
+    assert not answer(store, job, "it")
+
+
+def test_a_failed_step_is_retried_as_often_as_its_job_allows(store: Store, job: Job) -> None:
+    def fail(run: str, now: float) -> steps.Step:
+        return steps.fail(store, job, now, name="charge", run=run, failure={"message": run})
+
+    job = job._replace(retries=1)
+    with pytest.raises(SpecError, match="name: the step 'charge' hasn't begun"):
+        fail("a", NOW)
+    running = steps.begin(store, job, NOW, name="charge", run="a")
+    assert fail("another run", NOW) == running
+    waiting = fail("a", NOW)
+    assert (waiting.state, waiting.failures) == (State.WAITING, 1)
+    assert NOW < waiting.until < NOW + steps.BACKOFF_S
+    assert fail("a", NOW) == waiting, "a repeated request counts once"
+    assert steps.begin(store, job, NOW, name="charge", run="b") == waiting
+    assert steps.begin(store, job, waiting.until, name="charge", run="b").state == State.RUNNING
+    dead = fail("b", NOW + 5)
+    assert (dead.state, dead.failures, dead.ended_at) == (State.DEAD, 2, NOW + 5)
+    assert json.loads(dead.error) == {"message": "b"}
+    assert steps.of_job(store, job.id) == [dead]
+
+
+def test_a_step_whose_answer_is_too_large_is_not_retried(
+    store: Store, job: Job, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(steps, "MAX_BYTES", 1)
+    steps.begin(store, job, NOW, name="charge", run="a")
+    assert answer(store, job._replace(retries=5), "charge", b"12")
+    (step,) = steps.of_job(store, job.id)
+    assert (step.state, step.ended_at) == (State.DEAD, NOW)
+    assert "2 bytes, the limit is 1" in step.to_json()["failure"]["message"]
+
+
+def test_a_pause_lasts_until_the_first_of_its_steps_is_due(store: Store, job: Job) -> None:
+    for name, kind, until in (("nap", "sleep", 60), ("legal", "wait", 90), ("tax", "wait", 120)):
+        steps.begin(store, job, NOW, name=name, run="a", kind=kind, until=until)
+    steps.begin(store, job, NOW, name="not named", run="a", kind="sleep", until=30)
+    paused = end(store, job, "nap\nlegal\ntax")
+    assert (paused.due_at, paused.awaits in ("legal", "tax")) == (NOW + 60, True)
+    answer(store, job, "legal")
+    assert store.get(job.id).due_at == NOW
+
+
+def test_a_job_that_is_cancelled_during_its_call_does_not_pause(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until="1d")
+    store.cancel(job.id, NOW)
+    assert end(store, job, "nap").state == State.CANCELLED
+
+
+def test_crashes_at_different_places_do_not_end_the_job(store: Store, job: Job) -> None:
+    for passed in range(4):
+        take(store, job, f"step {passed}", passed)
+        ended = end(store, job, LOST)
+        assert (ended.state, ended.failures) == (State.WAITING, 1)
+        (job,) = begun(store, NOW + 60)
+
+
+def test_a_sleep_may_take_as_long_as_the_limit_but_no_longer(store: Store, job: Job) -> None:
+    with pytest.raises(SpecError):
+        steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until=steps.MAX_WAIT_S + 1)
+    nap = steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until=steps.MAX_WAIT_S)
+    assert nap.until == NOW + steps.MAX_WAIT_S
+
+
+def test_an_answer_keeps_its_type_and_replaces_an_earlier_failure(store: Store, job: Job) -> None:
+    job = job._replace(retries=1)
+    steps.begin(store, job, NOW, name="charge", run="a")
+    steps.fail(store, job, NOW, name="charge", run="a", failure={"message": "declined"})
+    steps.answer(store, job, NOW, name="charge", content_type="text/plain", body=b"paid")
+    (step,) = steps.of_job(store, job.id)
+    assert (step.answer, step.answer_type, step.error) == (b"paid", "text/plain", "")
+
+
+def test_a_step_of_a_job_without_retries_runs_once(store: Store, job: Job) -> None:
+    steps.begin(store, job, NOW, name="charge", run="a")
+    failed = steps.fail(store, job, NOW, name="charge", run="a", failure={"message": "declined"})
+    assert failed.state == State.DEAD

@@ -1,0 +1,209 @@
+"""Queries about jobs, on SQLite and PostgreSQL."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+import sqlalchemy as sa
+
+from funker.jobs.queue.store import Ended, Job, NewJob, State, Store
+from funker.protocol.errors import QueueFull
+
+NOW = 1_000_000.0
+ROUTERS = {"0e" * 16: 7}
+
+
+def begun(
+    store: Store, now: float = NOW, *, limit: int = 10, busy: Sequence[str] = ()
+) -> list[Job]:
+    due = store.due(now, limit=limit, busy=busy)
+    return store.begin([each.id for each in due], now, ROUTERS)
+
+
+def test_a_running_job_and_its_routers_survive_a_restart(store: Store, place: str) -> None:
+    (id,) = store.add([NewJob("add", b"[1]", caller="shop")], NOW)
+    (job,) = begun(store)
+    store.add_routers([id], {"1e" * 16: 1})
+    store.release_lease()
+    store.close()
+    after = Store(place)
+    assert after.renew_lease() == {id: False}
+    (found,) = after.running([id])
+    after.close()
+    assert (found.id, found.body, found.caller, found.attempt) == (id, b"[1]", "shop", 1)
+    assert found == job._replace(routers=found.routers)
+    assert all(epoch in found.routers for epoch in ("0e" * 16, "1e" * 16))
+
+
+def test_setting_the_clock_back_delays_only_jobs_with_a_time_of_their_own(store: Store) -> None:
+    at_once, _ = store.add([NewJob("add"), NewJob("add", due_at=NOW + 60)], NOW)
+    (again,) = store.add([NewJob("mail")], NOW - 1)
+    (job,) = begun(store, limit=1, busy=["add"])
+    store.end(job, Ended(State.WAITING, due_at=NOW + 2, failures=1), NOW)
+    earlier = NOW - 3600
+    assert [job.id for job in begun(store, earlier)] == [at_once]
+    store.limit_retry_delays(earlier)
+    assert [job.id for job in begun(store, earlier)] == [again]
+    assert store.next_due() == NOW + 60
+
+
+def test_due_jobs_are_sorted_by_priority_and_time_without_busy_functions(
+    store: Store,
+) -> None:
+    jobs = [
+        NewJob("add", due_at=NOW - 1),
+        NewJob("add", due_at=NOW - 2),
+        NewJob("add", due_at=NOW, priority=1),
+        NewJob("add", due_at=NOW + 5),
+        NewJob("mail", due_at=NOW),
+    ]
+    first, second, urgent, later, mail = store.add(jobs, NOW)
+    assert [job.id for job in begun(store, busy=["mail"])] == [urgent, second, first]
+    assert store.next_due() == NOW + 5
+    assert [job.id for job in begun(store, NOW + 5, limit=1)] == [mail]
+    assert [job.id for job in begun(store, NOW + 5)] == [later]
+    assert store.next_due() is None
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"id": "1d" * 16},
+        {"idempotency_key": "order 7", "caller": "shop"},
+        {"source": "schedule:nightly@12"},
+    ],
+)
+def test_an_existing_job_is_not_added_again(store: Store, fields: dict[str, str]) -> None:
+    (first,) = store.add([NewJob("add", **fields)], NOW)  # type: ignore[arg-type]
+    again, other = store.add([NewJob("add", **fields), NewJob("add")], NOW)  # type: ignore[arg-type]
+    assert again == first != other
+    if "id" not in fields:
+        (of_another,) = store.add([NewJob("mail", **fields)], NOW)  # type: ignore[arg-type]
+        assert of_another != first
+
+
+def test_callers_do_not_share_idempotency_keys(store: Store) -> None:
+    jobs = [NewJob("add", idempotency_key="7", caller=caller) for caller in ("ann", "bob")]
+    assert len(set(store.add(jobs, NOW))) == 2
+
+
+def test_jobs_and_their_notes_are_stored_together_or_not_at_all(store: Store) -> None:
+    store.add([NewJob("add")], NOW, notes={"tick": "12"})
+    store.write_note("tick", "13")
+    assert store.read_note("tick") == "13"
+    assert store.read_note("other") is None
+    with pytest.raises(AttributeError):
+        store.add([NewJob("add"), None], NOW, notes={"tick": "14"})  # type: ignore[list-item]
+    assert store.read_note("tick") == "13"
+    assert len(store.ls()) == 1
+
+
+def test_a_failed_job_waits_for_its_retry_and_gets_a_new_call(store: Store) -> None:
+    store.add([NewJob("add")], NOW)
+    (job,) = begun(store)
+    store.end(job, Ended(State.WAITING, due_at=NOW + 9, failures=1, error={"code": "x"}), NOW)
+    assert begun(store) == []
+    (again,) = begun(store, NOW + 9)
+    assert (again.attempt, again.failures) == (2, 1)
+    store.end(again, Ended(State.DONE, answer=b"3"), NOW + 10, [NewJob("mail")])
+    assert [one.function for one in begun(store, NOW + 10)] == ["mail"]
+
+
+def test_failed_jobs_are_counted_since_their_function_exists(store: Store) -> None:
+    for at in (NOW, NOW + 9):
+        store.add([NewJob("add"), NewJob("old")], at)
+        for job in begun(store, at):
+            store.end(job, Ended(State.DEAD, error={"code": "x"}), at)
+    store.add([NewJob("add")], NOW + 9)
+    (job,) = begun(store, NOW + 9)
+    store.end(job, Ended(State.DEAD, error={"code": "unauthorized"}), NOW + 9)
+    assert store.failed_by_function({"add": NOW + 5}) == {"add": 1, "old": 2}
+    assert store.count(function="add") == {**dict.fromkeys(State, 0), "dead": 3}
+    assert store.count(caller="ann")["dead"] == 0
+
+
+def test_the_last_finished_jobs_are_listed(store: Store) -> None:
+    ids = store.add([NewJob("add")] * 4, NOW)
+    for n, (job, state) in enumerate(
+        zip(store.begin(ids, NOW, {}), (State.DONE, State.LOST, State.DONE), strict=False)
+    ):
+        store.end(job, Ended(state), NOW + n)
+    assert {job.id for job in store.last_ended(1)} == {ids[1], ids[2]}
+
+
+def test_only_waiting_jobs_are_cancelled_and_only_finished_jobs_are_restarted_or_removed(
+    store: Store,
+) -> None:
+    waiting, running = store.add([NewJob("add", due_at=NOW + 9), NewJob("add")], NOW)
+    begun(store)
+    assert store.cancel(waiting, NOW)
+    assert not store.cancel(running, NOW)
+    assert store.restart([waiting, running], NOW) == 1
+    assert store.remove([waiting, running]) == 0
+    assert store.cancel(waiting, NOW)
+    assert store.remove_old(NOW) == 0
+    assert store.remove_old(NOW + 1) == 1
+    assert [job.id for job in store.ls()] == [running]
+
+
+def test_a_full_disk_raises_a_typed_error_and_changes_nothing(tmp_path: Path) -> None:
+    store = Store(str(tmp_path / "jobs.db"))
+    store.add([NewJob("add")], NOW)
+
+    def allow(pages: int) -> None:
+        with store.transaction() as connection:
+            connection.exec_driver_sql(f"PRAGMA max_page_count={pages}")
+
+    allow(1)  # SQLite keeps the existing pages
+    with pytest.raises(QueueFull, match="full"):
+        store.add([NewJob("add"), NewJob("add", b"x" * 100_000)], NOW)
+    assert len(store.ls()) == 1
+    allow(1_000_000)
+    store.add([NewJob("add", b"x" * 100_000)], NOW)
+    assert len(store.ls()) == 2
+    store.close()
+
+
+def test_a_caller_s_oldest_finished_jobs_are_removed_first(store: Store) -> None:
+    his = NewJob("add", bytes(1000), caller="ann")
+    waiting, *ended = [store.add([his], NOW + number)[0] for number in range(4)]
+    (others,) = store.add([NewJob("add", bytes(9000), caller="bob")], NOW)
+    for id in (others, *ended):
+        store.cancel(id, NOW)
+    assert store.trim("ann", 10_000) == 4 * 2024
+    assert store.trim("ann", 5000) == 2 * 2024
+    assert {job.id for job in store.ls()} == {waiting, others, ended[-1]}
+    assert store.trim("ann", 0) == 2024
+
+
+@pytest.mark.parametrize(
+    ("work", "index"),
+    [
+        (lambda store: store.due(NOW, limit=1, busy=()), "jobs_later"),
+        (Store.next_due, "jobs_later"),
+        (lambda store: store.limit_retry_delays(NOW), "jobs_later"),
+        (Store.renew_lease, "jobs_running"),
+        (lambda store: store.last_ended(1), "jobs_done"),
+        (lambda store: store.done_sizes(NOW), "jobs_done"),
+        (lambda store: store.remove_old(NOW), "jobs_done"),
+        (lambda store: store.remove_old(NOW, is_dead=True), "jobs_dead"),
+    ],
+)
+def test_sqlite_uses_the_right_index_for_each_query(
+    tmp_path: Path, work: Callable[[Store], object], index: str
+) -> None:
+    store, plans = Store(str(tmp_path / "jobs.db")), list[str]()
+
+    def explain(connection: Any, cursor: Any, statement: str, values: Any, *_: Any) -> None:
+        if not statement.startswith("BEGIN"):
+            plan = connection.connection.execute(f"EXPLAIN QUERY PLAN {statement}", values)
+            plans.extend(row[3] for row in plan)
+
+    sa.event.listen(store._engine, "before_cursor_execute", explain)
+    work(store)
+    store.close()
+    assert any(f"jobs USING INDEX {index}" in plan for plan in plans), plans
+    assert not [plan for plan in plans if "jobs_by_state" in plan or "TEMP B-TREE" in plan]

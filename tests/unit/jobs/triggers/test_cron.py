@@ -1,0 +1,54 @@
+"""Due runs of schedules."""
+
+from __future__ import annotations
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from funker.jobs.triggers.cron import MISSED_S, due_runs
+from funker.spec import Triggers
+
+MINUTES = st.lists(st.integers(1, 7200), max_size=30).map(
+    lambda gaps: [1_766_000_000 + sum(gaps[:count]) for count in range(len(gaps) + 1)]
+)
+
+
+@given(looks=MINUTES)
+def test_every_tick_has_one_run_whenever_the_schedule_is_checked(looks: list[int]) -> None:
+    triggers = Triggers(schedule="@every 1m", missed="all", overlap=True)
+    last, runs = looks[0], []
+    for now in looks:
+        while ticks := due_runs(triggers, last=last, now=now, is_running=True):
+            runs += ticks
+            last = ticks[-1]
+    assert runs == [at for at in range(looks[0] + 1, looks[-1] + 1) if at % 60 == 0]
+
+
+@given(looks=MINUTES)
+def test_one_run_replaces_all_missed_runs(looks: list[int]) -> None:
+    triggers = Triggers(schedule="@every 1m")
+    last = looks[0]
+    for now in looks:
+        passed = now // 60 * 60 > last
+        ticks = due_runs(triggers, last=last, now=now, is_running=False)
+        assert ticks == ([now // 60 * 60] if passed else [])
+        last = ticks[-1] if ticks else last
+
+
+def test_a_run_waits_for_the_one_before() -> None:
+    for missed in ("one", "all", "none"):
+        triggers = Triggers(schedule="@hourly", missed=missed)
+        assert due_runs(triggers, last=3600, now=7200, is_running=True) == []
+        assert due_runs(triggers, last=3600, now=7200, is_running=False) == [7200]
+    assert due_runs(Triggers(schedule="@hourly", overlap=True), last=0, now=3600, is_running=True)
+
+
+def test_missed_runs_can_be_skipped() -> None:
+    triggers = Triggers(schedule="@hourly", missed="none")
+    assert due_runs(triggers, last=0, now=3600 + MISSED_S, is_running=False) == [3600]
+    assert due_runs(triggers, last=0, now=3601 + MISSED_S, is_running=False) == []
+
+
+def test_setting_the_clock_back_repeats_no_run() -> None:
+    triggers = Triggers(schedule="@every 1m", missed="all", overlap=True)
+    assert due_runs(triggers, last=7200, now=3600, is_running=False) == []

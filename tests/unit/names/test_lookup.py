@@ -1,0 +1,167 @@
+"""Which function a name means."""
+
+from __future__ import annotations
+
+import pytest
+
+from funker.names.lookup import Environment, Environments, FunctionNames, choose
+from funker.protocol.errors import AmbiguousFunction, FunctionNotFound
+
+STACKS = {"shop_add": "shop", "shop_price": "shop", "desk_price": "desk", "sub": ""}
+
+
+@pytest.mark.parametrize(
+    ("name", "full"), [("shop_add", "shop_add"), ("add", "shop_add"), ("sub", "sub")]
+)
+def test_a_full_name_or_a_short_one_that_is_unique_means_a_function(name: str, full: str) -> None:
+    assert choose(name, STACKS) == full
+
+
+def test_a_full_name_wins_over_a_short_one() -> None:
+    assert choose("add", {**STACKS, "add": ""}) == "add"
+
+
+def test_a_short_name_of_several_functions_lists_them() -> None:
+    with pytest.raises(AmbiguousFunction, match="desk_price, shop_price"):
+        choose("price", STACKS)
+
+
+@pytest.mark.parametrize(
+    ("name", "meant"), [("ad", "shop_add"), ("Sub", "sub"), ("shopadd", "shop_add")]
+)
+def test_an_unknown_name_gets_the_nearest_one(name: str, meant: str) -> None:
+    with pytest.raises(FunctionNotFound) as caught:
+        choose(name, STACKS)
+    assert caught.value.hint == f"Did you mean {meant}?"
+    assert caught.value.function == name
+
+
+def test_where_nothing_is_near_the_way_on_is_told() -> None:
+    with pytest.raises(FunctionNotFound) as caught:
+        choose("zzz", STACKS)
+    assert "funker ls" in caught.value.hint
+    with pytest.raises(FunctionNotFound) as caught:
+        choose("add", {})
+    assert "funker deploy" in caught.value.hint
+
+
+def test_funker_s_own_names_are_nobody_s_aliases() -> None:
+    names = FunctionNames({"add": ["funker.fleet", "plus"]})
+    assert names.meant_by("plus") == ["add"]
+    assert names.meant_by("funker.fleet") == []
+    assert names.nearest("funker.flet") == ""
+
+
+#: The stacks `shop`, `shop_eu` and `desk` with the same short names, and two functions in no stack.
+SIDE_BY_SIDE = FunctionNames(
+    {
+        "shop_price": ["price", "quote"],
+        "shop_eu_stock": ["eu_stock"],
+        "desk_price": ["price", "quote"],
+        "shop_eu_price": ["price"],
+        "shop_tax": ["tax"],
+        "tax": [],
+        "desk_mail": ["mail"],
+        "shop_lone": [],
+    }
+)
+
+
+@pytest.mark.parametrize(
+    ("service", "name", "meant"),
+    [
+        ("shop_front", "price", ["shop_price"]),
+        ("desk_front", "price", ["desk_price"]),
+        ("desk_mail", "price", ["desk_price"]),
+        ("shop_front", "quote", ["shop_price"]),
+        ("shop_eu_front", "price", ["shop_eu_price"]),
+        # This function is in the stack `shop`, although the name looks like `shop_eu`.
+        ("shop_eu_stock", "price", ["shop_price"]),
+        ("shop_lone", "price", ["desk_price", "shop_eu_price", "shop_price"]),
+        ("shop_front", "tax", ["shop_tax"]),
+        ("desk_front", "tax", ["tax"]),
+        ("shop_front", "mail", ["desk_mail"]),
+        ("shop_front", "desk_price", ["desk_price"]),
+        ("other_front", "price", ["desk_price", "shop_eu_price", "shop_price"]),
+        ("shop", "price", ["desk_price", "shop_eu_price", "shop_price"]),
+        ("", "price", ["desk_price", "shop_eu_price", "shop_price"]),
+        ("_" * 100_000, "tax", ["tax"]),
+    ],
+)
+def test_a_short_name_means_one_of_the_caller_s_own_stack_first(
+    service: str, name: str, meant: list[str]
+) -> None:
+    assert SIDE_BY_SIDE.meant_by(name, service) == meant
+
+
+STAGING = Environment(
+    "staging", "-staging", frozenset({"cart", "price"}), frozenset({"cart-staging"})
+)
+
+
+@pytest.mark.parametrize(
+    ("name", "callers", "full_name"),
+    [
+        ("price", ("cart-staging",), "price-staging"),
+        ("price", ("", "cart-staging"), "price-staging"),
+        ("price", ("cart",), "price"),
+        ("price", (), "price"),
+        ("price-staging", ("cart-staging",), "price-staging"),
+        ("mail", ("cart-staging",), "mail"),
+    ],
+)
+def test_names_of_a_project_mean_the_functions_of_the_caller_s_environment(
+    name: str, callers: tuple[str, ...], full_name: str
+) -> None:
+    assert Environments([STAGING]).full_name(name, *callers) == full_name
+
+
+@pytest.mark.parametrize(
+    ("function", "environment", "hears"),
+    [
+        ("cart-staging", "staging", True),
+        ("cart-staging", "", False),
+        ("cart", "staging", False),
+        ("price", "staging", False),  # though staging has none
+        ("price", "", True),
+        ("audit", "staging", True),
+        ("audit", "", True),
+        ("bill-staging", "staging", True),
+        ("bill", "staging", False),
+        ("bill-eu", "staging", False),
+    ],
+)
+def test_events_are_heard_where_they_were_published(
+    function: str, environment: str, hears: bool
+) -> None:
+    """Two projects have a staging here."""
+    others = [
+        Environment("staging", "-staging", frozenset({"bill"}), frozenset({"bill-staging"})),
+        Environment("eu", "-eu", frozenset({"bill"}), frozenset({"bill-eu"})),
+    ]
+    found = Environments([STAGING, *others])
+    assert found.hears(function, found.named(environment)) is hears
+
+
+def test_events_stay_in_the_preview_of_their_branch() -> None:
+    def environment(name: str, project: str, suffix: str, function: str) -> Environment:
+        functions = frozenset({function + suffix})
+        return Environment(name, suffix, frozenset({function}), functions, project)
+
+    found = Environments(
+        [
+            environment("preview", "shop", "-blue", "cart"),
+            environment("preview", "shop", "-red", "cart"),
+            environment("preview", "bank", "-test", "pay"),
+            environment("staging", "bank", "-staging", "pay"),
+        ]
+    )
+    functions = ("cart-blue", "cart-red", "pay-test", "pay-staging", "cart", "pay", "audit")
+
+    def hearing(publisher: str) -> set[str]:
+        reached = found.reached_from(publisher)
+        return {name for name in functions if found.hears(name, reached)}
+
+    assert hearing("cart-blue") == {"cart-blue", "pay-test", "audit"}
+    assert hearing("cart-red") == {"cart-red", "pay-test", "audit"}
+    assert hearing("cart") == {"cart", "pay", "audit"}

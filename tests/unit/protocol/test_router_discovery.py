@@ -1,0 +1,61 @@
+"""The choice among several routers."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from funker.protocol import dns, router_discovery
+from funker.protocol.router_discovery import chosen
+from tests.ports import free_port
+
+DEAD, STANDBY, SERVING = "127.0.0.2", "127.0.0.3", "127.0.0.4"
+
+
+@pytest.fixture
+def port(monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
+    """The routers' port. `SERVING` also has the control port open."""
+    port, control = free_port(), free_port()
+    monkeypatch.setattr(router_discovery, "CONTROL_PORT", control)
+    with (
+        socket.create_server((STANDBY, port)),
+        socket.create_server((SERVING, port)),
+        socket.create_server((SERVING, control)),
+    ):
+        yield port
+
+
+@pytest.fixture
+def named(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+    """Set the addresses that Docker's DNS gives."""
+
+    def name(*addresses: str) -> None:
+        monkeypatch.setattr(dns, "addresses", lambda _: [*addresses])
+
+    return name
+
+
+def test_the_serving_router_is_chosen(port: int, named: Callable[..., None]) -> None:
+    named(DEAD, STANDBY, SERVING)
+    assert chosen("routers", port, []) == SERVING
+    named(DEAD, STANDBY)
+    assert chosen("routers", port, []) == STANDBY
+
+
+def test_a_serving_router_is_found_though_dns_names_only_the_dead_one(
+    port: int, named: Callable[..., None]
+) -> None:
+    seen: list[str] = []
+    named(DEAD, SERVING)
+    chosen("routers", port, seen)
+    for addresses in ([DEAD], [], [DEAD, STANDBY]):
+        named(*addresses)
+        assert chosen("routers", port, seen) == SERVING
+
+
+def test_a_lone_router_is_left_to_zeromq(port: int, named: Callable[..., None]) -> None:
+    for address in (DEAD, SERVING):
+        named(address)
+        assert chosen("routers", port, []) == ""

@@ -1,0 +1,102 @@
+"""What a key for deploys may set, for every setting in the table."""
+
+from __future__ import annotations
+
+import pytest
+
+from funker.reconciler.api.deploy_permissions import settings_said, with_operators
+from funker.spec import FunctionConfig, SpecError
+from funker.spec.environments import LABEL, PROJECT_LABEL
+from funker.spec.function import FunctionSettings
+from funker.spec.settings_table import SETTINGS
+from funker.spec.signature import LABEL as SIGNATURE
+from tests.unit.spec.test_settings_table import CASES, parsed
+
+#: Options that a deploy turns into an image or variables.
+_BUILT = ("--env-file", "--runtime", "--registry")
+#: What a new function has anyway.
+_SAME = "--may-call ''"
+OPTIONS = [text for text in (case["options"] for case in CASES) if not text.startswith(_BUILT)]
+
+
+@pytest.mark.parametrize("options", OPTIONS, ids=lambda text: text or "none")
+def test_a_deployer_sets_and_repeats_what_the_table_allows(
+    options: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for row in SETTINGS.values():
+        if row.envvar:
+            monkeypatch.delenv(row.envvar, raising=False)
+    given = parsed(options)
+    fields = given.fields()
+    config = FunctionConfig(name="add", image="add:1", **fields)
+    stored = {name: fields[name] for name in fields.keys() & FunctionSettings.model_fields.keys()}
+    runs = FunctionSettings(name="add", **stored)
+    assert with_operators(config, runs, ()) == config
+    operators = {SETTINGS[name].field for name in given.given if SETTINGS[name].deployers != "set"}
+    if operators and options != _SAME:
+        with pytest.raises(SpecError) as refused:
+            with_operators(config, None, ())
+        assert refused.value.field in operators | {field.partition(".")[0] for field in operators}
+    else:
+        assert with_operators(config, None, ()) == config.changed(may_call=())
+
+
+def deploy(running: dict[str, object], **fields: object) -> FunctionConfig:
+    """Return what a deployer's `fields` make of a running function. Deployers own two secrets."""
+    config = FunctionConfig(name="add", image="add:2", **fields)
+    return with_operators(config, FunctionSettings(name="add", **running), ("old", "new"))
+
+
+def test_a_deployer_needs_an_image() -> None:
+    with pytest.raises(SpecError, match="source: images can't be built here"):
+        with_operators(FunctionConfig(name="add", source="."), None, ())
+
+
+def test_settings_of_the_operator_stay_if_a_deployer_leaves_them_out() -> None:
+    config = deploy({"user": "1000", "calls": {"record": True}}, calls={"retries": 2})
+    assert (config.user, config.calls.record, config.calls.retries) == ("1000", True, 2)
+
+
+def test_a_deployer_replaces_only_the_labels_of_deployers() -> None:
+    kept = {"team": "blue", LABEL: "{}", PROJECT_LABEL: "shop"}
+    running = {"labels": kept | {"com.openfaas.old": "1", SIGNATURE: "old"}}
+    assert deploy(running).labels == kept
+    new = {"com.openfaas.new": "1", SIGNATURE: "new", LABEL: "new"}
+    assert deploy(running, labels=new).labels == kept | new
+    for label in ("team", PROJECT_LABEL, "traefik.enable"):
+        with pytest.raises(SpecError, match=f"only an operator can set {label}"):
+            deploy(running, labels={label: "changed"})
+
+
+def test_a_deployer_replaces_only_the_secrets_of_deployers() -> None:
+    running = {"secrets": ["db", "old"]}
+    for given in (["new"], ["new", "db"]):
+        assert [secret.source for secret in deploy(running, secrets=given).secrets] == ["new", "db"]
+    for secret in ("stripe", "source=db,target=elsewhere"):
+        with pytest.raises(SpecError, match=r"secrets: there is no \w+ for you"):
+            deploy(running, secrets=[secret])
+
+
+@pytest.mark.parametrize(
+    ("said", "before", "stored"),
+    [
+        ({"timeout": 5}, {"timeout": 9, "slots": 2}, {"timeout": 5}),
+        ({"user": "root"}, {}, {}),
+        ({"user": "root"}, {"user": "1000"}, {"user": "1000"}),
+        ({"calls": {"record": True}}, {}, {}),
+        (
+            {"calls": {"record": True, "retries": 1}},
+            {"calls": {"record": False, "retries": 2}},
+            {"calls": {"record": False, "retries": 1}},
+        ),
+        ({"secrets": ["new", "stripe"]}, {"secrets": ["old", "db"]}, {"secrets": ["new", "db"]}),
+        ({"secrets": ["db"]}, {"secrets": ["db"]}, {"secrets": ["db"]}),
+    ],
+    ids=str,
+)
+def test_a_deployer_stores_no_option_that_only_an_operator_may_set(
+    said: dict[str, object], before: dict[str, object], stored: dict[str, object]
+) -> None:
+    """An operator's next `funker deploy --keep` repeats the stored options."""
+    config = deploy({"secrets": ["db", "old"]}, secrets=["new"])
+    assert settings_said(said, before, config) == stored

@@ -1,0 +1,464 @@
+"""The requests that `funker.fleet` accepts or refuses."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import json
+import threading
+from concurrent.futures import ThreadPoolExecutor, wait
+from typing import Any, NoReturn
+
+import pytest
+
+from funker.backends.base import DeployedFunction, Deployment, LogLine, Permit, Prepared
+from funker.backends.errors import (
+    AddressTaken,
+    BackendError,
+    NameTaken,
+    NoController,
+    NoPolicy,
+    Overtaken,
+)
+from funker.images.registry import PushError
+from funker.project import last_applied
+from funker.protocol.errors import FunctionNotFound, FunkerError
+from funker.protocol.messages import Call
+from funker.reconciler.api import fleet_function
+from funker.reconciler.api.fleet_function import FleetFunction
+from funker.spec import FunctionSpec, SpecError
+from funker.spec.canary import LABEL
+from funker.spec.environments import PROJECT_LABEL, OwnNames
+from funker.spec.versions import About, Version
+from tests.deployed import deployed
+from tests.waiting import PATIENCE
+
+DIGEST = f"sha256:{'ab' * 32}"
+
+
+class Backend:
+    """A backend that records all requests."""
+
+    name = "swarm"
+    registry = ""
+
+    def __init__(self) -> None:
+        self.there = {"add": deployed(name="add", wanted=1, running=1)}
+        self.scaled: list[tuple[str, int]] = []
+        self.made: list[FunctionSpec] = []
+        #: The functions that an operator has deployed.
+        self.specs: dict[str, FunctionSpec] = {}
+        self.lines: list[LogLine] = []
+        self.trouble: Exception | None = None
+        self.about = About()
+        self.base: str | None = None
+        #: Whether the registry refuses images.
+        self.is_locked = False
+        #: A deploy sets `trying`, then waits for `may_write` before writing the function.
+        self.trying, self.may_write = threading.Event(), threading.Event()
+        self.may_write.set()
+
+    def ready(self) -> None:
+        """Do nothing: the backend is always ready."""
+
+    def adopt(
+        self, _reference: str, name: str, *, base: str | None, registry: str | None, **_: object
+    ) -> Prepared:
+        if self.is_locked and registry:
+            raise PushError(f"can't push to {registry}: denied")
+        self.base = base
+        return Prepared(image=f"{registry}@{DIGEST}" if registry else DIGEST, image_name=name)
+
+    def deployed(self) -> dict[str, FunctionSpec]:
+        return self.specs
+
+    def keep_content(self, *_: object, **__: object) -> NoReturn:
+        raise AssertionError("deployers have no contents")
+
+    def pending_deploys(self) -> dict[str, str]:
+        return {}
+
+    def versions(self, _name: str) -> list[Version]:
+        return []
+
+    def controller(self) -> NoReturn:
+        raise NoController("nobody is asked who serves")
+
+    def deploy(
+        self, spec: FunctionSpec, *, about: About, permit: Permit, **_: object
+    ) -> Deployment:
+        self.about = about
+        if self.trouble is not None:
+            raise self.trouble
+        self.trying.set()
+        assert self.may_write.wait(PATIENCE)
+        with permit():
+            self.made.append(spec)
+        return Deployment(
+            name=spec.name, outcome="created", image="", replicas=1, network="", restarted=True
+        )
+
+    def functions(self) -> list[DeployedFunction]:
+        return list(self.there.values())
+
+    def find(self, name: str) -> DeployedFunction:
+        if name not in self.there:
+            raise FunctionNotFound(f'no function "{name}"', function=name)
+        return self.there[name]
+
+    def inspect(self, name: str) -> dict[str, object]:
+        return {"name": self.find(name).name}
+
+    def remove(self, name: str, *, wait: bool) -> None:
+        assert not wait
+        del self.there[self.find(name).name]
+
+    def scale(self, name: str, replicas: int, *, wait: bool) -> None:
+        assert not wait
+        self.scaled.append((name, replicas))
+
+    def secrets(self, *, of_deployers: bool = False) -> list[str]:
+        return ["theirs"] if of_deployers else ["operators", "theirs"]
+
+    def logs(self, _name: str, **_: object) -> list[LogLine]:
+        return self.lines
+
+
+class Fleet:
+    """The service with this backend. `ask` makes a call."""
+
+    def __init__(self, **options: Any) -> None:
+        self.backend = Backend()
+        self.service = FleetFunction(self.backend, **{"remote_deploy": True, **options})  # type: ignore[arg-type]
+
+    def ask(self, do: str, function: str = fleet_function.FLEET, **fields: Any) -> Any:
+        body = json.dumps({"do": do, **fields}).encode()
+        call = Call(id="1d" * 16, function=function, body=body, caller="ci")
+        return asyncio.run(self.service(call))  # type: ignore[arg-type]
+
+    def deploy(self, **config: Any) -> Any:
+        return self.ask("deploy", config={"name": "sub", "image": "sub:1", **config})
+
+    def until_deployed(self) -> None:
+        if begun := self.service.deploys.get("sub"):
+            assert not wait([begun.replicas], timeout=PATIENCE).not_done
+
+
+@pytest.fixture
+def fleet() -> Fleet:
+    return Fleet()
+
+
+@pytest.mark.parametrize(
+    ("do", "fields", "words"),
+    [
+        ("inspect", {}, "name: missing"),
+        ("inspect", {"name": 3}, "name: "),
+        ("ls", {"all": True}, "all: no such setting"),
+        ("scale", {"name": "add", "replicas": -1}, "replicas: "),
+        ("logs", {"name": "add", "tail": 1001}, "tail: "),
+        ("logs", {"name": "add", "since": "yesterday"}, "since: "),
+        ("secret_set", {"name": "../key", "value": ""}, "name: "),
+        ("secret_set", {"name": "key", "value": "?"}, "value: "),
+        ("secret_set", {"name": "key", "value": "schlüssel"}, "value: "),
+        ("explode", {}, "do: "),
+    ],
+)
+def test_a_wrong_field_is_named(fleet: Fleet, do: str, fields: dict[str, Any], words: str) -> None:
+    with pytest.raises(SpecError) as refused:
+        fleet.ask(do, **fields)
+    assert refused.value.message.startswith(words)
+
+
+def test_a_secret_that_is_refused_is_not_repeated(fleet: Fleet) -> None:
+    with pytest.raises(FunkerError) as refused:
+        fleet.ask("secret_set", value="aHVzaA==")
+    assert "aHVzaA" not in refused.value.message
+
+
+@pytest.mark.parametrize(
+    ("config", "field"),
+    [
+        ({"mounts": ["type=bind,source=/,target=/host"]}, "mounts"),
+        ({"networks": ["host"]}, "networks"),
+        ({"port": 80, "user": "root"}, "user"),
+        ({"configs": ["settings"]}, "configs"),
+        ({"registry": "elsewhere"}, "registry"),
+        ({"secrets": ["funker-router-key"]}, "secrets"),
+        ({"secrets": ["operators"]}, "secrets"),
+        ({"secrets": ["shop_token.1"]}, "secrets"),
+        ({"calls": {"record": True}}, "calls.record"),
+        ({"calls": {"record": False}}, "calls.record"),
+        ({"labels": {"traefik.enable": "true"}}, "labels"),
+        ({"name": "funker.fleet"}, "name"),
+        ({"name": ""}, "name"),
+        ({"image": None, "source": "/etc"}, "source"),
+    ],
+)
+def test_a_deployer_gets_only_a_deployers_settings(
+    fleet: Fleet, config: dict[str, Any], field: str
+) -> None:
+    with pytest.raises(SpecError) as refused:
+        fleet.deploy(**config)
+    assert refused.value.message.startswith(f"{field}: ")
+    assert fleet.backend.made == []
+
+
+def test_a_port_gives_root_no_capabilities_that_an_operator_hasn_t(fleet: Fleet) -> None:
+    fleet.backend.specs["sub"] = FunctionSpec(name="sub", image=DIGEST, user="root")
+    fleet.deploy(port=80)
+    fleet.until_deployed()
+    (spec,) = fleet.backend.made
+    assert (spec.port, spec.user, spec.cap_add) == (80, "root", ())
+
+
+def test_an_operators_settings_stay_as_they_run(fleet: Fleet) -> None:
+    """A deployer may repeat a setting, like a project's file."""
+    mounts, labels = ["type=volume,source=data,target=/data"], {"traefik.enable": "true"}
+    runs = FunctionSpec(
+        name="sub",
+        image=DIGEST,
+        mounts=mounts,
+        labels={**labels, "com.openfaas.old": "1"},
+        may_call=("price",),
+        user="1000",
+        secrets=["db-password", "theirs"],
+        env={"A": "b"},
+        timeout=5,
+        calls={"record": True, "retries": 2},
+    )
+    fleet.backend.specs["sub"] = runs
+    for said in ({}, {"mounts": mounts, "labels": labels, "secrets": ["db-password"]}):
+        fleet.deploy(**said)
+        fleet.until_deployed()
+    for spec in fleet.backend.made:
+        assert (spec.mounts, spec.may_call, spec.user) == (runs.mounts, ("price",), "1000")
+        assert spec.labels == labels
+        assert [secret.source for secret in spec.secrets] == ["db-password"]
+        assert (spec.env, spec.timeout) == ({}, 60)
+        assert (spec.calls.record, spec.calls.retries) == (True, 0)
+    with pytest.raises(SpecError, match="mounts"):
+        fleet.deploy(mounts=["type=volume,source=other,target=/data"])
+
+
+def test_a_deployer_can_t_take_the_address_of_another_function(fleet: Fleet) -> None:
+    host = "shop.example.com"
+    fleet.backend.specs["sub"] = FunctionSpec(name="sub", image=DIGEST, http_host=host)
+    fleet.deploy()
+    fleet.until_deployed()
+    labels = {"funker.http.host": host}
+    fleet.backend.there["shop"] = deployed(name="shop", wanted=1, running=1, labels=labels)
+    with pytest.raises(AddressTaken, match="it belongs to shop"):
+        fleet.deploy()
+
+
+def test_the_operators_next_deploy_knows_his_earlier_settings(fleet: Fleet) -> None:
+    """Otherwise the operator's deploy would silently remove the settings."""
+    said = {"mounts": ["type=volume,source=data,target=/data"], "timeout": "5s"}
+    fleet.backend.specs["sub"] = FunctionSpec(
+        name="sub", image=DIGEST, mounts=said["mounts"], labels=last_applied.label(said)
+    )
+    fleet.deploy()
+    fleet.until_deployed()
+    (spec,) = fleet.backend.made
+    assert last_applied.read(spec.labels, {}) == {"mounts": said["mounts"]}
+
+
+def test_an_operator_who_keeps_the_last_options_gets_none_of_a_deployers_own(fleet: Fleet) -> None:
+    """`funker deploy --keep` repeats the options in the function's label."""
+    before = {"secrets": ["operators"], "calls": {"record": False}, "user": "1000"}
+    fleet.backend.specs["sub"] = FunctionSpec(
+        name="sub", image=DIGEST, **before, labels=last_applied.label(before)
+    )
+    config = {"name": "sub", "image": "sub:1", "secrets": ["theirs"]}
+    said = {
+        "mounts": ["type=bind,source=/,target=/host"],
+        "user": "root",
+        "secrets": ["theirs", "funker-router-key"],
+        "calls": {"record": True, "retries": 1},
+        "timeout": "5s",
+    }
+    fleet.ask("deploy", config=config, said=said, wait=True)
+    (spec,) = fleet.backend.made
+    assert last_applied.read(spec.labels, {}) == {
+        "user": "1000",
+        "secrets": ["theirs", "operators"],
+        "calls": {"record": False, "retries": 1},
+        "timeout": "5s",
+    }
+
+
+def test_a_function_stays_in_its_environment_after_any_deploy(fleet: Fleet) -> None:
+    own = OwnNames("shop", "staging", "-staging", ("sub",)).label()
+    fleet.deploy(labels=own)
+    fleet.until_deployed()
+    fleet.backend.specs["sub"] = FunctionSpec(
+        name="sub", image=DIGEST, labels=own | {PROJECT_LABEL: "shop/staging"}
+    )
+    fleet.deploy()
+    fleet.until_deployed()
+    assert [spec.labels for spec in fleet.backend.made] == [
+        own,
+        own | {PROJECT_LABEL: "shop/staging"},
+    ]
+
+
+def test_a_caller_who_may_only_deploy_hears_the_result(fleet: Fleet) -> None:
+    ask = functools.partial(fleet.ask, function=fleet_function.DEPLOY)
+    config = {"name": "sub", "image": f"reg/sub@{DIGEST}"}
+    done = ask("deploy", config=config, wait=True, by="root", message="v2", image_name="sub:2")
+    assert (done["name"], done["outcome"], done["replicas"]) == ("sub", "created", 1)
+    assert fleet.backend.about == About(by="ci", message="v2")
+    assert fleet.backend.made[0].image_name == "sub:2"
+    for do in ("ls", "rm", "secret_set"):
+        with pytest.raises(SpecError, match=r"isn't one of begin, deploy$"):
+            ask(do)
+    fleet.backend.trouble = BackendError("no such module")
+    with pytest.raises(BackendError, match="no such module"):
+        ask("deploy", config=config, wait=True)
+
+
+def test_a_deploy_goes_on_after_its_answer(fleet: Fleet) -> None:
+    labels = {"com.openfaas.scale.min": "1"}
+    begun = fleet.deploy(secrets=["theirs"], labels=labels, env={"A": "b"})
+    assert begun == {"name": "sub", "created": True}
+    fleet.until_deployed()
+    (spec,) = fleet.backend.made
+    assert (spec.name, spec.image, spec.labels, spec.env) == ("sub", DIGEST, labels, {"A": "b"})
+    assert fleet.service.deploys == {}
+
+
+@pytest.mark.parametrize(("is_locked", "image"), [(False, f"reg:5000@{DIGEST}"), (True, DIGEST)])
+def test_images_go_to_the_registry_if_there_is_one(is_locked: bool, image: str) -> None:
+    fleet = Fleet(base="python:3.13-slim")
+    fleet.backend.registry, fleet.backend.is_locked = "reg:5000", is_locked
+    fleet.deploy()
+    fleet.until_deployed()
+    (spec,) = fleet.backend.made
+    assert (spec.image, spec.image_name) == (image, "sub:1")
+    assert fleet.backend.base == "python:3.13-slim"
+
+
+def test_a_function_is_listed_while_its_image_is_built(
+    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(fleet_function, "IMAGE_S", 0.01)
+    pulled = threading.Event()
+    monkeypatch.setattr(fleet.backend, "ready", lambda: pulled.wait(PATIENCE))
+    fleet.deploy(env={"A": "b"})
+    (_, told) = fleet.ask("ls")
+    assert (told["name"], told["image"], told["env"]) == ("sub", "sub:1", {"A": "b"})
+    assert (told["replicas"], told["running"]) == (1, 0)
+    assert "under way" in fleet.ask("inspect", name="sub")["problem"]
+    assert fleet.ask("rm", name="sub") == {}
+    with pytest.raises(FunctionNotFound):
+        fleet.ask("inspect", name="sub")
+    fleet.deploy(env={"A": "c"})
+    pulled.set()
+    fleet.until_deployed()
+    assert [spec.env for spec in fleet.backend.made] == [{"A": "c"}]
+
+
+def test_a_function_removed_during_its_deploy_stays_removed(fleet: Fleet) -> None:
+    """A deploy may try a version, or pull an image, for minutes before it writes."""
+    fleet.backend.may_write.clear()
+    fleet.deploy(env={"A": "b"})
+    begun = fleet.service.deploys["sub"]
+    assert fleet.backend.trying.wait(PATIENCE)
+    fleet.ask("rm", name="sub")
+    fleet.backend.may_write.set()
+    assert isinstance(begun.replicas.exception(PATIENCE), Overtaken)
+    assert fleet.backend.made == []
+    fleet.deploy(env={"A": "c"})
+    fleet.until_deployed()
+    assert [spec.env for spec in fleet.backend.made] == [{"A": "c"}]
+
+
+def test_removing_a_function_removes_its_canary(fleet: Fleet) -> None:
+    there, tried = fleet.backend.there, deployed(name="add--next", wanted=1, running=1)
+    there["add--next"] = tried
+    fleet.ask("rm", name="add")
+    assert [*there] == ["add--next"], "it is a function of its own"
+    there["add"] = deployed(name="add", wanted=1, running=1)
+    there["add--next"] = deployed(tried, labels={LABEL: "{}"})
+    fleet.ask("rm", name="add")
+    assert not there
+
+
+def test_a_caller_waiting_for_a_deploy_hears_that_another_replaced_it(
+    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(fleet_function, "IMAGE_S", 0.01)
+    pulled, asked = threading.Event(), threading.Event()
+
+    def ready() -> None:
+        asked.set()
+        pulled.wait(PATIENCE)
+
+    monkeypatch.setattr(fleet.backend, "ready", ready)
+    with ThreadPoolExecutor(1) as pool:
+        config = {"name": "sub", "image": "sub:1"}
+        first = pool.submit(fleet.ask, "deploy", config=config, wait=True)
+        assert asked.wait(PATIENCE)
+        fleet.deploy(env={"A": "b"})
+        pulled.set()
+        with pytest.raises(Overtaken, match="deployed again"):
+            first.result(PATIENCE)
+
+
+def test_a_failed_deploy_is_reported(fleet: Fleet) -> None:
+    fleet.backend.trouble = BackendError("no such module")
+    fleet.deploy()
+    fleet.until_deployed()
+    with pytest.raises(FunctionNotFound) as refused:
+        fleet.ask("inspect", name="sub")
+    assert refused.value.hint == "Its last deploy has failed: no such module"
+    fleet.backend.there["sub"] = deployed(name="sub", wanted=1, running=0)
+    assert "no such module" in fleet.ask("ls")[1]["problem"]
+
+
+def test_a_fixed_number_of_replicas_is_a_deployer_s_to_change() -> None:
+    fleet = Fleet()
+    assert fleet.ask("scale", name="add", replicas=5) == {"replicas": 5}
+    assert fleet.backend.scaled == [("add", 5)]
+    with pytest.raises(NoPolicy):
+        Fleet(remote_deploy=False).ask("scale", name="add", replicas=5)
+
+
+def test_an_answer_has_as_much_of_a_log_as_fits(
+    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(fleet_function, "MAX_TEXT", 2)
+    fleet.backend.lines = [
+        LogLine(text=text, stream="stdout", replica=replica, time=f"2026-01-31T12:00:0{at}.5Z")
+        for at, (text, replica) in enumerate([("a", "1"), ("b", "1"), ("c", "2"), ("d", "1")])
+    ]
+    log = fleet.ask("logs", name="add")
+    assert [line["text"] for line in log["lines"]] == ["c", "d"]
+    assert log["until"] == "2026-01-31T12:00:03.500001Z"
+    assert [line["text"] for line in fleet.ask("logs", name="add", instance="2")["lines"]] == ["c"]
+    assert fleet.ask("logs", name="add", tail=0)["lines"] == []
+    fleet.backend.lines.append(LogLine(text="a node is away", stream="stderr"))
+    assert fleet.ask("logs", name="add")["until"] == log["until"]
+
+
+@pytest.mark.parametrize("project", ["shop/staging", "other", "/staging", ""])
+def test_a_project_s_deploy_replaces_another_owner_s_function_only_by_name(
+    fleet: Fleet, project: str
+) -> None:
+    fleet.backend.specs["sub"] = FunctionSpec(
+        name="sub", image=DIGEST, labels={PROJECT_LABEL: "shop"}
+    )
+    request = {"config": {"name": "sub", "image": "sub:2"}, "project": project, "wait": True}
+    with pytest.raises(NameTaken, match="sub belongs to the project shop"):
+        fleet.ask("deploy", named=False, **request)
+    assert not fleet.backend.made
+    fleet.ask("deploy", named=True, **request)
+    assert fleet.backend.made[0].labels[PROJECT_LABEL] == (project or "shop")
+
+
+def test_a_deployer_can_t_take_the_controller_s_names(fleet: Fleet) -> None:
+    with pytest.raises(SpecError, match="funker is reserved"):
+        fleet.deploy(name="funker")
+    with pytest.raises(SpecError, match="funker-store is reserved"):
+        fleet.ask("secret_set", name="funker-store", value="eA==")

@@ -1,0 +1,328 @@
+"""How many replicas a function needs."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from funker.reconciler.autoscaling.recommender import (
+    BACKOFF,
+    BACKOFF_MAX,
+    RELIEF,
+    SHORT,
+    WINDOW,
+    ScaleDecision,
+    ScaleHistory,
+    Stats,
+    decide,
+)
+from funker.spec import CallPolicy, ScalePolicy
+
+POLICY = ScalePolicy(min=1, max=100, idle=300)
+ZERO = ScalePolicy(min=0, max=100, idle=30)
+STEADY = {"service_s": 0.5, "recycle_s": 1.0, "last_call_s": 0.0}
+
+
+class Watched:
+    """A function whose number always follows the decision."""
+
+    def __init__(self, policy: ScalePolicy = POLICY, wanted: int = 1) -> None:
+        self.policy = policy
+        self.now = 1000.0
+        self.history = ScaleHistory(since=self.now)
+        self.wanted = wanted
+
+    def sees(self, seconds: float = 0.5, **figures: Any) -> ScaleDecision:
+        for _ in range(round(seconds / 0.5)):
+            self.now += 0.5
+            ready = figures.get("ready", self.wanted)
+            stats = Stats(**{"room": 1000, **figures, "wanted": self.wanted, "ready": ready})
+            decision = decide(stats, self.policy, self.history, self.now)
+            self.wanted = decision.wanted
+        return decision
+
+
+def test_requests_that_slow_each_other_down_are_no_reason_for_more_replicas() -> None:
+    slow = {"arrivals": 3000.0, "service_s": 0.2, "inflight": 64, "slots": 100}
+    decision = Watched().sees(visits=True, one_shot=False, **slow)
+    assert decision.wanted == 1
+    assert decision.reason.startswith("64 requests at a time")
+
+
+@pytest.mark.parametrize(
+    ("rate", "service", "recycle", "headroom", "expected"),
+    [
+        (2.0, 0.5, 1.5, 0.0, 4),  # a = 4
+        (2.0, 0.5, 1.5, 1.0, 6),  # 4 + √4
+        (2.0, 0.5, 1.5, 2.0, 8),
+        (0.01, 0.5, 1.5, 1.0, 1),
+        (10.0, 0.5, 1.1, 1.0, 20),
+        (0.0, 0.5, 1.0, 1.0, 1),
+    ],
+)
+def test_the_load_and_its_root_are_kept_warm(
+    rate: float, service: float, recycle: float, headroom: float, expected: int
+) -> None:
+    watched = Watched(ScalePolicy(min=1, max=100, headroom=headroom))
+    found = watched.sees(arrivals=rate, service_s=service, recycle_s=recycle)
+    assert found.wanted == expected
+
+
+def test_the_reason_has_the_figures() -> None:
+    found = Watched().sees(arrivals=2.0, service_s=0.5, recycle_s=1.5)
+    assert found.reason == "λ 2/s · (S 0.5 s + R 1.5 s) = a 4, a + 1·√a → 6"
+    assert Watched().sees(inflight=2, waiting=7).reason == "2 calls run and 7 wait"
+
+
+def test_the_fast_window_counts_if_its_rate_is_higher() -> None:
+    assert Watched().sees(arrivals=1.0, arrivals_fast=4.0, **STEADY).wanted == 9
+
+
+def test_a_replica_with_slots_takes_so_many_calls_and_isnt_replaced() -> None:
+    figures = {"arrivals": 40.0, "service_s": 0.4, "recycle_s": 9.0, "one_shot": False}
+    assert Watched().sees(slots=4, **figures).wanted == 5  # (16 + 4) / 4
+    assert Watched().sees(slots=4, inflight=3, waiting=30).wanted == 9
+
+
+@pytest.mark.parametrize(
+    ("figures", "expected"),
+    [
+        ({"waiting": 15, "service_s": 0.01}, 1),  # the last call waits for 0.15 s
+        ({"waiting": 15, "service_s": 0.1}, 16),
+        ({"waiting": 15, "service_s": 0.1, "slots": 4}, 1),
+        ({"waiting": 15, "service_s": 0.01, "one_shot": True}, 16),
+        ({"waiting": 15, "service_s": None}, 16),
+        ({"waiting": 15, "service_s": 0.01, "ready": 0}, 16),
+        ({"waiting": 1, "service_s": 0.01, "waiting_s": 0.1}, 1),
+        ({"waiting": 1, "service_s": 0.01, "waiting_s": 3.0}, 2),  # behind a longer call
+    ],
+)
+def test_calls_that_start_soon_anyway_need_no_new_replica(
+    figures: dict[str, Any], expected: int
+) -> None:
+    stays = {"inflight": 1, "one_shot": False}
+    assert Watched().sees(**{**stays, **figures}).wanted == expected
+
+
+def test_calls_that_may_not_run_need_no_replicas() -> None:
+    found = Watched().sees(
+        inflight=2, waiting=50, arrivals=20, calls=CallPolicy(max_inflight=3), **STEADY
+    )
+    assert found.wanted == 12  # 6/s · 1.5 s = 9
+    assert not found.saturated
+
+
+def test_a_function_grows_at_once_as_far_as_replicas_may_start() -> None:
+    watched = Watched(wanted=2)
+    assert watched.sees(waiting=58, inflight=2, room=8).wanted == 10
+    assert watched.sees(waiting=58, inflight=2, ready=2, room=0).wanted == 10
+    assert watched.sees(waiting=50, inflight=10, ready=10, room=8).wanted == 18
+
+
+def test_the_first_replica_waits_for_no_room() -> None:
+    assert Watched(ZERO, wanted=0).sees(waiting=5, room=0).wanted == 1
+
+
+def test_a_function_shrinks_only_after_the_window_of_its_largest_target() -> None:
+    watched = Watched()
+    assert watched.sees(waiting=20).wanted == 20
+    assert watched.sees(10, waiting=5).wanted == 20
+    assert watched.sees(WINDOW - 10).wanted == 20
+    assert watched.sees(10).wanted == 5
+    assert watched.sees(10).wanted == 1
+
+
+def test_replicas_wanted_by_a_past_burst_arent_started() -> None:
+    watched = Watched(wanted=2)
+    assert watched.sees(waiting=60, room=8).wanted == 10
+    assert watched.sees(30, room=8).wanted == 10
+
+
+def test_nothing_goes_while_a_new_version_comes() -> None:
+    watched = Watched(wanted=5)
+    assert watched.sees(2 * WINDOW, updating=True).wanted == 5
+    assert watched.sees().wanted == 1
+
+
+@pytest.mark.parametrize("figures", [{}, {"ready": 0, "failing": True, "ending": True}])
+def test_the_idle_time_begins_after_a_rollout(figures: dict[str, Any]) -> None:
+    watched = Watched(ZERO, wanted=1)
+    for _ in range(10):
+        assert watched.sees(ZERO.idle, updating=True, **figures).wanted == 1
+    watched.history.forgive()
+    assert watched.sees(ZERO.idle - 1).wanted == 1
+    assert watched.sees(2).wanted == 0
+
+
+def test_zero_comes_after_idle_and_not_before() -> None:
+    watched = Watched(ZERO, wanted=3)
+    assert watched.sees(5, last_call_s=0.0, inflight=1).wanted == 3
+    assert watched.sees(ZERO.idle - 1).wanted == 3
+    found = watched.sees(1)
+    assert (found.wanted, found.cause, found.reason) == (0, "idle", "no calls for 30 s")
+    assert watched.sees(100).wanted == 0
+    assert watched.sees(waiting=1).wanted == 1
+
+
+def test_a_single_replica_stays_between_the_window_and_idle() -> None:
+    watched = Watched(ScalePolicy(min=0, idle=300), wanted=3)
+    assert watched.sees(200).wanted == 1
+    assert watched.sees(101).wanted == 0
+
+
+def test_a_call_that_runs_for_long_keeps_its_replica_and_idle_begins_with_its_end() -> None:
+    watched = Watched(ZERO, wanted=1)
+    for second in range(200):
+        assert watched.sees(1, inflight=1, last_call_s=float(second)).wanted == 1
+    assert watched.sees(ZERO.idle - 1, last_call_s=200.0).wanted == 1
+    assert watched.sees(1, last_call_s=230.0).wanted == 0
+
+
+def test_a_reconciler_that_restarts_neither_starts_nor_stops_any() -> None:
+    assert Watched(ZERO, wanted=0).sees(100, last_call_s=1000.0).wanted == 0
+    assert Watched(wanted=7).sees(WINDOW - 1).wanted == 7
+
+
+def test_a_failing_function_is_held_back_for_longer_each_time() -> None:
+    watched = Watched(wanted=5)
+    waits = []
+    for _ in range(8):
+        found = watched.sees(1, waiting=9, ready=0, failing=True)
+        assert (found.wanted, found.cause) == (1, "failing")
+        began = watched.now
+        while watched.sees(waiting=9).wanted == 1:
+            assert watched.now < began + 2 * BACKOFF_MAX
+        waits.append(watched.now - began + 0.5)
+    assert waits == [BACKOFF, 10, 20, 40, *[BACKOFF_MAX] * 4]
+    watched.sees(300)
+    watched.sees(waiting=9, failing=True)
+    assert watched.sees(BACKOFF, waiting=9).wanted == 9
+
+
+def test_a_function_with_exiting_replicas_tries_a_single_one_ever_more_rarely() -> None:
+    watched = Watched(wanted=5)
+    pauses, seen = [], 0.0
+    for _ in range(7):
+        found = watched.sees(waiting=9, ready=0, failing=True, ending=True)
+        assert (found.wanted, found.cause) == (0, "failing")
+        seen = watched.now
+        while watched.sees(waiting=9, ready=0).wanted == 0:
+            assert watched.now < seen + 2 * BACKOFF_MAX
+        pauses.append(watched.now - seen)
+        assert watched.sees(10, waiting=9, ready=0).wanted == 1
+    assert pauses == [BACKOFF, 10, 20, 40, *[BACKOFF_MAX] * 3]
+    assert watched.sees(waiting=9, ready=1).wanted == 9
+
+
+def test_a_failing_function_still_goes_to_zero() -> None:
+    assert Watched(ZERO, wanted=1).sees(ZERO.idle, failing=True).wanted == 0
+
+
+def test_the_maximum_is_said_to_be_the_limit_while_calls_wait() -> None:
+    watched = Watched(ScalePolicy(min=1, max=4), wanted=4)
+    busy = {"waiting": 5, "inflight": 4, "ready": 4}
+    assert not watched.sees(SHORT, **busy).saturated
+    found = watched.sees(1, **busy)
+    assert found.limit == "max"
+    assert "`funker deploy --max`" in found.saturated
+    assert watched.sees(RELIEF).saturated
+    assert not watched.sees(1).saturated
+
+
+def test_the_machine_is_said_to_be_the_limit_when_calls_keep_all_cores_busy() -> None:
+    watched = Watched(ScalePolicy(min=1, max=4), wanted=4)
+    found = watched.sees(SHORT + 1, waiting=5, inflight=4, cores=2, cores_each=0.45)
+    assert found.limit == "machine"
+    assert "keep 2 cores busy" in found.saturated
+    assert "--max" not in found.saturated
+
+
+def test_the_engine_is_the_limit_when_it_starts_as_many_replicas_as_it_can() -> None:
+    watched = Watched(wanted=10)
+    found = watched.sees(SHORT + 1, waiting=50, ready=1, room=0, recycle_s=2.0)
+    assert (found.limit, found.wanted) == ("engine", 10)
+    assert "(4.5/s)" in found.saturated
+    assert "--isolation process" in found.saturated
+
+
+# Properties
+
+figures = st.fixed_dictionaries(
+    {
+        "waiting": st.integers(0, 500),
+        "inflight": st.integers(0, 100),
+        "arrivals": st.floats(0, 100),
+        "arrivals_fast": st.floats(0, 100),
+        "service_s": st.none() | st.floats(0, 100),
+        "recycle_s": st.none() | st.floats(0, 100),
+        "last_call_s": st.none() | st.floats(0, 1000),
+        "slots": st.integers(1, 8),
+        "one_shot": st.booleans(),
+        "calls": st.builds(CallPolicy, max_inflight=st.none() | st.integers(1, 50)),
+        "failing": st.booleans(),
+        "updating": st.booleans(),
+        "cores": st.integers(1, 16),
+        "room": st.integers(0, 64),
+    }
+)
+policies = st.builds(
+    lambda low, more, idle, headroom: ScalePolicy(
+        min=low, max=max(1, low + more), idle=idle, headroom=headroom
+    ),
+    st.integers(0, 5),
+    st.integers(0, 40),
+    st.floats(1, 400),
+    st.floats(0, 5),
+)
+
+
+@given(policies, st.integers(0, 60), st.lists(figures, min_size=1, max_size=40))
+def test_the_number_is_within_the_policy_and_enough_for_all_calls(
+    policy: ScalePolicy, wanted: int, seen: list[dict[str, Any]]
+) -> None:
+    watched = Watched(policy, wanted)
+    for each in seen:
+        before = watched.wanted
+        found = watched.sees(**each)
+        assert found.wanted <= policy.max
+        assert found.wanted >= min(policy.min, before)
+        runnable = each["inflight"] + each["waiting"]
+        if (most := each["calls"].max_inflight) is not None:
+            runnable = min(runnable, most)
+        needed = min(policy.max, -(-runnable // each["slots"]))
+        if not each["failing"]:
+            assert found.wanted >= min(before, needed)
+        if found.wanted > before:
+            assert found.wanted - before <= max(each["room"], not before)
+        if not found.wanted and before:
+            assert not policy.min
+            assert not runnable
+
+
+@given(policies, figures, st.integers(0, 50), st.integers(0, 20), st.floats(0, 50))
+def test_more_load_never_means_fewer_replicas(
+    policy: ScalePolicy, less: dict[str, Any], waiting: int, inflight: int, arrivals: float
+) -> None:
+    less |= {"failing": False, "room": 1000, "calls": CallPolicy(), "last_call_s": 0.0}
+    more = less | {
+        "waiting": less["waiting"] + waiting,
+        "inflight": less["inflight"] + inflight,
+        "arrivals": less["arrivals"] + arrivals,
+    }
+    few, many = Watched(policy, 0).sees(**less), Watched(policy, 0).sees(**more)
+    assert few.wanted <= many.wanted
+
+
+@given(policies, figures, st.integers(0, 60))
+def test_at_constant_load_the_number_settles(
+    policy: ScalePolicy, constant: dict[str, Any], wanted: int
+) -> None:
+    constant |= {"room": 3, "updating": False}
+    watched = Watched(policy, wanted)
+    watched.sees(WINDOW + policy.idle + 60, **constant)
+    at_rest = watched.wanted
+    for _ in range(200):
+        assert watched.sees(**constant).wanted == at_rest

@@ -1,0 +1,44 @@
+"""The keys of removed functions that a new router still accepts."""
+
+from __future__ import annotations
+
+from funker.protocol.key_permissions import Key, function_key
+from funker.reconciler.key_grace_period import NEW_ROUTER_S, STAY_S, FormerKeys
+
+ADD, SUB = (function_key(name, f"{name}'s public half", ("*",)) for name in ("add", "sub"))
+ADA = Key("ada", "ada's public half", serve=("ada",), token="hash")
+
+
+def test_a_new_router_accepts_the_replicas_that_still_leave() -> None:
+    keys = FormerKeys()
+    assert keys.added_to([ADD, SUB], 0.0) == [ADD, SUB]
+    assert keys.added_to([SUB], 1.0) == [SUB], "the router knows these replicas"
+    keys.on_new_router(2.0)
+    assert keys.added_to([SUB], 2.0) == [SUB, ADD]
+    assert keys.added_to([SUB], 2.0 + NEW_ROUTER_S) == [SUB]
+
+
+def test_a_key_is_forgotten_when_all_replicas_have_left() -> None:
+    keys = FormerKeys()
+    keys.added_to([ADD], 0.0)
+    keys.added_to([], 1.0)
+    keys.on_new_router(STAY_S)
+    assert keys.added_to([], STAY_S) == [ADD]
+    assert keys.added_to([], 1.0 + STAY_S) == []
+
+
+def test_a_replaced_key_is_refused_at_once() -> None:
+    keys = FormerKeys()
+    keys.on_new_router(0.0)
+    keys.added_to([ADD], 0.0)
+    new = ADD._replace(public="another")
+    assert keys.added_to([new], 1.0) == [new]
+    keys.added_to([], 2.0)
+    assert keys.added_to([ADD], 3.0) == [ADD], "the function is back"
+
+
+def test_the_key_of_a_person_is_refused_at_once() -> None:
+    keys = FormerKeys()
+    keys.on_new_router(0.0)
+    keys.added_to([ADA], 0.0)
+    assert keys.added_to([], 1.0) == []

@@ -1,0 +1,239 @@
+"""What callers may do, by key, token and name."""
+
+from __future__ import annotations
+
+import pytest
+
+from funker.protocol.key_permissions import (
+    ALL,
+    ANYBODY,
+    ASYNC,
+    CALLBACK,
+    CONTROL,
+    GATEWAY,
+    JOBS,
+    PAGE,
+    SIGN_IN,
+    Key,
+)
+from funker.router.core.functions.access import UNDECIDED, Access, fingerprint
+
+KEYS = [
+    Key(GATEWAY, "gateway", call=("*",), for_others=True),
+    Key("shop", "shop", call=("bill",), token="shop's"),
+    Key("web", "web", call=ALL),
+]
+
+
+OWN = Key(CONTROL, "jobs", call=("*", "funker.*"), serve=("funker.*",))
+
+
+@pytest.fixture
+def access() -> Access:
+    access = Access([OWN, Key("", "shared", call=ALL, serve=("*",))])
+    access.learn(KEYS, {"open"})
+    return access
+
+
+@pytest.mark.parametrize(
+    ("peer", "credential", "behind", "functions"),
+    [
+        ("gateway", "", "", {"open", ASYNC, SIGN_IN}),
+        ("gateway", "a guess", "", {"open", ASYNC, SIGN_IN}),
+        ("gateway", "shop's", "", {"open", "bill", ASYNC, SIGN_IN, PAGE}),
+        # A job has the rights of its submitter, and may report its end to him.
+        ("jobs", "", ANYBODY, {"open", ASYNC, SIGN_IN, CALLBACK}),
+        ("jobs", "", "shop", {"open", "bill", ASYNC, SIGN_IN, PAGE, CALLBACK}),
+        ("jobs", "", "gone", {"open", ASYNC, SIGN_IN}),
+        # Other callers can't choose a name.
+        ("shop", "", ANYBODY, {"bill", PAGE}),
+        ("web", "", "shop", {"open", "bill", "add", JOBS, PAGE}),
+        ("shared", "", "shop", {"open", "bill", "add", JOBS, PAGE}),
+        ("nobody", "", "shop", set()),
+    ],
+)
+def test_a_key_may_call_only_its_grants(
+    access: Access, peer: str, credential: str, behind: str, functions: set[str]
+) -> None:
+    every = ("open", "bill", "add", JOBS, ASYNC, CALLBACK, PAGE, SIGN_IN, "funker.fleet")
+    told = {
+        function
+        for function in every
+        if access.refusal(fingerprint(peer), credential, function, behind) is None
+    }
+    assert told == functions
+
+
+@pytest.mark.parametrize(
+    ("peer", "credential", "behind"),
+    [("jobs", "", "shop"), ("gateway", "", ""), ("gateway", "new", ""), ("new", "", "")],
+)
+def test_no_key_is_refused_before_the_first_catalogue(
+    peer: str, credential: str, behind: str
+) -> None:
+    access = Access([OWN])
+    asked = (fingerprint(peer), credential, "add", behind)
+    assert access.refusal(*asked) is UNDECIDED
+    access.learn(KEYS, (), is_recalled=True)
+    assert access.refusal(*asked) is UNDECIDED, "the key may be newer than what is recalled"
+    access.knows_tokens = True
+    access.learn(KEYS[:1], ())
+    refusal = access.refusal(*asked)
+    assert refusal is not None
+    assert (refusal.code, refusal.retry_safe) == ("unauthorized", True)
+
+
+def test_a_token_that_only_its_replica_knows_is_awaited_after_a_restart() -> None:
+    access = Access([OWN])
+    access.learn(KEYS, (), is_recalled=True)
+    access.learn(KEYS, ())
+    asked = (fingerprint("gateway"), "web's", "add")
+    assert access.refusal(*asked) is UNDECIDED
+    access.add_token(fingerprint("web"), "web's")
+    assert access.refusal(*asked) is None
+
+
+def test_a_new_key_may_connect_after_the_next_catalogue() -> None:
+    access = Access([OWN])
+    access.learn(KEYS[:1], (), is_recalled=True)
+    assert [access.may_connect(key) for key in ("gateway", "web")] == [True, None]
+    access.learn(KEYS, ())
+    assert [access.may_connect(key) for key in ("web", "nobody")] == [True, False]
+
+
+def test_a_replicas_token_is_valid_as_long_as_its_key(
+    access: Access,
+) -> None:
+    def may_call(credential: str) -> bool:
+        return access.refusal(fingerprint("gateway"), credential, "add") is None
+
+    access.add_token(fingerprint("nobody"), "nobody's")
+    access.add_token(fingerprint("web"), "web's")
+    access.add_token(fingerprint("web"), "")
+    assert (may_call("nobody's"), may_call("web's"), may_call("")) == (False, True, False)
+    # Announcing another key's token gains and loses nothing.
+    access.add_token(fingerprint("web"), "shop's")
+    assert access.caller(fingerprint("gateway"), "shop's") == "shop"
+    access.add_token(fingerprint("web"), "web's")
+    access.learn(KEYS, {"open"})
+    assert may_call("web's")
+    access.learn(KEYS[:2], {"open"})
+    assert not may_call("web's")
+
+
+@pytest.mark.parametrize(
+    ("grants", "common"),
+    [
+        ([("bill", "mail"), ("bill",)], {"bill"}),
+        ([("bill",), ("bill", "mail")], {"bill"}),
+        ([("bill", "mail"), ("bill", "mail"), ("mail",)], {"mail"}),
+        ([("bill",), ("mail",)], set()),
+    ],
+)
+def test_a_job_gets_only_the_grants_that_all_keys_of_its_name_have(
+    access: Access, grants: list[tuple[str, ...]], common: set[str]
+) -> None:
+    access.learn([Key("shop", str(n), call=call) for n, call in enumerate(grants)], ())
+    jobs = fingerprint("jobs")
+    allowed = {name for name in ("bill", "mail") if access.refusal(jobs, "", name, "shop") is None}
+    assert allowed == set(access.grants(jobs, "shop")) == common
+
+
+@pytest.mark.parametrize(
+    ("peer", "name", "grants"),
+    [("jobs", "shop", ("bill",)), ("jobs", "gone", ()), ("web", "shop", ()), ("nobody", "web", ())],
+)
+def test_only_the_jobs_process_learns_the_grants_of_a_key(
+    access: Access, peer: str, name: str, grants: tuple[str, ...]
+) -> None:
+    assert access.grants(fingerprint(peer), name) == grants
+
+
+@pytest.mark.parametrize(
+    ("peer", "credential", "visible"),
+    [
+        ("gateway", "", {"bill", "add"}),
+        ("gateway", "shop's", {"bill"}),
+        ("gateway", "a guess", set()),
+        ("shop", "", {"bill"}),
+        ("web", "shop's", {"bill", "add"}),  # only a gateway presents tokens
+        ("nobody", "shop's", set()),
+    ],
+)
+def test_a_caller_sees_only_what_it_may_call(
+    access: Access, peer: str, credential: str, visible: set[str]
+) -> None:
+    every = ("bill", "add", "funker.fleet")
+    assert {
+        name for name in every if access.may_see(fingerprint(peer), credential, name)
+    } == visible
+
+
+@pytest.mark.parametrize(
+    ("peer", "served"), [("jobs", {JOBS}), ("shared", {"add"}), ("web", set()), ("nobody", set())]
+)
+def test_a_key_serves_only_its_functions(access: Access, peer: str, served: set[str]) -> None:
+    assert {name for name in ("add", JOBS) if access.may_serve(fingerprint(peer), name)} == served
+
+
+@pytest.mark.parametrize(
+    ("peer", "credential", "behind", "name"),
+    [
+        ("gateway", "shop's", "", "shop"),
+        ("gateway", "a guess", "", ""),
+        ("gateway", "", "shop", ""),
+        ("jobs", "", "shop", "shop"),
+        ("jobs", "", "", CONTROL),
+        ("web", "shop's", "shop", "web"),
+    ],
+)
+def test_only_a_gateway_and_the_jobs_process_call_under_another_name(
+    access: Access, peer: str, credential: str, behind: str, name: str
+) -> None:
+    assert access.caller(fingerprint(peer), credential, behind) == name
+
+
+def test_peers_with_the_same_key_have_the_same_owner(access: Access) -> None:
+    shop, web = fingerprint("shop"), fingerprint("web")
+    assert access.is_same_owner(shop + b"1", shop + b"2")
+    assert not access.is_same_owner(shop + b"1", web + b"1")
+
+
+def test_a_router_without_keys_allows_everything() -> None:
+    access, peer = Access(), fingerprint("nobody")
+    assert access.refusal(peer, "", "funker.fleet") is None
+    assert access.may_see(peer, "", "add")
+    assert access.may_serve(peer, "add")
+    assert access.is_same_owner(peer, fingerprint("shop"))
+    assert access.grants(peer, "") == ("*", "funker.*")
+
+
+@pytest.mark.parametrize(
+    ("credential", "function", "message", "advises_public"),
+    [
+        ("", "add", "add isn't public: calls need a token", True),
+        ("", JOBS, f"{JOBS} isn't public: calls need a token", False),
+        ("a guess", "add", "this key is unknown or no longer valid", False),
+        ("shop's", "add", "the key shop may not call add", False),
+    ],
+)
+def test_a_refusal_names_its_reason_and_is_counted(
+    access: Access, credential: str, function: str, message: str, advises_public: bool
+) -> None:
+    for _ in range(2):
+        refusal = access.refusal(fingerprint("gateway"), credential, function)
+    assert (refusal.message, refusal.function, access.refused) == (message, function, 2)
+    assert "funker keys" in refusal.hint
+    assert ("--public" in refusal.hint) is advises_public
+
+
+def test_a_new_router_waits_only_for_keys_and_tokens_that_it_does_not_know() -> None:
+    access, gateway = Access([OWN, Key("", "shared")]), fingerprint("gateway")
+    assert access.refusal(fingerprint("shared"), "", "add").code == "unauthorized"
+    access.learn(KEYS, (), is_recalled=True)
+    access.learn(KEYS, ())
+    assert access.refusal(gateway, "shop's", "add").code == "unauthorized"
+    tokens = ("", "shop's", "web's")
+    assert [token for token in tokens if access.may_become_known(gateway, token)] == ["web's"]
+    access.knows_tokens = True
+    assert not access.may_become_known(gateway, "web's")

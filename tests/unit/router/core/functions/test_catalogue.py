@@ -1,0 +1,162 @@
+"""The reconciler's reports: read completely, or not at all."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from funker.protocol.errors import ProtocolError
+from funker.protocol.retry_policy import CallPolicy
+from funker.protocol.status import FunctionStatus
+from funker.router.core.functions.catalogue import Catalogue, Reports
+
+ADD: dict[str, Any] = {
+    "names": ["add"],
+    "wanted": 2,
+    "running": 1,
+    "image": "add:1",
+    "created": 5.0,
+    "routed": True,
+    "problem": "",
+    "hint": "",
+    "calls": {
+        "idempotent": True,
+        "retries": 3,
+        "backoff": 0.5,
+        "max_inflight": 7,
+        "max_body": 99,
+    },
+    "http": {"public": True},
+    "triggers": {"schedule": "@daily"},
+    "scaling": {"min": 1, "max": 20, "reason": "two calls wait"},
+}
+
+
+def a_body(**functions: Any) -> bytes:
+    return json.dumps({"functions": functions}).encode()
+
+
+def repeated(reports: Reports, function: str) -> dict[str, Any]:
+    """Return the reported fields of a function's status."""
+    status = FunctionStatus()
+    before = status.to_json()
+    reports.add_to({function: status})
+    return {k: v for k, v in status.to_json().items() if k not in before or k == "scaling"}
+
+
+def test_a_snapshot_has_names_and_reports() -> None:
+    reports = Reports()
+    policy = CallPolicy(idempotent=True, retries=3, backoff=0.5, max_inflight=7, max_body=99)
+    assert reports.learn(a_body(shop_add=ADD), 5.0) == Catalogue(
+        {"shop_add": ("add",)},
+        wanted={"shop_add": 2},
+        policies={"shop_add": policy},
+        keys=[],
+        public=frozenset(["shop_add"]),
+        changed=["shop_add", ""],
+    )
+    assert reports.at == 5.0
+    told = {k: v for k, v in ADD.items() if k != "calls"}
+    assert repeated(reports, "shop_add") == told | {
+        "updating": False,
+        "rolled_back": "",
+        "names": ("add",),
+        "policy": ADD["calls"],
+        "version": 0,
+        "digest": "",
+        "warned": False,
+        "sleeps": False,
+    }
+
+
+def test_a_new_report_counts_as_a_change_apart_from_its_scaling() -> None:
+    reports = Reports()
+
+    def changed(**functions: Any) -> list[str]:
+        return sorted(reports.learn(a_body(**functions), 1.0).changed)
+
+    assert changed() == [""]
+    assert changed(shop_add=ADD, web={"names": []}) == ["shop_add", "web"]
+    assert changed(shop_add={**ADD, "scaling": {"target": 3}}, web={"names": []}) == []
+    assert changed(shop_add=ADD, web={"names": [], "http": {"hosts": ["a.b"]}}) == ["web"]
+    assert changed(shop_add=ADD) == ["web"]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_redeployed"),
+    [
+        ({"version": 1}, {"version": 2}, True),
+        ({"image": "add:1"}, {"image": "add:2"}, True),
+        ({"updating": True}, {}, True),
+        ({}, {"updating": True}, False),
+        ({"wanted": 1}, {"wanted": 0}, False),
+    ],
+)
+def test_a_function_is_redeployed_with_a_new_version_and_at_the_end_of_its_rollout(
+    before: dict[str, object], after: dict[str, object], is_redeployed: bool
+) -> None:
+    reports = Reports()
+    reports.learn(a_body(add={"names": [], **before}), 1.0)
+    catalogue = reports.learn(a_body(add={"names": [], **after}), 2.0)
+    assert ("add" in catalogue.redeployed) is is_redeployed
+
+
+def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
+    reports = Reports()
+    reports.learn(a_body(add={"names": [], "colour": "blue"}), 1.0)
+    policy = {"idempotent": False, "retries": 0, "backoff": 0.2, "max_inflight": None}
+    policy["max_body"] = 16 * 1024 * 1024
+    expected = {"wanted": 0, "running": 0, "image": "", "routed": True, "problem": "", "hint": ""}
+    expected |= {"http": {}, "triggers": {}, "created": 0.0, "version": 0, "warned": False}
+    expected |= {"sleeps": False}
+    expected |= {"digest": "", "updating": False, "rolled_back": ""}
+    expected |= {"names": (), "policy": policy, "scaling": None}
+    assert repeated(reports, "add") == expected
+
+
+def test_a_policy_may_have_unknown_fields() -> None:
+    told = Reports().learn(a_body(add={**ADD, "calls": {"retries": 2, "colour": "blue"}}), 1.0)
+    assert told.policies == {"add": CallPolicy(retries=2)}
+
+
+def test_unrouted_functions_are_listed_separately() -> None:
+    told = Reports().learn(a_body(add={**ADD, "routed": False}, sub=ADD), 1.0)
+    assert told.unrouted == {"add"}
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        b"",
+        b"\xff",
+        b"[]",
+        b"{}",
+        b'{"functions": []}',
+        b'{"functions": {"add": []}}',
+        b"[" * 100_000,
+        a_body(add={}),
+        a_body(add={"names": "add"}),
+        a_body(add={"names": [1]}),
+        a_body(add=ADD, sub={**ADD, "wanted": "2"}),
+        a_body(add={**ADD, "running": True}),
+        a_body(add={**ADD, "routed": None}),
+        a_body(add={**ADD, "problem": 5}),
+        a_body(add={**ADD, "scaling": "up"}),
+        a_body(add={**ADD, "calls": None}),
+        a_body(add={**ADD, "calls": {"idempotent": 1}}),
+        a_body(add={**ADD, "calls": {"retries": -1}}),
+        a_body(add={**ADD, "calls": {"retries": "3"}}),
+        a_body(add={**ADD, "calls": {"backoff": "1s"}}),
+        a_body(add={**ADD, "calls": {"max_inflight": 0}}),
+        a_body(add={**ADD, "calls": {"max_inflight": True}}),
+        a_body(add={**ADD, "calls": {"max_body": "1m"}}),
+    ],
+)
+def test_an_invalid_snapshot_is_refused_and_changes_nothing(body: bytes) -> None:
+    reports = Reports()
+    reports.learn(a_body(add=ADD), 1.0)
+    with pytest.raises(ProtocolError, match="SNAPSHOT: not a catalogue"):
+        reports.learn(body, 2.0)
+    assert (reports.at, repeated(reports, "add")["running"]) == (1.0, 1)

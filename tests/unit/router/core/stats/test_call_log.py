@@ -1,0 +1,260 @@
+"""The log of calls: limited, newest first, with output that arrives later."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from funker.protocol.messages import Query
+from funker.protocol.status import CallRecord, FunctionStatus
+from funker.router.core.stats.call_log import CallLog
+from funker.router.core.stats.records import OUTPUT
+
+
+def a_record(id: str, function: str = "add", outcome: str = "ok", **fields: Any) -> CallRecord:
+    values: dict[str, Any] = {
+        "id": id,
+        "function": function,
+        "outcome": outcome,
+        "replica": "add.1",
+        "queue_ms": 1,
+        "start_ms": 2,
+        "run_ms": 3,
+        "attempt": 1,
+        "message": "",
+        "output": "",
+    }
+    return CallRecord(**values | fields)
+
+
+def a_log(*records: CallRecord, calls: int = 10) -> CallLog:
+    log = CallLog(calls)
+    for at, record in enumerate(records):
+        log.add(record, at=float(at))
+    return log
+
+
+def ids(entries: list[CallRecord]) -> list[str]:
+    return [entry.id for entry in entries]
+
+
+def test_a_call_is_found_by_its_id_with_its_times_and_the_wall_clocks_time() -> None:
+    log = CallLog()
+    log.add(a_record("a", message="no", outcome="function_error"), at=1234.56789)
+    found = log.find("a")
+    assert found is not None
+    assert found.to_json() == {
+        "id": "a",
+        "function": "add",
+        "outcome": "function_error",
+        "replica": "add.1",
+        "at": 1234.568,
+        "queue_ms": 1,
+        "start_ms": 2,
+        "run_ms": 3,
+        "attempt": 1,
+        "message": "no",
+        "output": "",
+    }
+    assert log.find("b") is None
+
+
+def test_calls_of_funkers_own_functions_are_listed_only_by_name() -> None:
+    log = a_log(a_record("a"), a_record("b", "funker.jobs"))
+    assert ids([*log.last()]) == ["a"]
+    assert ids([*log.last("funker.jobs")]) == ["b"]
+
+
+def test_the_last_calls_come_newest_first() -> None:
+    log = a_log(a_record("a"), a_record("b", "sub"), a_record("c"))
+    assert ids(log.last("add")) == ["c", "a"]
+    assert ids(log.last()) == ["c", "b", "a"]
+    assert list(log.last("mul")) == []
+
+
+def test_of_each_function_only_the_last_calls_are_kept() -> None:
+    log = a_log(*(a_record(str(n)) for n in range(5)), a_record("x", "sub"), calls=2)
+    assert ids(log.last("add")) == ["4", "3"]
+    assert log.find("2") is None
+    assert log.find("x") is not None
+
+
+def test_the_totals_go_on_counting() -> None:
+    records = [a_record(str(n), outcome="ok" if n % 2 else "function_error") for n in range(5)]
+    totals = a_log(*records, calls=1).totals["add"]
+    assert (totals.calls, totals.errors) == (5, 3)
+
+
+def test_a_status_tells_how_recent_calls_of_the_present_version_went() -> None:
+    log = a_log(a_record("a"), a_record("b", outcome="replica_lost"))
+
+    def told(image: str = "") -> tuple[int, int, str]:
+        if image:
+            log.learn({"add": {"image": image, "created": None, "version": None, "digest": ""}})
+        status = FunctionStatus()
+        log.add_to({"add": status, "sub": FunctionStatus()}, 3.0)
+        assert (status.calls, status.errors) == (2, 1)
+        return status.recent.calls, status.recent.errors, status.recent.error
+
+    assert told() == told("add:1") == told() == (2, 1, "replica_lost")
+    assert told("add:2") == told() == (0, 0, "")
+
+
+def test_while_calls_wait_a_status_tells_how_many_cores_each_call_needs() -> None:
+    log = a_log(a_record("a", run_ms=100, cpu_us=30_000))
+    log.add(a_record("b", run_ms=300), at=1.0, header=b'{"id":"b","process":{"cpu_us":90000}}')
+    log.add(a_record("c", run_ms=1000), at=1.0)  # its CPU time isn't known
+    status, calm = FunctionStatus(queued=1), FunctionStatus()
+    log.add_to({"add": status}, 2.0)
+    log.add_to({"add": calm}, 2.0)
+    assert (status.recent.cores, calm.recent.cores) == (0.3, None)
+
+
+def test_output_that_arrives_behind_the_outcome_is_added() -> None:
+    log = a_log(a_record("a"))
+    log.printed("a", "hello\n")
+    log.printed("unknown", "hello\n")
+    assert next(log.last()).output == "hello\n"
+
+
+def test_the_end_of_a_long_output_is_kept() -> None:
+    log = a_log(a_record("a", output="x" * OUTPUT + "end"))
+    assert next(log.last()).output == "x" * (OUTPUT - 3) + "end"
+    log.printed("a", "y" * OUTPUT + "END")
+    assert next(log.last()).output == "y" * (OUTPUT - 3) + "END"
+
+
+def test_of_a_call_that_ends_twice_the_last_end_counts() -> None:
+    log = a_log(a_record("a", outcome="replica_lost"), a_record("a"), calls=1)
+    found = log.find("a")
+    assert found is not None
+    assert found.outcome == "ok"
+
+
+def test_the_function_that_was_quiet_longest_is_forgotten() -> None:
+    log = CallLog(functions=2)
+    for at, (id, function) in enumerate([("a", "add"), ("b", "sub"), ("c", "add"), ("d", "mul")]):
+        log.add(a_record(id, function), at=float(at))
+    assert ids(log.last()) == ["d", "c", "a"]
+    assert (log.find("b"), list(log.last("sub"))) == (None, [])
+    assert log.totals.keys() == {"add", "mul"}
+
+
+def test_the_oldest_calls_go_where_all_together_are_too_large() -> None:
+    log = CallLog(size=20_000)
+    for n in range(10):
+        log.add(a_record(str(n), f"f{n % 3}"), at=float(n))
+        log.printed(str(n), "x" * OUTPUT)
+    log.add(a_record("last"), at=10.0)
+    assert ids(log.last()) == ["last", "9", "8"]
+    assert log.totals["f0"].calls == 4
+    for id in ("9", "8"):
+        log.printed(id, "")
+    assert log._size < 4000
+
+
+def test_a_function_has_no_failures_of_a_namesake_that_was_removed() -> None:
+    log = a_log(a_record("a", outcome="function_error"), a_record("b"))
+
+    def recent(created: float | None = None) -> int:
+        report = {"image": "add:1", "created": created, "version": None, "digest": ""}
+        log.learn({"add": report})
+        status = {"add": FunctionStatus()}
+        log.add_to(status, 2.0)
+        return status["add"].recent.calls
+
+    assert recent(created=0.0) == recent(created=5.0) == recent() == 2
+    assert recent(created=6.0) == 0
+
+
+def told(version: int = 1, created: float = 0.0) -> dict[str, Any]:
+    """What the reconciler tells of a function. Odd versions have the same image."""
+    image = version % 2
+    return {
+        "image": f"add:{image}",
+        "digest": f"sha256:{image}",
+        "created": created,
+        "version": version,
+    }
+
+
+def recent_errors(log: CallLog, at: float) -> tuple[int, int]:
+    status = FunctionStatus()
+    log.add_to({"add": status}, at)
+    return status.recent.errors, status.recent.calls
+
+
+@pytest.mark.parametrize("named_at", [2.0, 62.0], ids=["in the same minute", "a minute later"])
+def test_failures_of_a_version_count_before_and_after_the_reconciler_names_it(
+    named_at: float,
+) -> None:
+    log = CallLog()
+    log.learn({"add": told(1)})
+    log.add(a_record("a", image="sha256:1"), at=1.0)
+    for id in "bcd":
+        log.add(a_record(id, outcome="function_error", image="sha256:0"), at=1.0)
+    log.learn({"add": told(1)})
+    assert recent_errors(log, named_at) == (3, 4)
+    log.learn({"add": told(2)})
+    assert recent_errors(log, named_at) == (3, 3)
+
+
+@pytest.mark.parametrize(("updating", "expected"), [(False, (1, 1)), (True, (0, 0))])
+def test_an_earlier_image_is_back_when_a_replica_starts_with_it_outside_of_a_rollout(
+    updating: bool, expected: tuple[int, int]
+) -> None:
+    log = CallLog()
+    log.learn({"add": told(1)})
+    log.add(a_record("a", image="sha256:1"), at=1.0)
+    log.learn({"add": told(2) | {"updating": updating}})
+    log.on_joined("add", "sha256:1")
+    log.add(a_record("b", outcome="function_error", image="sha256:1"), at=1.0)
+    assert recent_errors(log, 2.0) == expected
+
+
+def test_each_version_answers_for_its_own_calls() -> None:
+    """The second version fails, and its replicas still end calls after the rollback."""
+    log, error = CallLog(), {"outcome": "function_error", "image": "sha256:0"}
+    for version, calls in ((1, {"ok": 3}), (2, {"bad": 4}), (3, {"ok": 5, "bad": 2})):
+        log.learn({"add": told(version)})
+        for kind, number in calls.items():
+            for id in range(number):
+                fields = error if kind == "bad" else {"image": "sha256:1"}
+                log.add(a_record(f"{version} {kind} {id}", **fields), at=1.0)
+    status = FunctionStatus()
+    log.add_to({"add": status}, 1.0)
+    assert (status.recent.calls, status.recent.errors, status.recent.good) == (5, 0, 5)
+    assert (status.calls, status.errors) == (14, 6)
+    log.end_minute(60.0)
+    minutes = log.handovers["minutes"]
+    minutes.ask(b"jobs", Query(number=1, what="minutes"), 0.0)
+    answer, _ = minutes.answer()
+    rows = {each.version: (each.calls, each.errors) for each in answer["rows"]}
+    assert rows == {1: (3, 0), 2: (6, 6), 3: (5, 0)}
+
+
+def test_two_functions_of_one_name_count_apart_in_the_same_minute() -> None:
+    log = CallLog()
+    for created, calls in ((61.5, "abc"), (90.0, "d")):
+        log.learn({"add": told(created=created)})
+        for id in calls:
+            log.add(a_record(id), at=created + 1)
+    log.end_minute(120.0)
+    minutes = log.handovers["minutes"]
+    minutes.ask(b"jobs", Query(number=1, what="minutes"), 0.0)
+    answer, _ = minutes.answer()
+    assert [(each.at, each.calls) for each in answer["rows"]] == [(62, 3), (90, 1)]
+
+
+def test_a_function_is_blamed_for_its_own_errors_and_http_statuses_alone() -> None:
+    log = CallLog()
+    for id, outcome in enumerate(["ok", "function_error", "replica_lost", "deadline_exceeded"]):
+        log.add(a_record(str(id), outcome=outcome), at=1.0)
+    log.add(a_record("404"), at=1.0, header=b'{"id":"a","http":{"status":404,"headers":[]}}')
+    header = b'{"id":"b","http":{"status":502,"headers":[["x","\\"status\\":503"]]}}'
+    log.add(a_record("502"), at=1.0, header=header)
+    status = FunctionStatus()
+    log.add_to({"add": status}, 1.0)
+    assert (status.calls, status.errors, status.faults) == (6, 3, 2)
+    assert (status.recent.errors, status.recent.error) == (4, "answered with status 502")

@@ -1,0 +1,64 @@
+"""The calls of the last minutes, without older calls."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from funker.protocol.status import CallRecord, RecentCalls
+from funker.router.core.stats.call_statistics import Totals
+from funker.telemetry.rollups import RECENT_MIN
+
+
+def add(totals: Totals, run_ms: int, error: str = "") -> None:
+    outcome = "function_error" if error else "ok"
+    totals.add(CallRecord("a", "add", outcome, run_ms=run_ms, message=error))
+
+
+def end(totals: Totals, minute: int) -> None:
+    assert sum(counted.calls for counted in totals.take_minutes("add", minute)) == 10
+
+
+def test_without_calls_nothing_is_recent() -> None:
+    assert Totals().recent(0) == RecentCalls()
+
+
+def test_this_minute_and_the_last_ones_are_recent() -> None:
+    totals = Totals()
+    for minute in range(8):
+        for _ in range(10):
+            add(totals, 4, "KeyError: 'x'\nmore")
+        end(totals, minute)
+    for _ in range(10):
+        add(totals, 8)
+    told = totals.recent(8)
+    assert (told.calls, told.errors, told.good) == (10 * RECENT_MIN + 10, 10 * RECENT_MIN, 10)
+    assert (told.error, told.median_s, told.p95_s) == ("KeyError: 'x'", 0.004, 0.009)
+    end(totals, 8)
+    told = totals.recent(8 + RECENT_MIN)
+    assert (told.calls, told.errors, told.error, told.good) == (10, 0, "", 10)
+    assert totals.recent(9 + RECENT_MIN) == RecentCalls()
+
+
+@pytest.mark.parametrize("typical_ms", [1, 20, 900, 60_000])
+def test_latencies_are_right_to_an_eighth(typical_ms: int) -> None:
+    chance = random.Random(typical_ms)
+    times = sorted(round(chance.lognormvariate(0, 1) * typical_ms) for _ in range(999))
+    totals = Totals()
+    for time in times:
+        add(totals, time)
+    told = totals.recent(0)
+    assert told.median_s == pytest.approx(times[499] / 1000, rel=0.126, abs=0.0005)
+    assert told.p95_s == pytest.approx(times[949] / 1000, rel=0.126, abs=0.0005)
+
+
+def test_a_clock_that_was_set_back_is_no_trouble() -> None:
+    totals = Totals()
+    for _ in range(10):
+        add(totals, 1)
+    end(totals, 5000)
+    add(totals, 1, "no")
+    assert (totals.recent(1000).calls, totals.recent(1000).errors) == (1, 1)
+    add(totals, 10**12)  # a call of thirty years, which counts as one of more than a day
+    assert totals.recent(1000).calls == 2

@@ -1,0 +1,202 @@
+"""Ended calls on their way to the jobs process: sent when settled, kept until stored."""
+
+from __future__ import annotations
+
+from funker.protocol.messages import Query
+from funker.protocol.status import CallRecord
+from funker.router.core.stats.call_log import CallLog
+from funker.router.core.stats.outbox import ANSWER_ROWS, SETTLE_S, WAIT_S, Handover
+from funker.router.core.stats.records import OUTPUT, RawContents
+from funker.telemetry.payload_samples import BEGINNING
+from tests.unit.router.core.stats.test_call_log import a_record
+
+FIRST = 1000
+WAITING = Query(number=1, what="receipts", wait_ms=30_000)
+
+
+def a_log(*ids: str, size: int = 1 << 20) -> tuple[CallLog, Handover]:
+    receipts = Handover(FIRST, CallRecord._fields, name="calls", size=size)
+    log = CallLog()
+    log.receipts = receipts
+    for id in ids:
+        log.add(a_record(id), at=1.0)
+    return log, receipts
+
+
+def settle(receipts: Handover, now: float = 100.0) -> int:
+    """Return the number of answered questions."""
+    return len(receipts.answerable(now)) + len(receipts.answerable(now + SETTLE_S))
+
+
+def told(receipts: Handover) -> list[object]:
+    answer, _ = receipts.answer()
+    return [row[0] for row in answer["calls"]]  # type: ignore[attr-defined]
+
+
+def test_a_question_waits_for_settled_calls_and_drops_stored_ones() -> None:
+    log, receipts = a_log()
+    assert receipts.ask(b"jobs", WAITING, 99.0)
+    assert settle(receipts) == 0
+    log.add(a_record("a"), at=1.0)
+    assert receipts.answerable(101.0) == []
+    log.printed("a", "late")
+    log.add(a_record("b"), at=1.0)
+    assert [question.peer for question in receipts.answerable(101.5)] == [b"jobs"]
+    answer, last = receipts.answer()
+    assert told(receipts) == ["a"]
+    assert "late" in answer["calls"][0]  # type: ignore[index]
+    # Without storing them, the jobs process gets the same calls again.
+    assert not receipts.ask(b"jobs", WAITING, 102.0)
+    assert told(receipts) == ["a"]
+    assert receipts.ask(b"jobs", WAITING.replace(seen=last), 102.0)
+    assert settle(receipts, 102.0) == 1
+    assert told(receipts) == ["b"]
+
+
+def test_a_call_with_late_output_is_sent_again() -> None:
+    log, receipts = a_log("a", "b")
+    settle(receipts)
+    _, last = receipts.answer()
+    log.printed("a", "late")
+    receipts.ask(b"jobs", WAITING.replace(seen=last), 102.0)
+    settle(receipts, 102.0)
+    answer, last = receipts.answer()
+    assert told(receipts) == ["a"]
+    assert "late" in answer["calls"][0]  # type: ignore[index]
+    receipts.ask(b"jobs", WAITING.replace(seen=last), 103.0)
+    assert (told(receipts), receipts.size) == ([], 0)
+
+
+def test_another_routers_number_lets_go_of_nothing() -> None:
+    _, receipts = a_log("a")
+    settle(receipts)
+    for seen in (1, FIRST + 1, FIRST + 77):
+        receipts.ask(b"jobs", WAITING.replace(seen=seen), 102.0)
+        assert told(receipts) == ["a"]
+
+
+def test_a_question_is_answered_when_its_time_is_over() -> None:
+    _, receipts = a_log()
+    receipts.ask(b"jobs", WAITING.replace(wait_ms=10**9), 100.0)
+    assert receipts.answerable(99.9 + WAIT_S) == []
+    assert len(receipts.answerable(100.0 + WAIT_S)) == 1
+
+
+def test_dropped_receipts_are_counted() -> None:
+    log, receipts = a_log(*map(str, range(10)), size=5000)
+    answer, _ = receipts.answer()
+    assert (answer["dropped"], answer["dropped_at"]) == (5, 1.0)
+    log.printed("9", "x" * OUTPUT)
+    log.printed("9", "")
+    settle(receipts)
+    assert told(receipts) == ["5", "6", "7", "8", "9"]
+    receipts.ask(b"jobs", WAITING.replace(seen=receipts.answer()[1]), 100.0)
+    assert receipts.size == 0
+
+
+def test_an_answer_has_a_limited_number_of_calls() -> None:
+    _, receipts = a_log(*map(str, range(ANSWER_ROWS + 1)))
+    settle(receipts)
+    assert len(told(receipts)) == ANSWER_ROWS
+
+
+def test_a_router_that_ends_tells_all_at_once_and_says_so() -> None:
+    _, receipts = a_log()
+    receipts.ask(b"jobs", WAITING, 100.0)
+    log, receipts = a_log("a")
+    receipts.ask(b"jobs", WAITING, 100.0)
+    receipts.is_ending = True
+    assert len(receipts.answerable(100.0)) == 1
+    answer, last = receipts.answer()
+    assert (told(receipts), answer["complete"]) == (["a"], True)
+    receipts.ask(b"jobs", WAITING.replace(seen=last), 100.0)
+    log.add(a_record("b"), at=1.0)
+    receipts.answerable(100.0)
+    assert told(receipts) == ["b"]
+
+
+def test_the_platforms_own_calls_are_none() -> None:
+    log, receipts = a_log()
+    log.add(a_record("a", "funker.jobs"), at=1.0)
+    assert receipts.size == 0
+    assert log.find("a") is not None
+
+
+def test_the_record_has_the_cpu_time_and_memory_of_the_answer() -> None:
+    log, _ = a_log()
+    header = b'{"id":"a","times":{"run":1},"process":{"cpu_us":812,"memory":4096}}'
+    log.add(a_record("a"), at=1.0, header=header)
+    found = log.find("a")
+    assert found is not None
+    assert (found.cpu_us, found.memory, found.exit) == (812, 4096, None)
+
+
+def test_odd_names_of_figures_are_passed_over() -> None:
+    log, _ = a_log()
+    log.add(a_record("a"), at=1.0, header=b'{"id":"a","process":{"}":1,"cpu_us":2}}')
+    found = log.find("a")
+    assert found is not None
+    assert found.cpu_us is None
+
+
+def rows(log: CallLog, what: str, now: float) -> list[dict[str, object]]:
+    settle(log.handovers[what], now)
+    answer, _ = log.handovers[what].answer()
+    assert answer["fields"]
+    return [dict(zip(answer["fields"], row, strict=True)) for row in answer["rows"]]  # type: ignore
+
+
+def test_the_calls_of_a_minute_are_counted_when_the_minute_is_over() -> None:
+    log = CallLog()
+    log.add(a_record("a", queue_ms=5, run_ms=90), at=60.0, others={"price": 70})
+    log.add(a_record("b", outcome="function_error", run_ms=1), at=61.0, others={"price": 1})
+    log.add(a_record("c", outcome="cancelled"), at=62.0)
+    log.count(a_record("", run_ms=90), at=119.0, number=3)
+    log.add(a_record("d", "funker.jobs"), at=119.0)
+    assert rows(log, "minutes", 1.0) == []
+    log.end_minute(120.0)
+    (minute,) = rows(log, "minutes", 2.0)
+    assert minute == {
+        "function": "add",
+        "version": 0,
+        "at": 60,
+        "calls": 6,
+        "errors": 1,
+        "queue_ms": 10,
+        "run_ms": 4 * 92 + 3 + 5,
+        "took": {22: 1, 21: 3},
+        "others": {"price": 71},
+    }
+    log.end_minute(180.0)
+    assert len(rows(log, "minutes", 3.0)) == 1, "a minute without calls has no row"
+
+
+def test_each_version_has_its_own_minute() -> None:
+    log = CallLog()
+    log.add(a_record("a"), at=60.0)
+    for version in (1, 1, 2):
+        told = {"image": "add:1", "created": 5.0, "version": version, "digest": ""}
+        log.learn({"add": told})
+        log.add(a_record(f"b{version}"), at=61.0)
+    log.end_minute(62.0, is_last=True)
+    found = rows(log, "minutes", 1.0)
+    assert [(row["version"], row["at"], row["calls"]) for row in found] == [
+        (1, 60, 3),
+        (2, 60, 1),
+    ]
+
+
+def test_contents_have_room_of_their_own_and_stay_text() -> None:
+    log = CallLog()
+    given = RawContents("", b'{"x":1}', "application/json", "größe".encode() * 900)
+    log.add(a_record("a"), at=1.0, contents=given, header=b'{"content_type":"text/plain"}')
+    failed = RawContents("x=1", b"\xff\x00", "image/png", traceback="a\n" * 9000 + "KeyError: 'x'")
+    log.add(a_record("b", outcome="function_error"), at=2.0, contents=failed)
+    log.add(a_record("c"), at=3.0)
+    first, second = rows(log, "contents", 1.0)
+    assert (first["id"], first["input"], first["answer_type"]) == ("a", '{"x":1}', "text/plain")
+    assert str(first["answer"]).startswith("größegröße")
+    assert BEGINNING - 4 < len(str(first["answer"]).encode()) <= BEGINNING
+    assert (second["query"], second["input"], second["answer"]) == ("x=1", None, "")
+    assert str(second["traceback"]).endswith("KeyError: 'x'")
+    assert len(str(second["traceback"])) < BEGINNING + 10

@@ -1,0 +1,77 @@
+"""A standby router: forwarded connections, and questions to the serving router."""
+
+from __future__ import annotations
+
+import socket
+import socketserver
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+
+import pytest
+
+from funker.protocol.router_discovery import first_listening
+from funker.router.failover.standby import Forwarder
+from tests.ports import free_port
+from tests.waiting import PATIENCE, until
+
+HERE, THERE = "127.0.0.1", "127.0.0.2"
+
+
+@pytest.fixture
+def port() -> Iterator[int]:
+    """The port of a router at `THERE` that echoes its input."""
+
+    class Echo(socketserver.StreamRequestHandler):
+        def handle(self) -> None:
+            self.wfile.write(self.rfile.readline())
+
+    with socketserver.ThreadingTCPServer((THERE, free_port()), Echo) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield server.server_address[1]
+        server.shutdown()
+
+
+def test_clients_of_a_standby_reach_the_serving_router(port: int) -> None:
+    with Forwarder(HERE, port) as forwarder:
+        forwarder.forward_to(THERE)
+        with socket.create_connection((HERE, port), timeout=PATIENCE) as client:
+            client.sendall(b"ping\n")
+            assert client.makefile("rb").read() == b"ping\n"
+    assert first_listening([HERE], port) == "", "the port is free for the router itself"
+
+
+def test_while_none_serves_connections_are_held_and_then_let_go_to_choose(port: int) -> None:
+    with Forwarder(HERE, port) as forwarder:
+        forwarder.forward_to("")
+        with socket.create_connection((HERE, port), timeout=PATIENCE) as client:
+            until(lambda: forwarder.held, "the connection")
+            forwarder.forward_to(THERE)
+            assert client.recv(1) == b""
+
+
+def test_a_standby_holds_connections_while_the_serving_router_is_unreachable(port: int) -> None:
+    """A client that is disconnected again and again concludes that the router has another key."""
+    with Forwarder(HERE, port) as forwarder:
+        forwarder.forward_to("127.0.0.3")
+        with socket.create_connection((HERE, port), timeout=0.5) as client:
+            with pytest.raises(TimeoutError):
+                client.recv(1)
+            client.settimeout(PATIENCE)
+            forwarder.forward_to(THERE)
+            assert client.recv(1) == b""
+
+
+def test_of_several_addresses_the_first_that_answers_is_taken(port: int) -> None:
+    assert first_listening([HERE, THERE], port) == THERE
+    assert first_listening([HERE], port) == ""
+
+
+def test_a_lone_router_doesnt_load_the_standby_module() -> None:
+    """Loading the module would delay each start, and calls wait for a start."""
+    command = [sys.executable, "-c", "import sys, funker.router.server; print(*sys.modules)"]
+    loaded = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
+    assert not {"asyncio", "funker.router.failover.standby", "funker.protocol.router_discovery"} & {
+        *loaded
+    }

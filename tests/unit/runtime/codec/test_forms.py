@@ -1,0 +1,192 @@
+"""Which bodies are forms: `curl -d` labels everything as a form."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, BinaryIO
+
+import pytest
+
+from funker.protocol.messages import BYTES, TEXT
+from funker_runtime.codec.arguments import FORM
+from funker_runtime.handlers.loader import prepared
+from funker_runtime.invocation.handler import invoke
+
+HTTP = {"method": "POST", "path": "", "query": "", "headers": []}
+
+
+def given(function: Callable[..., Any], body: bytes, kind: str = FORM) -> Any:
+    """Return the function's answer to a body over HTTP."""
+    call = {"content_type": kind, "http": HTTP}
+    return json.loads(invoke(function, call, body)[1])
+
+
+def anything(*values: Any, **named: Any) -> Any:
+    return [repr(value) for value in values] or named
+
+
+def a_body(body: Any) -> Any:
+    return [repr(body)]
+
+
+def perhaps_a_body(body: Any = None) -> Any:
+    return [repr(body)]
+
+
+def a_text(text: str, times: int = 1) -> Any:
+    return [repr(text)]
+
+
+def perhaps_a_text(text: str | None = None) -> Any:
+    return [repr(text)]
+
+
+def two(x: Any, y: Any) -> Any:
+    return [x, y]
+
+
+@pytest.mark.parametrize(
+    ("body", "arguments"),
+    [
+        (b"x=1&name=Ada+L%C3%B6", {"x": 1, "name": "Ada Lö"}),
+        ("name=Ada Lö&flag&".encode(), {"name": "Ada Lö", "flag": ""}),
+        (b"y=" + b"[" * 100_000, {"y": "[" * 100_000}),
+        (b'{"x":1}', {"x": 1}),
+        (b'\xef\xbb\xbf \r\n{"x": 1}\n', {"x": 1}),
+        (b"[1,2]", ["[1, 2]"]),
+        (b"", {}),
+        (b"hello world", ["b'hello world'"]),
+        (b"hello", ["b'hello'"]),
+        (b"to be = to do & so on", ["b'to be = to do & so on'"]),
+        (b"=", ["b'='"]),
+        (b"\xff\xd8=1", ["b'\\xff\\xd8=1'"]),
+    ],
+)
+def test_a_form_is_names_and_values_in_utf_8_and_any_other_text_is_one_argument(
+    body: bytes, arguments: Any
+) -> None:
+    assert given(anything, body) == arguments
+
+
+@pytest.mark.parametrize("body", [b"hello world", b"a=1&b=2", b'{"a": 1}', b"{a}", b"", b"[x] a=b"])
+def test_a_form_without_the_only_required_parameter_is_its_value(body: bytes) -> None:
+    assert given(a_body, body) == [repr(body)]
+    assert given(a_text, body) == [repr(body.decode())]
+
+
+def test_a_form_with_the_required_parameter_has_arguments_by_name() -> None:
+    for body in (b"body=1&", b'{"body": 1}'):
+        assert given(a_body, body) == ["1"]
+
+
+def test_a_body_is_text_for_a_parameter_annotated_as_text() -> None:
+    for kind in (FORM, TEXT, BYTES):  # BYTES is the type of a request without one
+        assert given(perhaps_a_text, "Grüße".encode(), kind) == ["'Grüße'"]
+        with pytest.raises(ValueError, match="isn't UTF-8"):
+            given(a_text, b"\xff", kind)
+    assert invoke(a_text, {"content_type": BYTES}, b"x")[1] == b"[\"b'x'\"]", "as a program sent it"
+
+
+@pytest.mark.parametrize("kind", [FORM, TEXT, BYTES, "image/png"])
+def test_an_empty_body_is_an_argument_only_for_a_required_parameter(kind: str) -> None:
+    assert given(perhaps_a_text, b"", kind) == ["None"]
+    assert given(anything, b"", kind) == {}
+    assert given(a_body, b"", kind) == ["b''"]
+
+
+@pytest.mark.parametrize(
+    ("body", "why"), [(b"x=%ff&y=1", "%FF .* isn't UTF-8"), (b'{"x": 1,}', "valid JSON")]
+)
+def test_the_error_for_a_form_with_files_explains_the_problem(body: bytes, why: str) -> None:
+    with pytest.raises(ValueError, match=why):
+        given(two, body)
+
+
+@pytest.mark.parametrize("kind", ["application/cloudevents+json", "Application/Problem+JSON; v=1"])
+def test_formats_that_are_written_in_json_are_json(kind: str) -> None:
+    assert given(anything, b'{"x": 1}', kind) == {"x": 1}
+
+
+# With files
+
+MULTIPART = 'multipart/form-data; boundary="a b"'
+
+
+def a_form(*parts: tuple[str, bytes]) -> bytes:
+    said = (f"--a b\r\nContent-Disposition: form-data; {head}\r\n\r\n".encode() + content + b"\r\n"
+            for head, content in parts)  # fmt: skip
+    return b"".join(said) + b"--a b--\r\n"
+
+
+def test_a_form_with_files_has_them_as_bytes_with_their_names() -> None:
+    picture = b"\x89PNG\r\n\r\n--a\r\n\n"
+    body = a_form(
+        ('name="title"', "Grüße".encode()),
+        ('name="size"', b"5"),
+        ('name="picture"; filename="Ö %22a%22.png"\r\nContent-Type: image/png', picture),
+        ('name="notes"; filename="a.txt"', b""),
+        ('name="notes"; filename="b.txt"', b"b"),
+        ('name="forgotten"; filename=""\r\nContent-Type: application/octet-stream', b""),
+    )
+
+    def handle(title: str, size: int, picture: Any, notes: list[Any]) -> Any:
+        assert (picture, notes) == (picture, [b"", b"b"])
+        files = [[file.name, file.content_type] for file in (picture, *notes)]
+        return [title, size, files, body.index(picture) == picture.start]
+
+    files = [['Ö "a".png', "image/png"], ["a.txt", BYTES], ["b.txt", BYTES]]
+    assert given(handle, body, MULTIPART) == ["Grüße", 5, files, True]
+
+
+def test_the_guide_s_example_works() -> None:
+    guide = (Path(__file__).parents[4] / "docs" / "guides" / "http.md").read_text()
+    code, answer = re.findall(r"```python\n(.+?)```.+?\n(Sunset: .+?)\n", guide, re.S)[0]
+    module: dict[str, Any] = {}
+    exec(code, module)
+    photo = ('name=photo; filename="sunset.jpg"\r\nContent-Type: image/jpeg', bytes(48_213))
+    call = {"content_type": MULTIPART, "http": HTTP}
+    made = invoke(module["handle"], call, a_form(('name="title"', b"Sunset"), photo))
+    assert made == ({"content_type": TEXT}, answer.encode())
+
+
+def test_a_form_with_files_is_one_argument_for_a_handler_with_another_parameter() -> None:
+    body = a_form(('name="x"', b"1"))
+    for takes_a_body in (a_body, perhaps_a_body):
+        assert given(takes_a_body, body, MULTIPART) == [repr(body)]
+    assert given(anything, b"x", MULTIPART) == ["b'x'"]
+
+
+def test_a_parameter_for_a_file_gets_the_file_of_a_form() -> None:
+    def handle(file: BinaryIO, title: str = "") -> Any:
+        return [getattr(file, "name", None), file.read().decode(), title]
+
+    sent = ('name="file"; filename="a.txt"', b"hello"), ('name="title"', b"Hi")
+    assert given(prepared(handle), a_form(*sent), MULTIPART) == ["a.txt", "hello", "Hi"]
+    with pytest.raises(ValueError, match="no field 'file'"):
+        given(prepared(handle), a_form(('name="x"; filename="a.txt"', b"hello")), MULTIPART)
+
+
+def test_a_parameter_for_a_file_gets_the_field_of_its_name() -> None:
+    def handle(file: BinaryIO, level: int = 1) -> Any:
+        return [file.read().decode(), level]
+
+    for body, answer in (
+        (b'{"file": "hello\\n", "level": 3}', ["hello\n", 3]),
+        (b'{"file": {"a": 1}}', ['{"a":1}', 1]),
+        (b'{"a": "file"}', ['{"a": "file"}', 1]),
+        (b'["file"]', ['["file"]', 1]),
+        (b'{"file": ', ['{"file": ', 1]),
+    ):
+        assert given(prepared(handle), body, "application/json") == answer
+
+
+@pytest.mark.parametrize(
+    ("body", "why"),
+    [(a_form(('name="x"', b"1"))[:-8], "cut off"), (a_form(('name="x"', b"\xff")), "UTF-8")],
+)
+def test_the_error_for_a_broken_form_explains_the_problem(body: bytes, why: str) -> None:
+    with pytest.raises(ValueError, match=why):
+        given(anything, body, MULTIPART)

@@ -1,0 +1,70 @@
+"""A replica in a container tells gateways its address, also while the router's name is missing."""
+
+from __future__ import annotations
+
+import json
+import socket
+
+import pytest
+
+from funker_runtime.handlers.web import leases, port_forwarder
+from funker_runtime.handlers.web.leases import ServerVisits
+from funker_runtime.settings import Settings
+
+
+class Door:
+    """Replaces the door, which would keep a port open until the process ends."""
+
+    port = 9
+
+    def __init__(self, _: object) -> None:
+        self.keys: set[bytes] = set()
+
+
+@pytest.fixture
+def lookups(monkeypatch: pytest.MonkeyPatch) -> list[str | None]:
+    """The next results of DNS. None, or no result left: the name is unknown."""
+    results: list[str | None] = []
+
+    def look_up(_: str) -> str:
+        if results and (address := results.pop(0)):
+            return address
+        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+
+    monkeypatch.setattr(socket, "gethostbyname", look_up)
+    return results
+
+
+@pytest.fixture
+def visits(monkeypatch: pytest.MonkeyPatch) -> ServerVisits:
+    monkeypatch.setattr(port_forwarder, "ServerDoor", Door)
+    monkeypatch.setattr(leases, "LOOKUP_RETRY_S", 0.001)
+    return ServerVisits(8000, Settings(listen="tcp://*:1", router="tcp://funker-router:5571"))
+
+
+def address_for_gateway(visits: ServerVisits) -> str:
+    gateway, worker = socket.socketpair()
+    gateway.close()  # ends the visit
+    with worker:
+        _, terms = visits.receive({"source": worker.dup().detach()})
+    return json.loads(terms)["host"]
+
+
+def test_later_visits_need_no_dns(visits: ServerVisits, lookups: list[str | None]) -> None:
+    lookups.append("127.0.0.1")
+    assert [address_for_gateway(visits) for _ in range(2)] == ["127.0.0.1"] * 2
+
+
+def test_the_first_visit_waits_for_the_name_of_the_next_router(
+    visits: ServerVisits, lookups: list[str | None]
+) -> None:
+    lookups += [None, None, "127.0.0.1"]
+    assert address_for_gateway(visits) == "127.0.0.1"
+
+
+def test_a_name_that_stays_unknown_is_an_error_about_the_router(
+    visits: ServerVisits, lookups: list[str | None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(leases, "LOOKUP_TIMEOUT_S", 0.01)
+    with pytest.raises(OSError, match="can't resolve the router's name funker-router"):
+        address_for_gateway(visits)

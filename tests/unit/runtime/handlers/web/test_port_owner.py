@@ -1,0 +1,40 @@
+"""Whether a port belongs to this session."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+
+import pytest
+
+from funker_runtime.handlers.web import port_owner
+from funker_runtime.handlers.web.port_owner import may_be_ours
+from funker_runtime.handlers.web.server_handler import why_silent
+
+SERVER = "import socket, sys; s = socket.create_server(('127.0.0.1', 0)); print(s.getsockname()[1], flush=True); sys.stdin.read()"  # noqa: E501
+
+
+def test_a_port_belongs_to_a_session_with_a_listening_process() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        assert may_be_ours(server.getsockname()[1])
+    for other in (False, True):
+        with subprocess.Popen(
+            [sys.executable, "-c", SERVER],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            start_new_session=other,
+        ) as process:
+            assert process.stdout is not None
+            assert may_be_ours(int(process.stdout.readline())) is not other
+            process.communicate()
+
+
+@pytest.mark.parametrize("host", ["127.0.0.2", "127.0.0.1"])
+def test_a_silent_server_is_told_where_it_listens(host):
+    with socket.create_server((host, 0)) as server:
+        port = server.getsockname()[1]
+        ours = [each for each in port_owner.our_addresses() if each[1] == port]
+    assert ours == [(host, port)]
+    assert f"127.0.0.1:1, but the server listens on {host}:{port}." in why_silent(1, ours)
+    assert ("the address 127.0.0.1 or 0.0.0.0" in why_silent(port, ours)) == (host != "127.0.0.1")

@@ -1,0 +1,248 @@
+"""HTTP requests in handlers, and answers to them."""
+
+from __future__ import annotations
+
+import functools
+import json
+from collections.abc import Callable
+from http import HTTPStatus
+from typing import Any
+
+import pytest
+
+import funker
+from funker.protocol.messages import BYTES, JSON, TEXT
+from funker_runtime.codec.results import MAX_HTTP, check
+from funker_runtime.handlers.loader import prepared
+from funker_runtime.invocation.handler import invoke
+
+GET: dict[str, Any] = {
+    "content_type": JSON,
+    "http": {
+        "method": "GET",
+        "path": "/a%20b",
+        "query": "x=1&y=two&tag=a&tag=b&flag",
+        "headers": [["accept", "text/html"], ["accept", "*/*"], ["x-call-id", "7"]],
+    },
+}
+PLAIN = {"content_type": JSON}
+
+
+def answer(function: Callable[..., Any], call: dict[str, Any] = GET, body: bytes = b"") -> Any:
+    """Return the function's answer, decoded from JSON."""
+    return json.loads(invoke(prepared(function), call, body)[1])
+
+
+# Requests
+
+
+def test_a_parameter_named_request_gets_the_http_request() -> None:
+    def handle(request: funker.Request) -> Any:
+        assert request.headers["Accept"] == "text/html, */*"
+        assert request.headers.get("X-CALL-ID") == "7"
+        assert request.headers.get("Cookie") is None
+        assert dict(request.headers) == {"accept": "text/html, */*", "x-call-id": "7"}
+        return [request.method, request.path, request.query, request.body.decode()]
+
+    assert answer(handle) == ["GET", "/a%20b", GET["http"]["query"], ""]
+
+
+def test_another_call_looks_like_the_post_that_would_make_it() -> None:
+    def handle(request: funker.Request) -> Any:
+        assert request.content_type == request.headers["Content-Type"] == "text/csv"
+        return [request.method, request.path, request.query, request.body.decode()]
+
+    assert answer(handle, {"content_type": "text/csv"}, b"a,b") == ["POST", "/", "", "a,b"]
+
+
+def test_attributes_of_events_are_text() -> None:
+    headers = [
+        ["ce-subject", "B%C3%BCcher%20%26%2041"],
+        ["x-rate", "5%25"],
+        ["x-name", "Jos\xc3\xa9"],
+    ]
+
+    def handle(request: funker.Request) -> Any:
+        return dict(request.headers)
+
+    call = {**GET, "http": {**GET["http"], "headers": headers}}
+    assert answer(handle, call) == {"ce-subject": "Bücher & 41", "x-rate": "5%25", "x-name": "José"}
+
+
+def only(request: Any) -> Any:
+    return []
+
+
+def first(request: Any, x: Any = None) -> Any:
+    return [x]
+
+
+def last(x: Any = None, request: Any = None) -> Any:
+    return [x] if request else "no request"
+
+
+def keyword(*, request: Any, x: Any = None) -> Any:
+    return [x]
+
+
+def any_names(request: Any, **named: Any) -> Any:
+    return named
+
+
+def any_values(*values: Any, request: Any) -> Any:
+    return [*values]
+
+
+class Api:
+    def handle(self, request: Any, x: Any = None) -> Any:
+        return first(request, x)
+
+    __call__ = handle
+
+
+@functools.wraps(first)
+def wrapped(*args: Any, **kwargs: Any) -> Any:
+    return first(*args, **kwargs)
+
+
+@pytest.mark.parametrize(
+    ("function", "of_names", "of_a_value"),
+    [
+        (only, [], []),
+        (first, [1], [3]),
+        (last, [1], [3]),
+        (keyword, [1], [None]),
+        (any_names, {"x": 1, "y": 2}, {}),
+        (any_values, [], [3]),
+        (Api().handle, [1], [3]),
+        (Api(), [1], [3]),
+        (wrapped, [1], [3]),
+    ],
+)
+def test_besides_the_request_a_handler_gets_the_arguments_with_a_parameter(
+    function: Callable[..., Any], of_names: Any, of_a_value: Any
+) -> None:
+    assert answer(function, PLAIN, b'{"x":1,"y":2}') == of_names
+    assert answer(function, PLAIN, b"3") == of_a_value
+
+
+def test_over_http_the_parameter_request_is_always_the_request() -> None:
+    def handle(request: Any, x: int = 0) -> Any:
+        return [type(request).__name__, len(request.body), x]
+
+    def strict(request: Any, x: int) -> Any:
+        return [x]
+
+    for body in (b"\x1f\x8b{", b'{"request": 5}', b"[" * 100_000):
+        assert answer(handle, GET, body) == ["Request", len(body), 0]
+    with pytest.raises(ValueError, match="the body isn't valid JSON"):
+        answer(strict, GET, b"{")
+
+
+def test_another_caller_may_take_the_last_slot() -> None:
+    def handle(request: Any, x: int = 0) -> Any:
+        return [request, x]
+
+    assert answer(handle, PLAIN, b'{"request": {"id": 5}, "x": 1}') == [{"id": 5}, 1]
+
+
+def test_handlers_without_a_request_parameter_stay_unwrapped() -> None:
+    def handle(x: int) -> int:
+        request = x + 1
+        return request * 2
+
+    for function in (handle, dict, print, functools.partial(handle, 1)):
+        assert prepared(function) is function
+
+
+# Arguments in texts
+
+
+def echo(*values: Any, **named: Any) -> Any:
+    return [*values, named]
+
+
+def test_a_query_takes_the_place_of_a_body() -> None:
+    assert answer(echo) == [{"x": 1, "y": "two", "tag": ["a", "b"], "flag": ""}]
+    assert answer(echo, GET, b'{"z":3}') == [{"z": 3}]
+    assert answer(echo, PLAIN, b"") == [{}]
+
+
+# Answers
+
+
+def answered(response: funker.Response) -> tuple[dict[str, Any], bytes]:
+    head, body = invoke(lambda: response, PLAIN, b"")
+    check(head)
+    return head, body
+
+
+def test_an_answer_may_have_a_status_and_headers() -> None:
+    made = funker.Response({"id": 1}, status=HTTPStatus.CREATED, headers={"Location": "/a/1"})
+    assert answered(made) == (
+        {"content_type": JSON, "http": {"status": 201, "headers": [("location", "/a/1")]}},
+        b'{"id":1}',
+    )
+
+
+def test_a_header_sets_the_type_of_the_body() -> None:
+    page = funker.Response("<h1>hi", headers={"Content-Type": "text/html"})
+    assert answered(page) == (
+        {"content_type": "text/html", "http": {"status": 200, "headers": []}},
+        b"<h1>hi",
+    )
+
+
+def test_headers_can_repeat_and_the_body_is_optional() -> None:
+    cookies = [("Set-Cookie", "a=1"), ("Set-Cookie", "b=2")]
+    head, body = answered(funker.Response(status=204, headers=cookies))
+    assert (head["content_type"], body) == (BYTES, b"")
+    assert head["http"]["headers"] == [("set-cookie", "a=1"), ("set-cookie", "b=2")]
+    assert answered(funker.Response("x"))[0]["content_type"] == TEXT
+
+
+@pytest.mark.parametrize(
+    ("options", "why"),
+    [
+        ({"status": "404"}, "status='404' isn't a number from 200 to 599"),
+        ({"status": 42}, "status=42 isn't a number from 200 to 599"),
+        ({"status": True}, "status=True isn't"),
+        ({"headers": {"a b": "c"}}, "'a b' can't be the name of a header"),
+        ({"headers": {"a\r\nb": "c"}}, "can't be the name of a header"),
+        ({"headers": {"": "c"}}, "'' can't be the name of a header"),
+        ({"headers": {"a": "b\r\nset-cookie: c"}}, "header a: .* isn't text of one line"),
+        ({"headers": {"a": "b\n"}}, "isn't text of one line"),
+        ({"headers": {"a": "計"}}, "isn't text of one line, in Latin-1"),
+        ({"headers": {"a": 3}}, "header a: 3 isn't text"),
+    ],
+)
+def test_a_response_refuses_values_that_http_can_t_send(options: dict[str, Any], why: str) -> None:
+    with pytest.raises(ValueError, match=why):
+        funker.Response("", **options)
+
+
+@pytest.mark.parametrize(
+    ("head", "why"),
+    [
+        (
+            {"status": 200, "headers": [["a", "b" * MAX_HTTP]]},
+            r"headers have \d+ bytes",
+        ),
+        (
+            {"status": 200, "headers": [["a", "ü" * (MAX_HTTP // 6)]]},
+            "the limit is 32768",
+        ),
+        ({"status": 0, "headers": []}, "the answer's status 0 isn't between"),
+        ({"status": "200", "headers": []}, "status must be a number"),
+        ({"status": 200, "headers": {"a": "b"}}, "its headers pairs of text"),
+        (None, "status must be a number"),
+    ],
+)
+def test_an_invalid_status_or_header_is_an_error(head: Any, why: str) -> None:
+    with pytest.raises(ValueError, match=why):
+        check({"content_type": JSON, "http": head})
+
+
+def test_a_content_type_has_its_limit_too() -> None:
+    with pytest.raises(ValueError, match="content type has more than 1000 characters"):
+        answered(funker.Response("", headers={"content-type": "x" * 1001}))

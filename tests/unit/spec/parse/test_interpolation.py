@@ -1,0 +1,41 @@
+"""Variables in files."""
+
+from __future__ import annotations
+
+import pytest
+
+from funker.spec import SpecError
+from funker.spec.parse.interpolation import substituted
+
+
+@pytest.mark.parametrize(
+    ("text", "made"),
+    [
+        ("${REG}/a:${TAG:-latest}", "here/a:latest"),
+        ("${TAG-${REG:-x}}", "here"),
+        ("${EMPTY-x}${EMPTY:-y}", "y"),
+        ("${REG:+set}${EMPTY:+set}", "set"),
+        ("${TAG}.", "."),
+        ("$REG/$TAG.", "here/."),
+        ("$${REG} pa$$word", "${REG} pa$word"),
+        ("5 $ or $5", "5 $ or $5"),
+    ],
+)
+def test_variables_are_filled_in(text: str, made: str) -> None:
+    assert substituted(text, {"REG": "here", "EMPTY": ""}) == made
+
+
+def test_where_only_braces_are_known_a_bare_name_is_text() -> None:
+    assert substituted("$REG ${REG}", {"REG": "here"}, bare=False) == "$REG here"
+
+
+def test_what_is_missing_is_told() -> None:
+    missing: list[str] = []
+    assert substituted("${A}$B${C:-}", {}, missing=missing.append) == ""
+    assert missing == ["A", "B"]
+    with pytest.raises(SpecError, match="TOKEN: ask the operator"):
+        substituted("${TOKEN:?ask the operator}", {})
+    with pytest.raises(SpecError, match=r"\$\{REG/a/b\}"):
+        substituted("${REG/a/b}", {})
+    with pytest.raises(SpecError, match="the closing } is missing"):
+        substituted("a ${REG b", {})

@@ -1,0 +1,49 @@
+"""Text files with any line endings, and the error for a file above the limit."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from funker.images.errors import SourceError
+from funker.images.source.reader import read_source
+from funker.project.reader import read_project
+from funker.project.yaml_document import Document
+from funker.protocol.errors import FunkerError
+from funker.spec import parse_env_file
+from funker.spec.parse.text_files import MAX_PARSED, MAX_SETTINGS, TextError, read_text
+
+
+def sparse(path: Path, size: int) -> Path:
+    with path.open("wb") as file:
+        file.truncate(size)
+    return path
+
+
+def test_a_file_of_settings_past_its_limit_is_refused_unread(tmp_path: Path) -> None:
+    large = sparse(tmp_path / "large", MAX_SETTINGS + 1)
+    for read in (Document, parse_env_file):
+        with pytest.raises(FunkerError, match=r"large has more than 1 MiB"):
+            read(large)
+    sparse(tmp_path / ".env", MAX_SETTINGS + 1)
+    project = tmp_path / "funker.yaml"
+    project.write_text("functions: {f: {source: .}}\n")
+    with pytest.raises(TextError, match=r"\.env has more than 1 MiB"):
+        read_project(project, {})
+
+
+@pytest.mark.parametrize(
+    "file", ["handler.py", "requirements.txt", "pyproject.toml", "packages.txt", ".dockerignore"]
+)
+def test_a_file_of_a_source_that_is_parsed_has_a_limit(tmp_path: Path, file: str) -> None:
+    (tmp_path / "handler.py").touch()
+    sparse(tmp_path / file, MAX_PARSED + 1)
+    with pytest.raises(SourceError, match=f"{file} has more than 16 MiB"):
+        read_source(tmp_path, name="f").subscriptions()
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_lines_may_end_as_on_any_system(tmp_path: Path, end: str) -> None:
+    (tmp_path / "file").write_bytes(f"one{end}two{end}".encode())
+    assert read_text(tmp_path / "file") == "one\ntwo\n"

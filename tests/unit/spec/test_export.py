@@ -1,0 +1,52 @@
+"""Settings as people write them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from funker.spec import FunctionConfig, ScalePolicy
+from funker.spec.export import Difference, differences, settled, written
+
+
+def config(**fields: Any) -> FunctionConfig:
+    return FunctionConfig(**settled({"source": "./add", **fields}))
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {},
+        {"replicas": 1},
+        {"scale": {"min": 0, "idle": "90s"}},
+        {"timeout": "5m", "max_stream": "2h", "max_body": "64m", "limit_memory": "15000000"},
+        {"calls": {"retries": 3, "backoff": "500ms"}, "triggers": {"schedule": "@daily"}},
+        {"may_call": ["add", "shop_*"], "env": {"A": "1"}, "labels": {"team": "blue"}},
+        {"isolation": "process", "ulimits": {"as": "1g", "cpu": 3}, "writable": ["/data"]},
+        {"secrets": ["db", {"source": "key", "target": "tls.key", "mode": "0400"}]},
+        {"configs": ["settings"], "networks": ["shop", {"name": "b", "aliases": ["x"]}]},
+        {"mounts": [{"type": "tmpfs", "target": "/x", "tmpfs_size": "1m", "tmpfs_mode": "1777"}]},
+        {"mounts": [{"source": "data", "target": "/data"}]},
+        {"limit_cpu": 0.5, "read_only": False, "user": "app", "generic_resources": {"gpu": 1}},
+    ],
+)
+def test_what_is_written_is_what_was_said(fields: dict[str, Any]) -> None:
+    assert written(config(**fields)) == {"source": "./add", **fields}
+
+
+def test_who_says_nothing_of_replicas_has_them_scaled() -> None:
+    assert config().scale == ScalePolicy()
+    assert config(replicas=3).scale is None
+
+
+def test_functions_differ_by_each_setting_and_each_entry_of_one() -> None:
+    before = written(config(timeout="30s", env={"A": "1", "B": "2"}, secrets=["db"]))
+    after = written(config(scale={"max": 3}, env={"A": "1", "B": "3"}, secrets=["db", "key"]))
+    assert differences(before, after) == [
+        Difference("timeout", "30s", None),
+        Difference("env.B", "2", "3"),
+        Difference("secrets", ["db"], ["db", "key"]),
+        Difference("scale.max", None, 3),
+    ]
+    assert differences(before, before) == []

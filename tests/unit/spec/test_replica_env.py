@@ -1,0 +1,38 @@
+"""A spec as the variables of its replicas."""
+
+from __future__ import annotations
+
+from funker.spec import FunctionSpec, Network
+from funker.spec.replica_env import environment
+
+ID = "sha256:" + "a" * 64
+
+
+def test_a_replica_is_told_its_time_out_and_the_user_s_variables() -> None:
+    spec = FunctionSpec(name="add", image=ID, env={"COLOUR": "red"})
+    assert environment(spec) == {"COLOUR": "red", "FUNKER_TIMEOUT": "60"}
+
+
+def test_each_setting_that_isn_t_the_default_is_one_variable_more() -> None:
+    spec = FunctionSpec(
+        name="add",
+        image=ID,
+        timeout="500ms",
+        handler="app:run",
+        max_body="1k",
+        isolation="process",
+        slots=4,
+        ulimits={"nproc": 64, "as": 1 << 20},
+        writable=("/srv/b", "/srv/a"),
+        networks=(Network(name="shop", aliases=("prices", "cost")),),
+    )
+    assert environment(spec) == {
+        "FUNKER_TIMEOUT": "0.5",
+        "FUNKER_ALIASES": "cost,prices",
+        "FUNKER_HANDLER": "app:run",
+        "FUNKER_MAX_BODY": "1024",
+        "FUNKER_ISOLATION": "process",
+        "FUNKER_SLOTS": "4",
+        "FUNKER_ULIMITS": "as=1048576,nproc=64",
+        "FUNKER_WRITABLE": "/srv/a:/srv/b",
+    }

@@ -1,0 +1,128 @@
+"""The choice of a version to roll back to."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from funker.spec import FunctionSpec
+from funker.spec.versions import (
+    KEPT,
+    About,
+    NoVersion,
+    Version,
+    find_given_up,
+    given_up,
+    is_same,
+    next_version,
+    numbered,
+    rollback_target,
+    with_running,
+)
+
+
+def spec(number: int, **fields: Any) -> FunctionSpec:
+    image = {"image": f"sha256:{number}", "image_name": f"funker/add:{number:012x}"}
+    return FunctionSpec(**{"name": "add", **image, **fields})
+
+
+def history(*steps: int | str) -> list[Version]:
+    """Deploys of these specs; "back" goes back as a command without a number does."""
+    found: list[Version] = []
+    for step in steps:
+        if step == "back":
+            target = rollback_target("add", found)
+            assert target.spec is not None
+            found.insert(0, next_version(found, target.spec, About(), back_to=target.number))
+        else:
+            found.insert(0, next_version(found, spec(int(step)), About()))
+    return found
+
+
+@pytest.mark.parametrize(
+    ("steps", "then"),
+    [
+        ((1, 2), 1),
+        ((1, 2, 3, "back"), 1),
+        ((1, 2, 3, "back", 4), 2),
+        ((1, 2, "back", 2), 1),
+        ((1, 2, 2), 1),
+    ],
+)
+def test_the_default_is_the_last_good_version(steps: Any, then: int) -> None:
+    assert rollback_target("add", history(*steps)).number == then
+
+
+def test_any_number_of_bad_releases_can_be_taken_back() -> None:
+    versions = history(1, 2)
+    for bad in range(3, 30):
+        versions = [next_version(versions, spec(bad), About()), *versions][:KEPT]
+        target = rollback_target("add", versions)
+        assert target.spec == spec(2)
+        back = next_version(versions, spec(2), About(), back_to=target.number)
+        versions = [back, *versions][:KEPT]
+
+
+@pytest.mark.parametrize("steps", [(), (1,), (1, 1), (1, 2, "back")])
+def test_without_a_good_version_there_is_an_error(steps: Any) -> None:
+    with pytest.raises(NoVersion, match="no version to go back to"):
+        rollback_target("add", history(*steps))
+
+
+@pytest.mark.parametrize(
+    ("runs", "newest"),
+    [
+        (spec(2), (2, 0, 0)),
+        (spec(2, replicas=7), (2, 0, 0)),  # `funker scale`
+        (spec(2, env={"A": "1"}), (3, 0, 0)),  # `docker service update`
+        (spec(1), (3, 1, 2)),  # `docker service rollback`
+        (spec(3, labels={"io.funker.version": "3"}), (3, 0, 0)),  # a killed deploy
+        (numbered(spec(1), history(1, 2), About(), back_to=1), (3, 1, 2)),  # a killed rollback
+    ],
+)
+def test_the_newest_version_is_the_one_that_runs(
+    runs: FunctionSpec, newest: tuple[int, int, int]
+) -> None:
+    found = with_running(history(1, 2), runs, 7.0)
+    assert (found[0].number, found[0].repeats, found[0].gives_up) == newest
+    assert len(found) == newest[0]
+    assert is_same(found[0].spec, runs.changed(replicas=1))
+
+
+def test_a_version_is_found_by_its_number() -> None:
+    versions = history(1, 2, 3)
+    assert rollback_target("add", versions, 1).spec == spec(1)
+    with pytest.raises(NoVersion, match="no version 7") as caught:
+        rollback_target("add", versions, 7)
+    assert caught.value.hint == "There are 3, 2, 1."
+
+
+def test_a_version_given_up_is_found_until_the_next_deploy() -> None:
+    versions = history(1, 2, 3, "back", "back")
+    assert given_up(versions) == {2, 3, 4}
+    for bad in (2, 3):
+        assert find_given_up(versions, spec(bad)) is not None
+        assert find_given_up(versions, spec(bad, timeout=1)) is None
+    assert find_given_up(versions, spec(1)) is None
+    assert find_given_up(history(1, 2, "back", 2), spec(2)) is None
+
+
+def test_versions_are_the_same_if_the_users_settings_are() -> None:
+    assert is_same(spec(1), spec(1, labels={"io.funker.said": "{}"}))
+    assert is_same(spec(1), spec(1).changed(image="sha256:built-elsewhere"))
+    assert is_same(spec(1, scale={}), spec(1, scale={}, replicas=7))
+    assert not is_same(spec(1), spec(1, replicas=7))
+    assert not is_same(spec(1), spec(1, labels={"team": "blue"}))
+    tagged = {"image_name": "add:latest"}
+    assert not is_same(spec(1, **tagged), spec(1, **tagged).changed(image="sha256:2"))
+
+
+def test_a_version_survives_json() -> None:
+    version = next_version(history(1), spec(2, secrets=["db"]), About(by="ann", commit="9f3"))
+    assert Version.from_json(version.to_json()) == version
+    later = version.to_json() | {"format": 2}
+    assert Version.from_json(later).spec is None
+    assert Version.from_json(version.to_json() | {"spec": {"colour": "red"}}).spec is None
+    with pytest.raises(NoVersion, match="needs a later funker"):
+        rollback_target("add", [Version.from_json(later)], 2)

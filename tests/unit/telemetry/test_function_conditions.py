@@ -1,0 +1,223 @@
+"""The sentences about functions, from the router's status and from how functions were before."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from funker.protocol.status import Fact, FunctionStatus
+from funker.telemetry.function_conditions import about_quiet, troubles
+from funker.telemetry.latency_regression import Counts, Pace, is_failing, pace
+
+ERROR = "ConnectionError: warehouse 'berlin' is closed"
+
+
+def state(**fields: Any) -> FunctionStatus:
+    return FunctionStatus.from_json({"wanted": 1, "running": 1, "replicas": [], **fields})
+
+
+def recent(errors: int, calls: int, error: str = "KeyError: 'x'", good: int = 0) -> dict[str, Any]:
+    return {"recent": {"errors": errors, "calls": calls, "error": error, "good": good}}
+
+
+def said(status: FunctionStatus, **about: Any) -> tuple[str, str]:
+    found = troubles({"shop": status}, **about)["shop"]
+    return ("; ".join(each.says for each in found), found[0].level if found else "")
+
+
+@pytest.mark.parametrize(
+    ("fields", "words", "level"),
+    [
+        ({}, "", ""),
+        ({"failing": "no module x\nmore"}, "Can't start: no module x", "bad"),
+        ({"running": 0, "problem": "no node"}, "Can't start: no node", "bad"),
+        ({"problem": "grace"}, "", ""),
+        ({"running": 0, "problem": "grace", "warned": True}, "Starting", "note"),
+        ({"running": 0}, "Starting", "note"),
+        # A function with a fresh container for each call has no replica between two calls.
+        ({"running": 0} | recent(0, 20, ""), "", ""),
+        ({"wanted": 0, "running": 0}, "Stopped. Calls wait until it is scaled up", "note"),
+        (
+            {"wanted": 0, "running": 0, "scaling": {"min": 0}},
+            "Asleep. The next call wakes it",
+            "note",
+        ),
+        (recent(0, 214, ""), "", ""),
+        (recent(214, 214), "Every call fails: KeyError: 'x'", "bad"),
+        (recent(3, 3, "a\t\x1b[2J b\nc"), "Every call fails: a [2J b", "bad"),
+        (recent(213, 214), "99 % fail: KeyError: 'x'", "bad"),
+        (recent(15, 300), "5 % fail: KeyError: 'x'", "bad"),
+        # A fact about a few calls isn't a judgement, and one error among many calls isn't news.
+        (recent(1, 1), "1 of 1 call failed: KeyError: 'x'", "note"),
+        (recent(2, 5), "2 of 5 calls failed: KeyError: 'x'", "note"),
+        (recent(2, 300), "", ""),
+        (recent(15, 300, good=40), "5 % fail: KeyError: 'x'", "bad"),
+        (
+            recent(15, 300, good=150),
+            "15 of 300 calls failed, but none of the last 150: KeyError: 'x'",
+            "note",
+        ),
+        ({"queued": 1, "waiting_s": 0.2}, "", ""),
+        ({"queued": 1, "waiting_s": 2.0}, "1 call waits", "slow"),
+        (
+            {"queued": 1, "waiting_s": 2.0, "wanted": 0, "running": 0},
+            "1 call waits, as the function is stopped",
+            "slow",
+        ),
+        (
+            {"queued": 12, "waiting_s": 2.0, "scaling": {"max": 20, "limit": "max"}},
+            "12 calls wait, as --max is 20",
+            "slow",
+        ),
+    ],
+)
+def test_a_status_becomes_a_sentence(fields: dict[str, Any], words: str, level: str) -> None:
+    assert said(state(**fields)) == (words, level)
+
+
+def test_failed_jobs_are_counted() -> None:
+    assert said(state(), dead_jobs={"shop": 143}) == ("143 failed jobs", "bad")
+
+
+@pytest.mark.parametrize(
+    ("fact", "words"),
+    [
+        (
+            Fact("schedule", "shop", "shop is stopped", 31.0),
+            "Can't run its schedule: shop is stopped",
+        ),
+        (Fact("schedule", "shop", "", 31.0), "Has missed its schedule"),
+        (Fact("due", "shop", "", 31.0), "Due jobs don't start"),
+        (
+            Fact("due", "shop", "512 others run", 31.0),
+            "Due jobs don't start, as 512 others run",
+        ),
+        (Fact("due", "shop", "", 26.0), ""),
+        (Fact("due", "price", "", 31.0), ""),
+    ],
+)
+def test_a_function_whose_jobs_or_runs_have_stopped_isn_t_ok(fact: Fact, words: str) -> None:
+    assert said(state(), facts=[fact]) == (words, "bad" if words else "")
+
+
+@pytest.mark.parametrize(
+    ("circle", "words"),
+    [
+        (["order", "shop"], "shop and order wait for each other"),
+        (["order", "price", "shop"], "shop, order and 1 more wait for each other"),
+        (["shop"], "shop waits for itself"),
+    ],
+)
+def test_functions_that_wait_for_each_other_need_no_more_replicas(
+    circle: list[str], words: str
+) -> None:
+    full = {"queued": 12, "waiting_s": 2.0, "scaling": {"max": 20, "limit": "max"}}
+    assert said(state(circle=circle, **full)) == (words, "bad")
+
+
+@pytest.mark.parametrize(
+    ("its_pace", "words"),
+    [
+        (Pace(False), ""),
+        (Pace(None), ""),
+        (Pace(True), "Slow"),
+        (Pace(True, slower_since=3), "Slow since version 3"),
+        (
+            Pace(True, spent={"": 1, "+queue": 9}),
+            "Slow, as calls wait for a free replica",
+        ),
+        (Pace(True, 3, spent={"": 1, "price": 9}), "Slow since version 3"),
+    ],
+)
+def test_a_slower_function_is_named_with_the_version(its_pace: Pace, words: str) -> None:
+    assert said(state(), paces={"shop": its_pace})[0] == words
+
+
+def test_causes_are_named_before_what_they_cause() -> None:
+    functions = {
+        "price": state(),
+        "stock": state(**recent(15, 300, ERROR)),
+        "checkout": state(**recent(15, 300, f"FunctionError: {ERROR}")),
+        "report": state(**recent(15, 300, "ZeroDivisionError")),
+    }
+    spent = {"": 10, "+queue": 0, "price": 80, "stock": 5}
+    paces = {
+        "price": Pace(True, slower_since=3, median_ms=1400, was_ms=300),
+        "checkout": Pace(True, spent=spent),
+        "report": Pace(False, spent=spent),
+    }
+    found = troubles(functions, paces)
+    words = {name: [(each.says, each.cause) for each in its] for name, its in found.items()}
+    assert words == {
+        "price": [("Slow since version 3", "")],
+        "stock": [(f"5 % fail: {ERROR}", "")],
+        "checkout": [
+            ("5 % fail, because stock does", "stock"),
+            ("Slow, because price is", "price"),
+        ],
+        # The time of this function hasn't changed, and its error is its own.
+        "report": [("5 % fail: ZeroDivisionError", "")],
+    }
+
+
+def test_a_version_that_began_to_fail_is_named() -> None:
+    before, now = Counts(calls=1000, errors=2), Counts(calls=100, errors=60)
+    assert pace(now, before, Counts(), version=3).failing_since == 3
+    assert pace(now, Counts(calls=100, errors=55), Counts(), version=3).failing_since == 0
+    assert pace(now, Counts(calls=5), Counts(), version=3).failing_since == 0
+    its_pace = Pace(failing_since=3)
+    assert said(state(**recent(60, 100)), paces={"shop": its_pace}) == (
+        "60 % fail since version 3: KeyError: 'x'",
+        "bad",
+    )
+
+
+@pytest.mark.parametrize(
+    ("errors", "calls", "is_bad"),
+    [
+        (0, 5, False),
+        (2, 2, False),
+        (3, 3, True),
+        (3, 60, False),
+        (9, 10_000, False),
+        (15, 300, True),
+    ],
+)
+def test_a_few_errors_prove_nothing(errors: int, calls: int, *, is_bad: bool) -> None:
+    assert is_failing(errors, calls) == is_bad
+
+
+def test_all_who_wait_for_a_mended_function_recover_with_it() -> None:
+    paces = {
+        "price": Pace(slow_version=3, mended_at=14 * 3600 + 240),
+        "checkout": Pace(True, spent={"price": 80}),
+        "shop": Pace(True, spent={"checkout": 80}),
+        "again": Pace(True, slower_since=4, slow_version=3, mended_at=60),
+        "circle": Pace(True, spent={"circle": 80}),
+    }
+    found = troubles(dict.fromkeys(paces, state()), paces)
+    assert [(each.level, each.says) for (each,) in found.values()] == [
+        ("note", "Was slow in version 3. Recovering since 14:04 UTC"),
+        ("note", "Was slow because of price. Recovering since 14:04 UTC"),
+        ("note", "Was slow because of checkout. Recovering since 14:04 UTC"),
+        ("slow", "Slow since version 4"),
+        ("slow", "Slow"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("age_h", "last_h", "heard_s", "words"),
+    [
+        (99, 10, None, ["No calls for 10 h"]),
+        (99, 72, None, ["No calls for 3 days"]),
+        (99, 10, 5, []),  # the router knows better
+        (99, None, None, ["Never called"]),
+        (999, None, None, ["No calls for a week or more"]),
+    ],
+)
+def test_a_function_that_nobody_calls(age_h, last_h, heard_s, words) -> None:
+    now = 1e9
+    status = state(created=now - 3600 * age_h, last_call_s=heard_s)
+    found = about_quiet(status, now - 3600 * last_h if last_h else 0, now)
+    assert [each.says for each in found] == words

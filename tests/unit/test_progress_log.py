@@ -1,0 +1,59 @@
+"""The steps that commands announce."""
+
+from __future__ import annotations
+
+import logging
+import threading
+
+import pytest
+
+from funker.progress_log import announce, shown_by, steps_of
+
+
+def test_steps_of_all_threads_are_shown() -> None:
+    told: list[str] = []
+    announce("before")
+    with shown_by(told.append):
+        announce("building 100 % of add")
+        thread = threading.Thread(target=announce, args=["pulling add"])
+        thread.start()
+        thread.join()
+    announce("after")
+    assert told == ["building 100 % of add", "pulling add"]
+
+
+def test_functions_that_are_deployed_at_once_have_their_names_before_their_steps() -> None:
+    told: list[str] = []
+    both = threading.Barrier(2, timeout=60)
+
+    def deploy(name: str) -> None:
+        with steps_of(name):
+            both.wait()
+            announce("  step 1/2: FROM python")
+            announce(f"{name}: 1 of 1 replicas up")
+            both.wait()
+
+    with shown_by(told.append):
+        threads = [threading.Thread(target=deploy, args=[name]) for name in ("add", "mail")]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join()
+        announce("done")
+    assert sorted(told[:-1]) == [
+        "add: 1 of 1 replicas up",
+        "add: step 1/2: FROM python",
+        "mail: 1 of 1 replicas up",
+        "mail: step 1/2: FROM python",
+    ]
+    assert told[-1] == "done"
+
+
+def test_a_process_with_a_log_logs_the_steps(caplog: pytest.LogCaptureFixture) -> None:
+    with caplog.at_level(logging.INFO, "funker"), steps_of("add"):
+        announce("updating the service add")
+    (record,) = caplog.records
+    assert (record.getMessage(), vars(record)["function"]) == (
+        "add: updating the service add",
+        "add",
+    )

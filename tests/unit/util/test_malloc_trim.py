@@ -1,0 +1,38 @@
+"""Processes return freed memory to the system."""
+
+from __future__ import annotations
+
+import platform
+import subprocess
+import sys
+
+import pytest
+
+#: Frees 100 MB in blocks of the heap, of which the last one stays.
+CODE = """
+import os, time
+from funker.util import malloc_trim
+
+def megabytes():
+    with open("/proc/self/statm") as file:
+        return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE") >> 20
+
+blocks = [b"x" * 64 * size for size in [1024] * 1600]
+last = blocks.pop()
+del blocks
+kept = megabytes()
+malloc_trim.PAUSE_S = 0.01
+malloc_trim.give_back()
+give_up = time.monotonic() + 30
+while megabytes() > kept - 90 and time.monotonic() < give_up:
+    time.sleep(0.01)
+print(kept, megabytes())
+"""
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="others keep nothing")
+def test_freed_memory_below_used_memory_is_returned() -> None:
+    made = subprocess.run([sys.executable, "-c", CODE], capture_output=True, text=True, check=True)
+    kept, left = map(int, made.stdout.split())
+    assert kept >= 100
+    assert left <= kept - 90
