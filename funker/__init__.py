@@ -32,7 +32,7 @@ import importlib
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from funker.client import aio
+    from funker import aio
     from funker.client.events import publish
     from funker.client.functions import Function, call, function, stream, submit
     from funker.client.jobs import Job
@@ -115,7 +115,7 @@ _HOMES = {
         "funker_runtime.sdk.steps",
     ),
     "after_fork": "funker_runtime.sdk.hooks",
-    "aio": "funker.client.aio",
+    "aio": "funker.aio",
     "Function": "funker.client.functions",
     "Job": "funker.client.jobs",
     "Request": "funker_runtime.sdk.http",

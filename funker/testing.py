@@ -36,7 +36,9 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 from unittest import mock
 
-from funker.client import aio, call_context
+from funker import aio
+from funker.client import call_context, jobs_api
+from funker.client.builtin_request import BuiltinRequest
 from funker.client.call_encoding import decode_value, encode_value
 from funker.client.transport import event_loop, pool
 from funker.names.lookup import choose
@@ -44,9 +46,9 @@ from funker.protocol.errors import CallError, FunctionError, FunkerError
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import JSON, Call, Error, Result
 from funker.testing_jobs import RecordedJobs, Sent
-from funker_runtime.handlers.loader import prepared
 from funker_runtime.invocation.handler import invoke
 from funker_runtime.sdk import steps as durable_steps
+from funker_runtime.sdk.wrapping import prepared
 
 #: Answers the calls of a function, or is the error in which all its calls end.
 Handler = Callable[..., Any] | CallError
@@ -163,8 +165,8 @@ def job(
 
     now = time.time()
 
-    def ask(fields: Mapping[str, Any], **_: float) -> Any:
-        kind = getattr(step_requests, fields["do"].title())
+    def ask(fields: BuiltinRequest[Any], **_: float) -> Any:
+        kind = getattr(step_requests, fields.operation.title())
         request = kind(**{name: value for name, value in fields.items() if name != "do"})
         try:
             with store.transaction():
@@ -182,7 +184,7 @@ def job(
         cleanup.callback(call_context.begin, {})
         (running,) = store.begin(store.add([NewJob("test", retries=retries)], now), now, {})
         for name, value in (answers or {}).items():
-            ask({"do": "answer", "id": running.id, "name": name, "value": value})
+            ask(jobs_api.complete_step(running.id, name, *encode_value(value)))
         # A call without time pauses before its second step.
         call = {"content_type": JSON, "job": running.id, "timeout_ms": 1e-9}
         while True:

@@ -79,26 +79,26 @@ class RecordedJobs:
     def answer(self, call: Call) -> object:
         """Return the answer to a call of `funker.jobs`. Raises `FunkerError`."""
         # These modules load slowly, and tests that only call functions don't need them.
-        from funker.jobs.api import jobs_function, step_requests
+        from funker.jobs.api import context, job_requests, jobs_function, step_requests
         from funker.service.builtin_request import read_request
 
         kind, fields = read_request(call, jobs_function.REQUESTS)
         request = kind(**fields)
-        if isinstance(request, jobs_function.Result):
+        if isinstance(request, job_requests.Result):
             return self._result(self._find(request.id))
         with self._lock:
             match request:
-                case jobs_function.Submit():
-                    jobs_function.check_function(request.function)
+                case job_requests.Submit():
+                    context.check_function(request.function)
                     return {"id": self._submit(call, fields, *_content(request))}
-                case jobs_function.Publish():
+                case job_requests.Publish():
                     return self._publish(call, request.events, request.environment)
                 case step_requests.Answer():
                     value = decode_value(*_content(request))
                     return {"is_new": self._signal(SentSignal(request.id, request.name, value))}
-                case jobs_function.Cancel():
+                case job_requests.Cancel():
                     return self._cancel(request.id)
-                case jobs_function.Status():
+                case job_requests.Status():
                     return _status(self._find(request.id))
                 case step_requests.Steps():
                     self._find(request.id)
@@ -109,7 +109,7 @@ class RecordedJobs:
         )
 
     def _submit(self, call: Call, fields: dict[str, Any], content_type: str, body: bytes) -> str:
-        from funker.jobs.api.jobs_function import OPTION_NAMES
+        from funker.jobs.api.job_requests import OPTION_NAMES
 
         function, key = fields["function"], fields.get("idempotency_key", "")
         for job in self._jobs.values() if key else ():

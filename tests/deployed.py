@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Any
 
-from funker.backends.base import DeployedFunction
+from funker.backends.models import DeployedFunction
 from funker.spec.function import FunctionSettings
 
 _STATE = {field.name for field in dataclasses.fields(DeployedFunction)}

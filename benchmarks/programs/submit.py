@@ -15,14 +15,16 @@ import sys
 import time
 from typing import Any
 
-from funker.client import call_encoding
-from funker.client.jobs import question, submission
+from funker.admin import jobs_admin_api
+from funker.client import call_encoding, jobs_api
+from funker.client.builtin_request import BuiltinRequest
+from funker.client.jobs import question
 from funker.client.transport import event_loop
 from funker.protocol.messages import JSON
 
 
-async def ask(**fields: Any) -> Any:
-    return call_encoding.answer(await event_loop.run(question(fields)))
+async def ask(request: BuiltinRequest[Any]) -> Any:
+    return call_encoding.answer(await event_loop.run(question(request)))
 
 
 async def submit(
@@ -35,7 +37,7 @@ async def submit(
         nonlocal stored
         while time.monotonic() < until and (number := next(numbers)) <= jobs:
             body = json.dumps({"x": number, "y": number}).encode()
-            await ask(**submission("add", body, JSON, **options))
+            await ask(jobs_api.submit("add", body, JSON, **options))
             stored += 1
 
     await asyncio.gather(*(go_on() for _ in range(at_once)))
@@ -45,7 +47,7 @@ async def submit(
 async def left() -> bool:
     """Whether a job hasn't ended yet. Raises `RuntimeError` if a job has failed."""
     for state in ("waiting", "running", "dead", "lost"):
-        if found := await ask(do="ls", state=state, limit=1):
+        if found := await ask(jobs_admin_api.ls(state=state, limit=1)):
             if state in ("dead", "lost"):
                 raise RuntimeError(f"a job has failed: {found}")
             return True

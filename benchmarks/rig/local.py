@@ -30,7 +30,8 @@ from funker.backends.local.builder import runtime_files
 from funker.backends.local.builder.python_environment import python_with
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.temporary import temporary_controller
-from funker.client.call_encoding import answer, encode_value, invoke
+from funker.client.call_encoding import answer, encode_value
+from funker.client.transport.base import invoke
 from funker.deploy.keys import create_key
 from funker.images.source.reader import read_source
 from funker.protocol.key_permissions import FLEET, JOBS

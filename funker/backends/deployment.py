@@ -16,7 +16,6 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
-from funker.backends.base import Deployment, Outcome, Seen
 from funker.backends.errors import (
     BackendError,
     DeployFailed,
@@ -25,6 +24,7 @@ from funker.backends.errors import (
     Unverified,
 )
 from funker.backends.labelled_store import VersionStore
+from funker.backends.models import Deployment, Outcome, Seen
 from funker.spec import FunctionSpec, startup_hints
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.function import FunctionSettings

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 
-from funker.backends.base import LogLine
+from funker.backends.models import LogLine
 
 _BEGINNING = '{"time":'
 _KEYS = {"time", "function", "call", "stream", "text"}

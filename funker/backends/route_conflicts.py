@@ -13,8 +13,8 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from funker.backends.base import DeployedFunction
 from funker.backends.errors import AddressTaken
+from funker.backends.models import DeployedFunction
 from funker.spec.environments import PROJECT_LABEL, read
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import read_http

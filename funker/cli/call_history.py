@@ -6,17 +6,20 @@ import contextlib
 import re
 import time
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
+from funker.admin import dashboard_api, jobs_admin_api
 from funker.cli import output, router_address
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import age, milliseconds
 from funker.cli.session import Session
 from funker.cli.views.call_tree import connected
+from funker.client.builtin_request import BuiltinRequest
 from funker.names.lookup import FunctionNames
+from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import CallError, FunctionNotFound
-from funker.protocol.key_permissions import JOBS, PAGE
-from funker.protocol.status import CallRecord, RouterStatus
+from funker.protocol.key_permissions import JOBS
+from funker.protocol.status import RouterStatus
 
 if TYPE_CHECKING:
     from funker.backends.base import Controller
@@ -54,6 +57,9 @@ def _meant(name: str | None, find: Callable[[str], str]) -> tuple[str, FunctionN
         return find(name) if name else "", None
     except FunctionNotFound as error:
         return name or "", error
+
+
+T = TypeVar("T")
 
 
 class Forgotten(UsageError):
@@ -95,9 +101,9 @@ class History:
 
         `id` is the beginning of their ids, `after` the last call on the page before.
         """
-        # Earlier releases of the controller don't know these fields.
-        new = {name: value for name, value in {"slowest": slowest, "after": after}.items() if value}
-        found = self._stored(id=id, since=since, failed=failed, limit=limit, **new)
+        found = self._stored(
+            id=id, since=since, failed=failed, limit=limit, slowest=slowest, after=after
+        )
         if after:  # the router remembers only the latest calls, which come before
             return [*found.values()]
         is_chosen = bool(id or since or failed or slowest)
@@ -119,15 +125,15 @@ class History:
 
     def tree(self, id: str) -> list[CallRecord]:
         """Return the calls that belong to a call, also the latest ones."""
-        stored = self._asked({"do": "tree", "id": id}) or []
+        stored = self._asked(jobs_admin_api.tree(id)) or []
         recent = self._router.query("calls", function="", limit=_RECENT)
         found = {each["id"]: CallRecord.from_json(each) for each in [*stored, *recent]}
         return connected([*found.values()], id) if id in found else []
 
     def contents(self, id: str) -> Mapping[str, Any]:
         """Return the beginnings of a call's input, answer and traceback, as far as known."""
-        found = self._asked({"do": "call", "id": id}, function=PAGE) or {}
-        return found.get("contents") or {}
+        found = self._asked(dashboard_api.call(id))
+        return (found["contents"] if found else None) or {}
 
     def minutes(self, *, since: float) -> list[dict[str, Any]]:
         """Return the figures of the function's minutes with calls, the latest first.
@@ -137,15 +143,17 @@ class History:
         if self._unknown is not None:
             raise self._unknown
         minutes = round((time.time() - since) / 60)
-        asked = {"do": "function", "name": self.function, "minutes": min(max(minutes, 1), WEEK)}
-        if (found := self._asked(asked, function=PAGE)) is None:
+        asked = dashboard_api.function(self.function, minutes=min(max(minutes, 1), WEEK))
+        if (found := self._asked(asked)) is None:
             return []
         series = found["minutes"]
-        names = ("calls", "errors", "median_ms", "p95_ms")
         return [
             {
                 "at": series["first"] + number * series["step_s"],
-                **{name: series[name][number] for name in names},
+                "calls": calls,
+                "errors": series["errors"][number],
+                "median_ms": series["median_ms"][number],
+                "p95_ms": series["p95_ms"][number],
             }
             for number, calls in reversed([*enumerate(series["calls"])])
             if calls
@@ -189,24 +197,23 @@ class History:
             )
         return one
 
-    def _stored(self, **wanted: Any) -> dict[str, CallRecord]:
+    def _stored(self, *, limit: int = _RECENT, **filters: Any) -> dict[str, CallRecord]:
         """Return the records of the jobs' process, by id."""
-        fields = {"do": "calls", "function": self.function, "limit": _RECENT, **wanted}
-        limit, found = fields["limit"], dict[str, CallRecord]()
+        found: dict[str, CallRecord] = {}
+        filters = {"function": self.function, **filters}
         while len(found) < limit:
-            fields["limit"] = min(limit - len(found), _RECENT)
-            if (stored := self._asked(fields)) is None:
+            page_size = min(limit - len(found), _RECENT)
+            if (stored := self._asked(jobs_admin_api.calls(limit=page_size, **filters))) is None:
                 break
             self._gaps |= dict.fromkeys(_missing(gap, now=time.time()) for gap in stored["gaps"])
             found |= {record["id"]: CallRecord.from_json(record) for record in stored["calls"]}
-            if len(stored["calls"]) < fields["limit"]:
+            if len(stored["calls"]) < page_size:
                 break
-            fields["after"] = stored["calls"][-1]["id"]
+            filters["after"] = stored["calls"][-1]["id"]
         return found
 
-    def _asked(self, fields: Mapping[str, Any], *, function: str = JOBS) -> Any:
+    def _asked(self, request: BuiltinRequest[T]) -> T | None:
         """Ask the jobs' process. Warns and returns None if it doesn't answer."""
-        from funker.client.call_encoding import answer
         from funker.client.jobs import question
 
         jobs = RouterStatus.from_json(self._router.query("status")).functions.get(JOBS)
@@ -215,14 +222,14 @@ class History:
             output.warn("earlier calls are missing: the jobs' process isn't running")
             return None
         try:
-            call = question(fields, deadline=_STORE_S).replace(function=function)
-            return answer(self._router.run(call))
+            call = question(request, deadline=_STORE_S).replace(function=request.function)
+            return request.result(self._router.run(call))
         except CallError as error:
             output.warn(f"earlier calls are missing: {error.message}")
             return None
 
 
-def _missing(gap: Mapping[str, Any], *, now: float) -> str:
+def _missing(gap: jobs_admin_api.HistoryGap, *, now: float) -> str:
     ago = age(now - gap["at"])
     if gap["dropped"]:
         return f"{gap['dropped']} calls until {ago} ago are missing: there were too many to store"

@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING
 
 from funker.cli import exit_codes, output
 from funker.cli.output import milliseconds
-from funker.names.lookup import canary_of
+from funker.names.canaries import canary_of
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import FunctionStatus, RouterStatus
 
 if TYPE_CHECKING:
-    from funker.backends.base import Backend, DeployedFunction
+    from funker.backends.base import Backend
+    from funker.backends.models import DeployedFunction
 
 _LOOK_S = 1.0
 #: Seconds without an answer after which the command ends. A lost node takes the controller away for

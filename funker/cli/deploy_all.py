@@ -15,7 +15,7 @@ from funker.cli.parallel import side_by_side
 from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
-    from funker.backends.base import Deployment
+    from funker.backends.models import Deployment
     from funker.deploy.deployer import Change, Deployer
     from funker.deploy.remote import KeyDeployer
     from funker.project.reader import Wanted

@@ -18,11 +18,12 @@ from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import FunctionOptions
 from funker.cli.parallel import side_by_side
 from funker.cli.session import ForegroundBackend, Session
+from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import FunctionNotFound, FunkerError, RouterUnavailable
-from funker.protocol.status import CallRecord, FunctionStatus, RouterStatus
+from funker.protocol.status import FunctionStatus, RouterStatus
 
 if TYPE_CHECKING:
-    from funker.backends.base import Deployment, LogLine
+    from funker.backends.models import Deployment, LogLine
     from funker.images.source.reader import Source
     from funker.project.reader import Wanted
     from funker.spec import FunctionConfig

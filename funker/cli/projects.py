@@ -38,8 +38,6 @@ def project_of(
     )
     names = project.names_of(words)
     if file is None and words and names is None:
-        from funker.cli.commands.build import is_source
-
         if not is_source(words[0]):
             project.chosen(tuple(words))  # raises for the unknown name
         return None
@@ -120,3 +118,14 @@ def _of_file(
     session.prefer(project.context)
     deployed = session.backend().deployed().items()
     return {name: spec for name, spec in deployed if project.has_deployed(spec)}, project.suffix
+
+
+def is_source(text: str) -> bool:
+    """Whether the text means a source, not an image.
+
+    Sources are `add/`, `./add`, any existing path, and git addresses.
+    """
+    from funker.images.source.address import is_git
+
+    is_path = text.startswith((".", "/", "~")) or text.endswith(("/", ".py"))
+    return is_path or Path(text).exists() or is_git(text)

@@ -15,7 +15,8 @@ if TYPE_CHECKING:
 
     import typer
 
-    from funker.backends.base import Backend, Deployment
+    from funker.backends.base import Backend
+    from funker.backends.models import Deployment
     from funker.backends.swarm.engine.client import Engine
 
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-import threading
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from funker.client.call_context import parent, traceparent
 from funker.client.caller_settings import max_body
@@ -13,35 +12,11 @@ from funker.protocol.defaults import DEADLINE_S
 from funker.protocol.errors import PayloadTooLarge, ProtocolError, Unauthorized
 from funker.protocol.messages import BYTES, JSON, Call, Error, Result, media_type
 
-if TYPE_CHECKING:
-    from funker.client.transport.base import Transport
-
 #: Seconds for the queue in the default deadline of a call with a timeout.
 QUEUE_S = 60.0
 
 #: The value of a call that has keyword arguments instead.
 NOTHING = object()
-
-
-def invoke(
-    transport: Transport,
-    name: str,
-    body: bytes,
-    content_type: str = JSON,
-    *,
-    timeout: float | None = None,
-    deadline: float | None = None,
-    idempotent: bool = False,
-    cancel: threading.Event | None = None,
-) -> Result:
-    """Make a call with raw bytes, and return the answer. Raises a `CallError`.
-
-    `timeout` and `deadline` are in seconds, as in `funker.function`.
-    """
-    call = request(
-        name, body, content_type, timeout=timeout, deadline=deadline, idempotent=idempotent
-    )
-    return result_of(transport.run(call, cancel=cancel))
 
 
 #: Seconds, 30,000 years. The numbers in messages are below 2**53 milliseconds.

@@ -6,6 +6,7 @@ import os
 from base64 import b64encode
 from typing import Any
 
+from funker.client import jobs_api
 from funker.client.call_encoding import NOTHING
 from funker.client.jobs import ask_jobs
 
@@ -29,8 +30,7 @@ def publish(
     - `in_environment`: call the functions of this environment, not of the caller's own.
     """
     event = described(type, data, attributes)
-    said = {"environment": in_environment} if in_environment else {}
-    ask_jobs({"do": "publish", "events": [event], **said}, deadline=PATIENCE_S)
+    ask_jobs(jobs_api.publish([event], environment=in_environment), deadline=PATIENCE_S)
     return str(event["id"])
 
 

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from funker.client.jobs import Job
-    from funker.client.transport.stream_reader import AnswerReader, Stream
+    from funker.client.transport.stream import Stream
+    from funker.client.transport.stream_reader import AnswerReader
 
 #: Makes a call from a coroutine, with the `body` of an upload. Returns when the answer begins.
 Begin = Callable[..., Awaitable[Any]]
@@ -201,7 +202,7 @@ class Function(NamedTuple):
     def _stream(
         self, value: Any, kwargs: Mapping[str, Any], begin_in_loop: Begin | None = None
     ) -> Stream:
-        from funker.client.transport.stream_reader import Stream
+        from funker.client.transport.stream import Stream
         from funker.protocol.flow_control import WINDOW
 
         return Stream(
@@ -293,11 +294,11 @@ class Submission(NamedTuple):
         Raises a `CallError` if the job can't be stored, and `TypeError` for values that can't be
         sent.
         """
-        from funker.client import jobs  # only needed here
+        from funker.client import jobs, jobs_api  # only needed here
 
         function = self.function
         call = function.request(value, kwargs)
         limits = {"timeout": function.timeout, "deadline": function.deadline}
         options = {**self.options, **limits, "idempotent": function.idempotent or None}
-        fields = jobs.submission(call.function, call.body or b"", call.content_type, **options)
-        return jobs.Job(jobs.ask_jobs(fields)["id"])
+        request = jobs_api.submit(call.function, call.body or b"", call.content_type, **options)
+        return jobs.Job(jobs.ask_jobs(request)["id"])

@@ -8,16 +8,19 @@ funker.function("add").later(delay=60, priority=1).submit(x=1, y=2)
 from __future__ import annotations
 
 import time
-from base64 import b64decode, b64encode
+from base64 import b64decode
 from collections.abc import Callable, Generator, Mapping
-from typing import Any
+from typing import Any, TypeVar, cast
 
-from funker.client import call_encoding
+from funker.client import call_encoding, jobs_api
+from funker.client.builtin_request import BuiltinRequest
 from funker.client.caller_settings import max_body, own_service
 from funker.client.transport import pool
 from funker.protocol.errors import DeadlineExceeded
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import Call, Error
+
+T = TypeVar("T")
 
 #: Seconds for an answer from `funker.jobs`, and how long each question waits for a job's end.
 ANSWER_S, WAIT_S = 60.0, 30.0
@@ -30,14 +33,7 @@ FINAL = frozenset({"done", "cancelled", "dead", "lost"})
 BESIDE = 64 * 1024
 
 #: Sends a question to `funker.jobs`, and returns the answer.
-Ask = Callable[[Mapping[str, Any]], Any]
-
-
-def submission(function: str, body: bytes, content_type: str, **options: Any) -> dict[str, Any]:
-    """Return the question for submitting a job. Leaves out options with the value None."""
-    sent = {"body": b64encode(body).decode(), "content_type": content_type}
-    said = {name: value for name, value in options.items() if value is not None}
-    return {"do": "submit", "function": function, **sent, **said}
+Ask = Callable[[BuiltinRequest[Any]], Any]
 
 
 def in_json(max_body: int) -> int:
@@ -60,8 +56,7 @@ class Job:
 
     def status(self) -> dict[str, Any]:
         """Return the job's status: `state` is waiting, running, done, cancelled, dead or lost."""
-        status: dict[str, Any] = self._ask({"do": "status", "id": self.id})
-        return status
+        return dict(self._ask(jobs_api.status(self.id)))
 
     def signal(self, name: str, value: Any = None, /) -> bool:
         """Send a signal: the job's `wait_for(name)` returns `value`.
@@ -69,8 +64,7 @@ class Job:
         Only the first signal for each name counts. Later ones return False.
         """
         content_type, body = call_encoding.encode_value(value)
-        said = {"body": b64encode(body).decode(), "content_type": content_type}
-        return bool(self._ask({"do": "answer", "id": self.id, "name": name, **said})["is_new"])
+        return bool(self._ask(jobs_api.complete_step(self.id, name, content_type, body))["is_new"])
 
     def answer(self, name: str, value: Any = None, /) -> bool:
         """Alias for `signal`."""
@@ -78,12 +72,11 @@ class Job:
 
     def steps(self) -> list[dict[str, Any]]:
         """Return what the job has done, and what it waits for."""
-        return list(self._ask({"do": "steps", "id": self.id}))
+        return list(self._ask(jobs_api.steps(self.id)))
 
     def cancel(self) -> dict[str, Any]:
         """Cancel the job, even if it is running. Returns the job's status afterwards."""
-        status: dict[str, Any] = self._ask({"do": "cancel", "id": self.id})
-        return status
+        return dict(self._ask(jobs_api.cancel(self.id)))
 
     def result(self, timeout: float | None = None) -> Any:
         """Wait for the job to end, and return its answer.
@@ -114,9 +107,9 @@ class Job:
             if self._has_ended(answer, None):
                 return answered(answer)
 
-    def _question(self, until: float | None) -> dict[str, Any]:
+    def _question(self, until: float | None) -> BuiltinRequest[jobs_api.JobResult]:
         left = WAIT_S if until is None else min(max(until - time.monotonic(), 0.0), WAIT_S)
-        return {"do": "result", "id": self.id, "wait": left}
+        return jobs_api.result(self.id, wait_s=left)
 
     def _has_ended(self, answer: Mapping[str, Any], until: float | None) -> bool:
         if answer["state"] in FINAL:
@@ -136,12 +129,12 @@ def answered(answer: Mapping[str, Any]) -> Any:
     raise Error(**said | answer.get("failure", {})).exception()
 
 
-def question(fields: Mapping[str, Any], *, deadline: float = ANSWER_S + WAIT_S) -> Call:
+def question(request: BuiltinRequest[Any], *, deadline: float = ANSWER_S + WAIT_S) -> Call:
     """Return the call for a question to `funker.jobs`.
 
     The call is idempotent: sending a submission twice makes one job.
     """
-    content_type, body = call_encoding.encode_value(fields)
+    content_type, body = call_encoding.encode_value(request)
     limit = in_json(max_body())
     call = call_encoding.request(
         JOBS,
@@ -155,7 +148,7 @@ def question(fields: Mapping[str, Any], *, deadline: float = ANSWER_S + WAIT_S) 
     return call.replace(max_answer=limit)
 
 
-def ask_jobs(fields: Mapping[str, Any], *, deadline: float = ANSWER_S + WAIT_S) -> Any:
+def ask_jobs(request: BuiltinRequest[T], *, deadline: float = ANSWER_S + WAIT_S) -> T:
     """Ask `funker.jobs`, and return the answer. Raises a `CallError`."""
-    call = question(fields, deadline=deadline)
-    return call_encoding.answer(pool.transport().run(call))
+    call = question(request, deadline=deadline)
+    return cast("T", call_encoding.answer(pool.transport().run(call)))

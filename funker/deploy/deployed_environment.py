@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import json
 from collections.abc import Collection, Iterable, Mapping
 
+from funker.admin import jobs_admin_api
 from funker.backends.base import Backend
-from funker.client.call_encoding import invoke, request
+from funker.client.transport.base import invoke
 from funker.deploy import pending_deploys
 from funker.protocol.errors import FunctionNotFound, FunkerError
-from funker.protocol.key_permissions import JOBS
 from funker.spec import FunctionSpec
 from funker.spec.environments import PROJECT_LABEL, is_preview, read
 from funker.spec.function_url import urls_of
@@ -68,9 +67,8 @@ def cancel_jobs(backend: Backend, functions: Functions) -> None:
     names = [name for name, spec in functions.items() if is_preview(spec.labels)]
     if not names:
         return
-    body = json.dumps({"do": "cancel_waiting", "functions": names}).encode()
     with contextlib.suppress(FunkerError), backend.controller() as controller:
-        controller.run(request(JOBS, body, deadline=_CANCEL_S))
+        controller.run(jobs_admin_api.cancel_waiting(names).call(deadline=_CANCEL_S))
 
 
 def remove(backend: Backend, functions: Functions, *, keep: Collection[str] = ()) -> list[str]:

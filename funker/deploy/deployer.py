@@ -9,22 +9,16 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple, TypeVar
 
-from funker.backends.base import (
-    Backend,
-    DeployedFunction,
-    Deployment,
-    Outcome,
-    Permit,
-    Seen,
-)
+from funker.backends.base import Backend, Permit
 from funker.backends.errors import NameTaken, Unsupported
+from funker.backends.models import DeployedFunction, Deployment, Outcome, Seen
 from funker.backends.route_conflicts import require_free
 from funker.deploy import pending_deploys
 from funker.deploy.ownership import command_by_name, owner_of, require_replaceable
 from funker.deploy.pipeline import open_source, prepared, warnings_of
 from funker.deploy.smoke_tests import require_readable
 from funker.images.source.reader import Source
-from funker.names.lookup import canary_of, function_of_canary
+from funker.names.canaries import canary_of, function_of_canary
 from funker.progress_log import announce, steps_of
 from funker.project import last_applied
 from funker.project.contents import ContentCache, with_contents

@@ -9,12 +9,12 @@ import difflib
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any
 
+from funker.admin import jobs_admin_api
 from funker.backends.base import Backend
 from funker.backends.errors import ControllerFailed, MissingResource, NameTaken, NoController
-from funker.client.call_encoding import answer
 from funker.client.jobs import question
+from funker.client.jobs_api import JobStatus
 from funker.protocol.http_tokens import credential, http_token
 from funker.protocol.key_files import make_client_key, parse
 from funker.protocol.key_permissions import Key
@@ -167,13 +167,14 @@ def remove_key(backend: Backend, name: str) -> None:
         return  # without a router, the key is useless
 
 
-def dependent_jobs(backend: Backend, name: str) -> tuple[int, list[dict[str, Any]]]:
+def dependent_jobs(backend: Backend, name: str) -> tuple[int, list[JobStatus]]:
     """Return how many jobs need a key to finish, and the oldest of them. Raises `FunkerError`."""
     if problem := backend.jobs_problem():
         raise problem
-    call = question({"do": "dependents", "key": name}, deadline=_PATIENCE_S)
+    request = jobs_admin_api.dependents(name)
+    call = question(request, deadline=_PATIENCE_S)
     with backend.controller() as controller:  # FUNKER_KEY_FILE may name the key in question
-        found = answer(controller.run(call))
+        found = request.result(controller.run(call))
     return found["count"], found["jobs"]
 
 

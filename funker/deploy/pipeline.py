@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from funker.backends.base import Backend, Deployment, Prepared
+from funker.backends.base import Backend
+from funker.backends.models import Deployment, Prepared
 from funker.images.errors import SourceError
 from funker.images.source import git
 from funker.images.source.handler_arguments import missing_without_a_body, signature_of

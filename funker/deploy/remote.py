@@ -5,13 +5,14 @@ Any other engine can build the images. A registry passes them on to the swarm.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple, TypeVar
 
-from funker.backends.base import Backend, Deployment
+from funker.admin import fleet_api
+from funker.backends.base import Backend
 from funker.backends.errors import DeployFailed
-from funker.client.call_encoding import answer, request
+from funker.backends.models import Deployment
+from funker.client.builtin_request import BuiltinRequest
 from funker.client.transport.fallback import open_transport
 from funker.deploy.deployer import TakenBack, about_of, of_image
 from funker.deploy.pipeline import open_source, prepared, warnings_of
@@ -29,13 +30,16 @@ from funker.spec.versions import NOTHING_SAID, About
 _PATIENCE_S = 600.0
 
 
+T = TypeVar("T")
+
+
 class KeyPlan(NamedTuple):
     """A function whose image is built and pushed."""
 
     #: The part of `funker.fleet` to call.
     part: str
     #: The fields of its request `deploy`.
-    fields: dict[str, Any]
+    fields: fleet_api.DeployFields
     warnings: tuple[str, ...]
 
 
@@ -81,7 +85,7 @@ class KeyDeployer:
             )
             config, image_name = self._of_image(wanted.config, source)
         warnings = warnings_of(wanted.config, source)
-        fields = {
+        fields: fleet_api.DeployFields = {
             "config": config.model_dump(mode="json", exclude_defaults=True),
             "image_name": image_name,
             "project": wanted.project,
@@ -99,9 +103,11 @@ class KeyDeployer:
 
         `left_out` are the project's other functions. Raises `FunkerError`.
         """
-        fields = {"deploys": [plan.fields for plan in plans], "left_out": [*left_out]}
+        deploys = [plan.fields for plan in plans]
         try:
-            errors = self._ask(plans[0].part, {"do": "begin", **fields})["errors"]
+            errors = self._ask(fleet_api.begin(deploys, left_out=left_out, scope=plans[0].part))[
+                "errors"
+            ]
         except DeployFailed as error:
             if "'begin' isn't one of" not in error.message:
                 raise
@@ -115,17 +121,17 @@ class KeyDeployer:
     def apply(self, plan: KeyPlan) -> Deployment:
         """Deploy a planned function. Raises `TakenBack`, or another `FunkerError`."""
         announce(f"{plan.fields['config']['name']}: the controller deploys it")
-        done = self._ask(plan.part, {"do": "deploy", **plan.fields, "wait": True})
+        done = self._ask(fleet_api.deploy(plan.fields, wait=True, scope=plan.part))
         return Deployment(**{**done, "warnings": (*done["warnings"], *plan.warnings)})
 
-    def remove_preview(self, whole_name: str, keep: Sequence[str] = ()) -> dict[str, list[str]]:
+    def remove_preview(self, whole_name: str, keep: Sequence[str] = ()) -> fleet_api.RemovedPreview:
         """Return the answer of `RmPreview`. Raises `FunkerError`."""
-        return self._ask(PREVIEW, {"do": "rm", "environment": whole_name, "keep": keep})
+        return self._ask(fleet_api.remove_preview(whole_name, keep=keep))
 
-    def _ask(self, part: str, fields: Mapping[str, Any]) -> dict[str, Any]:
-        call = request(part, json.dumps(fields, default=str).encode(), timeout=_PATIENCE_S)
+    def _ask(self, request: BuiltinRequest[T]) -> T:
+        call = request.call(timeout=_PATIENCE_S)
         try:
-            return dict(answer(self._router.run(call)))
+            return request.result(self._router.run(call))
         except FunctionError as error:
             is_kept = error.exception_type == TakenBack.__name__
             raised = TakenBack if is_kept else DeployFailed

@@ -14,7 +14,8 @@ from typing import Any
 from funker.backends.base import Backend
 from funker.backends.deployment import old_version_note
 from funker.backends.errors import DeployFailed
-from funker.client.call_encoding import decode_value, invoke
+from funker.client.call_encoding import decode_value
+from funker.client.transport.base import invoke
 from funker.protocol import arguments
 from funker.protocol.errors import CallError
 from funker.spec import SpecError

@@ -19,7 +19,14 @@ from starlette.routing import Route
 from funker.client.caller_settings import max_body
 from funker.client.transport.async_stream_reader import LoopAnswerReader
 from funker.client.transport.event_loop import LoopTransport
-from funker.gateway.api import dashboard_files, events, metrics, openapi, openfaas
+from funker.gateway.api import (
+    controller_status,
+    dashboard_files,
+    events,
+    metrics,
+    openapi,
+    openfaas,
+)
 from funker.gateway.api.dashboard_cache import SharedAnswers
 from funker.gateway.api.mcp import Mcp
 from funker.gateway.api.sign_in import answer_for
@@ -28,9 +35,9 @@ from funker.gateway.http.parser import Head
 from funker.gateway.http.response import refusal
 from funker.gateway.request.cache_refresh import FunctionList
 from funker.gateway.request.forwarded import ClientAddresses
+from funker.gateway.request.function_request import URL_HINT, Request
 from funker.gateway.request.routes import OWN_PATHS, Headers, Target, host_of, target_of
 from funker.gateway.request.sessions import Sessions
-from funker.gateway.request.to_call import URL_HINT, Request
 from funker.gateway.request.tracing import Tracer
 from funker.gateway.response import streaming
 from funker.gateway.response.from_outcome import respond
@@ -66,6 +73,7 @@ async def healthz(_: StarletteRequest) -> StarletteResponse:
 ROUTES = [
     Route("/healthz", healthz),
     *metrics.ROUTES,
+    *controller_status.ROUTES,
     *events.ROUTES,
     *openapi.ROUTES,
     *openfaas.ROUTES,

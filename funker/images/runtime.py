@@ -38,7 +38,7 @@ def runtime_files() -> Mapping[str, bytes]:
 def runtime_paths() -> dict[str, Path]:
     """Return where this installation has each of the runtime's files."""
     package, replica = Path(funker.__file__).parent, directory()
-    paths = {"funker/__init__.py": package / "__init__.py"}
+    paths = {f"funker/{name}": package / name for name in ("__init__.py", "aio.py")}
     for name in SHARED_PACKAGES:
         paths |= code(package / name, f"funker/{name}")
     return paths | code(replica, "funker_runtime")

@@ -22,18 +22,21 @@ import signal
 import sys
 import time
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 
 from funker.client.caller_settings import max_body
 from funker.client.jobs import in_json
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs import retention
-from funker.jobs.api import step_requests  # noqa: F401 - adds requests
+from funker.jobs.api import jobs_function
 from funker.jobs.api.async_function import AsyncFunctions
-from funker.jobs.api.jobs_function import Jobs
+from funker.jobs.api.context import Jobs
+from funker.jobs.dashboard import dashboard_function
 from funker.jobs.dashboard.baselines import Paces
-from funker.jobs.dashboard.dashboard_function import Page
+from funker.jobs.dashboard.context import Page
 from funker.jobs.dashboard.overview import FunctionStates
+from funker.jobs.dashboard.sign_in import handle_sign_in
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.history.records import CallHistoryStore
 from funker.jobs.history.rollup_store import MinutesStore
@@ -104,11 +107,11 @@ async def serve(environ: Mapping[str, str]) -> None:
     page = Page(states, minutes, history, store_thread, router)
     limit = max_body()
     served: list[tuple[str, Handler, int, int]] = [
-        (JOBS, jobs, SLOTS, in_json(limit)),
+        (JOBS, partial(jobs_function.handle, jobs), SLOTS, in_json(limit)),
         (ASYNC, AsyncFunctions(jobs), SLOTS, limit),
         (CALLBACK, callback_sender.CallbackSender(hosts), callback_sender.SLOTS, limit),
-        (PAGE, page, PAGE_SLOTS, limit),
-        (SIGN_IN, page.sign_in, PAGE_SLOTS, limit),
+        (PAGE, partial(dashboard_function.handle, page), PAGE_SLOTS, limit),
+        (SIGN_IN, partial(handle_sign_in, page), PAGE_SLOTS, limit),
     ]
     services = [
         PlatformFunction(name, handler, router=address, keys=keys, slots=slots, max_body=most)

@@ -7,7 +7,8 @@ import threading
 import time
 from collections.abc import Sequence
 
-from funker.backends.base import Backend, DeployedFunction
+from funker.backends.base import Backend
+from funker.backends.models import DeployedFunction
 from funker.deploy import deployed_environment
 from funker.deploy.deployed_environment import expired
 from funker.protocol.errors import FunkerError

@@ -24,8 +24,9 @@ from functools import partial
 from typing import Any, TypeVar
 
 from funker.backends import open_fleet
-from funker.backends.base import DeployedFunction, Fleet
+from funker.backends.base import Fleet
 from funker.backends.errors import BackendError
+from funker.backends.models import DeployedFunction
 from funker.protocol.errors import FunkerError
 from funker.reconciler.api import fleet_function
 from funker.reconciler.commands import (
@@ -317,7 +318,7 @@ async def _serve() -> None:
             fleet,
             open_link(os.environ),
             end_canary,
-            answers.coming,
+            answers.context.deploys.coming,
             backend.jobs_problem,
             Expiry(backend).see,
             partial(deploy_revert.carry_out, backend),

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from funker.backends.base import DeployedFunction
+from funker.backends.models import DeployedFunction
 from funker.backends.route_conflicts import with_owners
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key

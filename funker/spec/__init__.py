@@ -1,13 +1,13 @@
 """What a user may ask of a function, read and checked. Knows no backend."""
 
 from funker.spec.attachments import Config, Mount, Network, Secret
-from funker.spec.call_policy import CallPolicy
 from funker.spec.function import FunctionConfig, FunctionSpec
 from funker.spec.parse.values import SpecError, check_name, parse_duration, parse_pair, parse_size
+from funker.spec.policies.call_policy import CallPolicy
+from funker.spec.policies.scale_policy import ScalePolicy
+from funker.spec.policies.triggers import Triggers
 from funker.spec.replica_env import parse_env, parse_env_file
 from funker.spec.resource_limits import parse_ulimits
-from funker.spec.scale_policy import ScalePolicy
-from funker.spec.triggers import Triggers
 
 __all__ = [
     "CallPolicy",

@@ -13,10 +13,10 @@ from collections.abc import Mapping
 from dataclasses import asdict
 from typing import NamedTuple
 
-from funker.names.lookup import canary_of
+from funker.names.canaries import canary_of
 from funker.spec.function import FunctionSpec
 from funker.spec.parse.values import MAX_NAME, SpecError
-from funker.spec.triggers import Triggers
+from funker.spec.policies.triggers import Triggers
 from funker.spec.versions import NOTHING_SAID, About
 
 #: A canary is released after so many calls, and withdrawn if it hasn't had them in so many seconds.

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from funker.names.lookup import Environment
+from funker.names.environments import Environment
 from funker.protocol.key_permissions import Key, covers
 
 #: Looks like a user's label: earlier releases keep such labels.

@@ -23,7 +23,6 @@ from funker.protocol.call_ledger import HOLD_S
 from funker.protocol.defaults import MAX_SLOTS, TIMEOUT_S
 from funker.protocol.key_permissions import ALL
 from funker.spec.attachments import Config, Mount, Network, Secret, Value
-from funker.spec.call_policy import CallPolicy
 from funker.spec.parse.values import (
     MAX_WAIT_S,
     SpecError,
@@ -34,13 +33,14 @@ from funker.spec.parse.values import (
     parse_patterns,
     parse_size,
 )
-from funker.spec.replica_env import PORT_VARIABLE, check_variables
+from funker.spec.policies.call_policy import CallPolicy
+from funker.spec.policies.scale_policy import ScalePolicy
+from funker.spec.policies.schedule import Schedule
+from funker.spec.policies.triggers import Triggers
+from funker.spec.reserved_variables import PORT_VARIABLE, check_variables
 from funker.spec.resource_limits import Ulimit, parse_generic_resources, parse_ulimits
 from funker.spec.route import Address, parse_origins
-from funker.spec.scale_policy import ScalePolicy
-from funker.spec.schedule import Schedule
 from funker.spec.settings_table import Isolation, Tool
-from funker.spec.triggers import Triggers
 
 #: Seconds that a replica may need to stop after its time-out: outcomes wait for the caller to
 #: acknowledge them, and the rest takes 5 s.

@@ -22,13 +22,13 @@ from typing import Any, TypeVar
 
 from funker.protocol.key_permissions import ALL
 from funker.spec.attachments import Value
-from funker.spec.call_policy import CallPolicy
 from funker.spec.function import WATCH_S, FunctionSettings, parse_watch
 from funker.spec.parse.values import SpecError, is_port
+from funker.spec.policies.call_policy import CallPolicy
+from funker.spec.policies.scale_policy import ScalePolicy
+from funker.spec.policies.triggers import Triggers
 from funker.spec.route import parse_origins
-from funker.spec.scale_policy import ScalePolicy
 from funker.spec.settings_table import SETTINGS
-from funker.spec.triggers import Triggers
 
 #: The version of the labels' meaning, and the label for another one.
 FORMAT, FORMAT_LABEL = "1", "funker.format"

@@ -15,7 +15,7 @@ from pydantic.alias_generators import to_camel
 from funker.spec.attachments import Value
 from funker.spec.function import FunctionConfig
 from funker.spec.parse.values import SpecError, check_constraint, parse_size
-from funker.spec.triggers import Triggers
+from funker.spec.policies.triggers import Triggers
 
 Namespace = Literal["", "openfaas-fn"]
 #: Where functions of OpenFaaS read their secrets.

@@ -10,39 +10,16 @@ import os
 import re
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from funker.spec.function import FunctionSettings
 from funker.spec.parse.text_files import MAX_SETTINGS, TextError, read_text
 from funker.spec.parse.values import SpecError
+from funker.spec.reserved_variables import RESERVED, SETTING_VARIABLES
 from funker.spec.settings_table import SETTINGS
-
-if TYPE_CHECKING:
-    from funker.spec.function import FunctionSettings
 
 #: Receipts of calls name this image.
 IMAGE_VARIABLE = "FUNKER_FUNCTION_IMAGE"
-#: Users may also set this variable themselves, without the other defaults that `--port` brings.
-PORT_VARIABLE = "FUNKER_SERVER_PORT"
-_OF_SETTINGS = {each.variable: f"use `{each.flag}`" for each in SETTINGS.values() if each.variable}
-#: Variables that only a deploy sets, and what to do instead.
-RESERVED = {
-    "FUNKER_FUNCTION": "the function's name is the name of its service",
-    "FUNKER_FUNCTION_IMAGE": "each deploy sets it to the function's image",
-    "FUNKER_NODE": "each replica gets the name of its node",
-    "FUNKER_REPLICA": "each replica gets its own name",
-    "FUNKER_OWN_NAMES": "use an environment with a `suffix` in funker.yaml",
-    "FUNKER_ALIASES": "use `--network name=NETWORK,alias=NAME`",
-    **{name: instead for name, instead in _OF_SETTINGS.items() if name != PORT_VARIABLE},
-}
-
-
-def check_variables(variables: Mapping[str, str]) -> None:
-    """Raises `SpecError` for reserved variables and impossible names."""
-    for name, value in variables.items():
-        if name in RESERVED:
-            raise SpecError("env", f"{name} is reserved", hint=RESERVED[name])
-        if not name or "=" in name or "\0" in name + value:
-            raise SpecError("env", f"{name!r} can't be the name of a variable")
 
 
 def environment(spec: FunctionSettings) -> dict[str, str]:
@@ -76,7 +53,7 @@ _SEPARATORS = {"ulimits": ",", "writable": ":"}
 
 def settings_of(variables: Mapping[str, str]) -> dict[str, Any]:
     """The reverse of `environment`: return the fields for these variables."""
-    own = RESERVED.keys() | _OF_SETTINGS.keys()
+    own = RESERVED.keys() | SETTING_VARIABLES.keys()
     fields: dict[str, Any] = {
         "env": {name: text for name, text in variables.items() if name not in own}
     }

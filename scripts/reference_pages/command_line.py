@@ -12,10 +12,10 @@ from typing import Any, NamedTuple, Self
 import typer
 
 from funker.spec import FunctionConfig, SpecError
-from funker.spec.call_policy import CallPolicy
-from funker.spec.scale_policy import ScalePolicy
+from funker.spec.policies.call_policy import CallPolicy
+from funker.spec.policies.scale_policy import ScalePolicy
+from funker.spec.policies.triggers import Triggers
 from funker.spec.settings_table import SETTINGS, Setting
-from funker.spec.triggers import Triggers
 from funker_runtime.settings import Settings
 from reference_pages import markdown, sources
 

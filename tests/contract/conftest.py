@@ -21,11 +21,13 @@ from typing import Any
 
 import pytest
 
-from funker.backends.base import Backend, Controller, Deployment, Transport
+from funker.backends.base import Backend, Controller, Transport
 from funker.backends.errors import BackendError
 from funker.backends.local.backend import Local
 from funker.backends.local.process import remove_tree
-from funker.client.call_encoding import decode_value, encode_value, invoke
+from funker.backends.models import Deployment
+from funker.client.call_encoding import decode_value, encode_value
+from funker.client.transport.base import invoke
 from funker.images.source.reader import read_source
 from funker.protocol import errors
 from funker.protocol.status import FunctionStatus, RouterStatus

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import Overtaken
-from funker.names.lookup import canary_of
+from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionError
 from funker.reconciler.commands import ReleaseCanary
 from funker.reconciler.rollout.canary_release import carry_out

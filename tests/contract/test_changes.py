@@ -13,7 +13,7 @@ import pytest
 
 from funker.backends.errors import DeployFailed, NoPolicy
 from funker.protocol import errors
-from funker.protocol.status import CallRecord
+from funker.protocol.call_record import CallRecord
 from funker.spec import CallPolicy, ScalePolicy
 from tests.effort import pause
 from tests.waiting import until

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from funker.backends.base import Seen
 from funker.backends.errors import DeployFailed, Overtaken, Removed
+from funker.backends.models import Seen
 from funker.progress_log import shown_by
 from funker.protocol.errors import FunctionNotFound
 from funker.spec.versions import About, is_same, rollback_target

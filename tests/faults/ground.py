@@ -18,8 +18,9 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from funker.backends.base import Backend, Prepared
+from funker.backends.base import Backend
 from funker.backends.local.process import remove_tree
+from funker.backends.models import Prepared
 from funker.images.source.reader import read_source
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionSpec

@@ -19,7 +19,7 @@ from docker import DockerClient
 from docker.errors import APIError, NotFound
 from docker.models.containers import Container
 
-from funker.backends.base import Prepared
+from funker.backends.models import Prepared
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.images.source.reader import read_source

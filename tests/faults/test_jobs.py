@@ -13,7 +13,8 @@ from typing import Any
 
 import pytest
 
-from funker.client.call_encoding import decode_value, encode_value, invoke
+from funker.client.call_encoding import decode_value, encode_value
+from funker.client.transport.base import invoke
 from funker.spec import Triggers
 from tests.effort import by_tier
 from tests.faults import ledger, plans

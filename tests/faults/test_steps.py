@@ -11,7 +11,8 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
-from funker.client.call_encoding import answer, encode_value, invoke
+from funker.client.call_encoding import answer, encode_value
+from funker.client.transport.base import invoke
 from funker.images.source.reader import read_source
 from tests.effort import by_tier
 from tests.faults.ground import JOBS, PATIENCE, PROGRAM, ROUTER, Ground

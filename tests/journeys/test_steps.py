@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 
-from funker.client.call_encoding import answer, encode_value, invoke
+from funker.client.call_encoding import answer, encode_value
 from funker.client.jobs import answered
+from funker.client.transport.base import invoke
 from funker.jobs.queue.store import Store
 from tests.integration.local.conftest import PATIENCE
 from tests.journeys.conftest import Home, LocalHome

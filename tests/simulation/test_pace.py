@@ -11,8 +11,8 @@ import pytest
 from funker.jobs.dashboard.baselines import Paces, Present
 from funker.jobs.history.rollup_store import MinutesStore
 from funker.jobs.queue.store import Store
+from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import Query
-from funker.protocol.status import CallRecord
 from funker.router.core.stats.call_log import CallLog
 from funker.telemetry.latency_regression import Pace
 from funker.telemetry.rollups import MINUTE_S, CallMinute, place_of

@@ -25,7 +25,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from funker.names.lookup import canary_of
+from funker.names.canaries import canary_of
 from funker.protocol.messages import Error, Result
 from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.takeover import (

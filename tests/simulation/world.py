@@ -12,7 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, cast
 
-from funker.backends.base import DeployedFunction
+from funker.backends.models import DeployedFunction
 from funker.client.transport import router_session
 from funker.protocol import heartbeat, retry_policy
 from funker.protocol.call_ledger import Identity

@@ -32,7 +32,7 @@ from funker.backends.swarm.relay import process
 from funker.backends.swarm.relay.process import RelayContainer
 from funker.backends.swarm.rollout import preflight
 from funker.backends.swarm.services.function_services import Services
-from funker.client.call_encoding import invoke
+from funker.client.transport.base import invoke
 from funker.images import builder
 from funker.progress_log import shown_by
 from funker.protocol.errors import AmbiguousFunction, FunctionNotFound, ReplicaLost

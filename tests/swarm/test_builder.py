@@ -144,7 +144,7 @@ def test_an_image_holds_a_compiled_function_and_runs_it_unprivileged_and_read_on
         "read_only": True,
     }
     shared = ("funker/client/", "funker/protocol/", "funker/rpc/", "funker/util/")
-    replica = ("funker/__init__.py", *shared, "funker_runtime/")
+    replica = ("funker/__init__.py", "funker/aio.py", *shared, "funker_runtime/")
     assert [file for file in files if not file.startswith(replica)] == []
 
 

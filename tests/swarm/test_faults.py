@@ -24,7 +24,8 @@ from docker import DockerClient
 from funker.backends.base import Transport
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import connect
-from funker.client.call_encoding import decode_value, encode_value, invoke
+from funker.client.call_encoding import decode_value, encode_value
+from funker.client.transport.base import invoke
 from funker.protocol import errors
 from tests.command_line import FUNKER
 from tests.limits import NEVER_S

@@ -17,14 +17,14 @@ from docker import DockerClient
 from docker.models.services import Service
 from docker.types import EndpointSpec, RestartPolicy, SecretReference, ServiceMode
 
-from funker.backends.base import DeployedFunction
 from funker.backends.errors import BackendError, EngineUnavailable, NoNodeFits
+from funker.backends.models import DeployedFunction
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine, connect
 from funker.backends.swarm.engine.docker_context import endpoint
 from funker.backends.swarm.fleet import SwarmFleet
 from funker.backends.swarm.services.network import ensure_network
-from funker.client.call_encoding import invoke
+from funker.client.transport.base import invoke
 from funker.images import builder
 from funker.spec import ScalePolicy
 from tests.deployed import deployed

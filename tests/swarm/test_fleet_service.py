@@ -18,7 +18,7 @@ import pytest
 from ruamel.yaml import YAML
 
 from funker import Unauthorized, call
-from funker.backends.base import Prepared
+from funker.backends.models import Prepared
 from funker.backends.swarm import images
 from funker.backends.swarm.engine.client import connect
 from funker.images.source.reader import read_source
@@ -41,7 +41,7 @@ PAUSE_S = 1.5
 #: `funker.*`.
 ASK = """
 import sys
-from funker.client.call_encoding import invoke
+from funker.client.transport.base import invoke
 from funker.protocol.errors import CallError
 from funker.protocol.key_files import ROUTER_FILE, router_keys
 from funker.protocol.messages import MAX_BODY

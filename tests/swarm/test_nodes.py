@@ -17,7 +17,7 @@ from funker.backends.errors import ImageMissing, NotAManager, SubnetClash
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
-from funker.client.call_encoding import invoke
+from funker.client.transport.base import invoke
 from funker.images import builder, controller_image, registry
 from funker.spec import FunctionSpec
 from tests.waiting import until

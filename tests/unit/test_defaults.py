@@ -24,7 +24,7 @@ from funker.spec.settings_table import SETTINGS, field_of
 from funker_runtime import settings
 
 COMPOSE = (Path(__file__).parents[2] / "compose.yaml").read_text()
-REPLICA = settings.settings({})
+REPLICA = settings.read_settings({})
 ROUTER = router_settings.settings({"FUNKER_INSECURE": "1"}).limits
 KEPT = retention.Retention.read({})
 #: The module that documents a variable, the variable, and the default in the code.

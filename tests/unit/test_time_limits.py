@@ -27,14 +27,14 @@ from funker.gateway.response import streaming
 from funker.images import unused_images
 from funker.jobs import server as jobs_server
 from funker.jobs import watchdog
-from funker.jobs.api import jobs_function
-from funker.jobs.dashboard import dashboard_function
+from funker.jobs.api import job_requests
+from funker.jobs.dashboard import call_requests
 from funker.jobs.history import collector
 from funker.jobs.queue import runner, store
 from funker.protocol import connection, defaults, heartbeat
 from funker.protocol.call_ledger import HOLD_S
 from funker.reconciler import key_grace_period, loop, router_link
-from funker.reconciler.api import fleet_function
+from funker.reconciler.api import background_deploys
 from funker.router import server as router_server
 from funker.router.core import long_polls, recovery, takeover
 from funker.router.core.functions import catalogue
@@ -219,15 +219,15 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
     "questions get answers": [
         (base.NEWS_S, long_polls.WAIT_S,
             "a router holds a question for as long as its client asks for"),
-        (jobs.WAIT_S, jobs_function.WAIT_S,
+        (jobs.WAIT_S, job_requests.WAIT_S,
             "so does the jobs' process"),
-        (jobs_function.WAIT_S, defaults.DEADLINE_S,
+        (job_requests.WAIT_S, defaults.DEADLINE_S,
             "a request for a job's result ends before the gateway gives up"),
-        (2 * outbox.SETTLE_S, dashboard_function.STORED_S,
+        (2 * outbox.SETTLE_S, call_requests.STORED_S,
             "the page waits until a new call is stored"),
         (loop.POLL + router_link.TIMEOUT, keys._PATIENCE_S,
             "a command waits until the router knows a new key"),
-        (fleet_function.IMAGE_S, builtin_calls.ANSWER_S,
+        (background_deploys.IMAGE_S, builtin_calls.ANSWER_S,
             "clients of the gateway hear of a misspelled image"),
         (cache_refresh.PATIENCE_S, on_demand_tls._QUESTION_S,
             "Caddy may ask about a name that is new"),

@@ -16,17 +16,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NoReturn
 
 from funker.backends import deployment
-from funker.backends.base import (
-    Controller,
-    DeployedFunction,
-    Deployment,
-    LogLine,
-    NodeReport,
-    Permit,
-    Prepared,
-    Seen,
-    Transport,
-)
+from funker.backends.base import Controller, Permit, Transport
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, without_defaults
 from funker.backends.errors import BackendError, NoController, NoPolicy, Unsupported
 from funker.backends.labelled_store import StoreBackend
@@ -44,6 +34,7 @@ from funker.backends.local.rollout import (
 )
 from funker.backends.local.state import Record, StateDirectory
 from funker.backends.local.store import FileStore
+from funker.backends.models import DeployedFunction, Deployment, LogLine, NodeReport, Prepared, Seen
 from funker.backends.route_conflicts import with_owners
 from funker.names.lookup import choose
 from funker.protocol.key_files import keys_in

@@ -9,13 +9,13 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from funker.backends.base import DeployedFunction
 from funker.backends.errors import NoController
 from funker.backends.labelled_store import KeyStore
 from funker.backends.local import agent_api
 from funker.backends.local.controller_keys import public_half
 from funker.backends.local.state import NotUnderstood, Record, StateDirectory
 from funker.backends.local.store import FileStore
+from funker.backends.models import DeployedFunction
 from funker.protocol.errors import FunkerError, Unauthorized
 from funker.protocol.key_permissions import Key, function_key
 from funker.spec.function import FunctionSettings

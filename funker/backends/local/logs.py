@@ -15,8 +15,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, Literal
 
-from funker.backends.base import LogLine
 from funker.backends.log_lines import unwrapped
+from funker.backends.models import LogLine
 from funker.protocol.defaults import LOG_LINE
 from funker.protocol.messages import whole_characters
 from funker.spec.parse.values import rfc3339

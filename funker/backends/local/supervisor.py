@@ -29,8 +29,8 @@ from funker.backends.local.restart_policy import Failure, Pool, Start, Stop
 from funker.backends.local.state import Record, StateDirectory
 from funker.protocol.errors import FunkerError
 from funker.spec import FunctionSpec
+from funker.spec.policies.scale_policy import STARTS_PER_CORE
 from funker.spec.replica_env import IMAGE_VARIABLE, environment
-from funker.spec.scale_policy import STARTS_PER_CORE
 
 log = logging.getLogger(__name__)
 

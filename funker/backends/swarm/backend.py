@@ -14,19 +14,10 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
 from funker.backends import deployment
-from funker.backends.base import (
-    Controller,
-    DeployedFunction,
-    Deployment,
-    LogLine,
-    NodeReport,
-    Permit,
-    Prepared,
-    Seen,
-    Transport,
-)
+from funker.backends.base import Controller, Permit, Transport
 from funker.backends.errors import BackendError, NameTaken
 from funker.backends.labelled_store import StoreBackend
+from funker.backends.models import DeployedFunction, Deployment, LogLine, NodeReport, Prepared, Seen
 from funker.backends.route_conflicts import with_owners
 from funker.backends.swarm import function_secrets, key_rotation
 from funker.backends.swarm.engine.client import Engine

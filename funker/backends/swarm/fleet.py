@@ -18,9 +18,9 @@ from typing import Any, NamedTuple
 
 import docker.errors
 
-from funker.backends.base import DeployedFunction
 from funker.backends.errors import BackendError
 from funker.backends.labelled_store import KeyStore
+from funker.backends.models import DeployedFunction
 from funker.backends.swarm import pruning_job
 from funker.backends.swarm.control_plane import jobs_node
 from funker.backends.swarm.engine.client import Engine

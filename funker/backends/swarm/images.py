@@ -9,8 +9,8 @@ from typing import Any
 
 import docker.errors
 
-from funker.backends.base import Prepared
 from funker.backends.errors import LOGIN_HINT, BackendError, ImageMissing
+from funker.backends.models import Prepared
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.service_reader import Service, container_of
 from funker.images import builder, web_image

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -10,6 +9,7 @@ import typer
 from funker.cli import options, output
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, render_one
+from funker.cli.projects import is_source
 from funker.cli.session import backend_of
 
 if TYPE_CHECKING:
@@ -108,17 +108,6 @@ def push(
         image = backend.prepare(found, base=base).image if found else source
         pushed = backend.push(image, registry)
     output.data(render_one({"image": pushed}, form, key="image"))
-
-
-def is_source(text: str) -> bool:
-    """Whether the text means a source, not an image.
-
-    Sources are `add/`, `./add`, any existing path, and git addresses.
-    """
-    from funker.images.source.address import is_git
-
-    is_path = text.startswith((".", "/", "~")) or text.endswith(("/", ".py"))
-    return is_path or Path(text).exists() or is_git(text)
 
 
 def opened(config: FunctionConfig, *, update: bool = False) -> Source:

@@ -17,7 +17,7 @@ from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, milliseconds, render, size
 from funker.cli.session import Session
 from funker.cli.views.call_tree import drawn
-from funker.protocol.status import CallRecord
+from funker.protocol.call_record import CallRecord
 
 #: The engine allows no longer name.
 NAME = 63

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from funker.cli import options, output
+from funker.cli import options, output, projects
 from funker.cli.author import who
 from funker.cli.canary_watch import watch
 from funker.cli.commands import build
@@ -26,7 +26,8 @@ from funker.cli.projects import project_of, reject_environment_as_variable
 from funker.cli.session import Session
 
 if TYPE_CHECKING:
-    from funker.backends.base import Backend, Deployment
+    from funker.backends.base import Backend
+    from funker.backends.models import Deployment
     from funker.deploy.deployer import Deployer
     from funker.images.source.reader import Source
     from funker.project.reader import Project, Wanted
@@ -306,7 +307,7 @@ def _origin(words: Sequence[str], *, image: str | None, flags: FunctionOptions) 
         hint = "Usage: funker deploy SRC [NAME]"
         raise UsageError("the source is missing", hint=hint)
     path = words[0]
-    if not build.is_source(path) and ("/" in path or ":" in path):
+    if not projects.is_source(path) and ("/" in path or ":" in path):
         raise UsageError(
             f"no such directory: {path}",
             hint=f"To deploy an existing image: funker deploy --image {path} NAME",

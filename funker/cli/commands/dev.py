@@ -20,7 +20,7 @@ from funker.cli.session import Session
 from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
-    from funker.backends.base import LogLine
+    from funker.backends.models import LogLine
     from funker.images.source.reader import Source
     from funker.project.reader import Wanted
 

@@ -27,7 +27,8 @@ from funker.spec.function_url import urls_of
 from funker.spec.signature import read as read_signature
 
 if TYPE_CHECKING:
-    from funker.backends.base import Backend, DeployedFunction
+    from funker.backends.base import Backend
+    from funker.backends.models import DeployedFunction
 
 _COLUMNS = columns_of("name", "replicas", "status", "image", "age")
 #: The columns with a controller. Unknown values are a dash.

@@ -16,7 +16,7 @@ from funker.cli.session import backend_of
 from funker.spec.settings_table import Isolation
 
 if TYPE_CHECKING:
-    from funker.backends.base import Prepared
+    from funker.backends.models import Prepared
     from funker.spec import FunctionConfig
 
 

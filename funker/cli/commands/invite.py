@@ -8,14 +8,16 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from funker.admin import dashboard_api
 from funker.cli import options, output
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, render
 from funker.cli.session import backend_of
-from funker.protocol.key_permissions import PAGE, Key, covers
+from funker.protocol.key_permissions import Key, covers
 
 if TYPE_CHECKING:
-    from funker.backends.base import Backend, DeployedFunction
+    from funker.backends.base import Backend
+    from funker.backends.models import DeployedFunction
 
 #: Seconds for which a link works.
 LINK_S = 7 * 86_400
@@ -111,8 +113,6 @@ def door_of(app: DeployedFunction, backend: Backend) -> str:
 
 def codes(backend: Backend, key: Key, number: int, lasts: float) -> Sequence[str]:
     """Return codes, each of which signs the key's owner in once."""
-    from funker.client.call_encoding import answer, encode_value, request
-
-    kind, body = encode_value({"do": "invite_to_app", "credential": key.token, "lasts": lasts})
+    request = dashboard_api.invite_to_app(key.token, lifetime_s=lasts)
     with backend.controller() as controller:
-        return [answer(controller.run(request(PAGE, body, kind)))["code"] for _ in range(number)]
+        return [request.result(controller.run(request.call()))["code"] for _ in range(number)]

@@ -11,11 +11,12 @@ from funker.cli import call_history, options, output, router_address
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format
 from funker.cli.session import Session
+from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import FunctionNotFound, FunkerError, RouterUnavailable
-from funker.protocol.status import CallRecord
 
 if TYPE_CHECKING:
-    from funker.backends.base import Backend, LogLine
+    from funker.backends.base import Backend
+    from funker.backends.models import LogLine
 
 #: Seconds by which a node's clock may be ahead of the controller's.
 CLOCKS_S = 60.0
@@ -126,7 +127,7 @@ def _printed(backend: Backend, name: str, id: str, record: CallRecord | None) ->
 
 def _remembered(record: CallRecord) -> list[LogLine]:
     """Return the end of a call's output, which the controller remembers."""
-    from funker.backends.base import LogLine
+    from funker.backends.models import LogLine
 
     return [
         LogLine(text=text, stream="stdout", replica=record.replica or "", call=record.id)

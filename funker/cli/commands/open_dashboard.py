@@ -16,12 +16,13 @@ from urllib.parse import urlsplit
 
 import typer
 
+from funker.admin import dashboard_api
 from funker.cli import options, output
 from funker.cli.commands import invite
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, render_one
 from funker.cli.session import backend_of
-from funker.protocol.key_permissions import FLEET, JOBS, PAGE
+from funker.protocol.key_permissions import FLEET, JOBS
 from funker.spec.function_url import urls_of
 
 if TYPE_CHECKING:
@@ -135,12 +136,10 @@ def new_key(backend: Backend, prefix: str, call: Sequence[str], lasts: float) ->
 
 def _code(backend: Backend) -> str:
     """Create a key for the page, and return the code that gives the page its token."""
-    from funker.client.call_encoding import answer, encode_value, request
-
     made = new_key(backend, _PREFIX, ("*", JOBS, FLEET), _LASTS_S)
-    content_type, body = encode_value({"do": "invite", "token": made.token})
+    request = dashboard_api.invite(made.token)
     with backend.controller() as controller:
-        return str(answer(controller.run(request(PAGE, body, content_type)))["code"])
+        return request.result(controller.run(request.call()))["code"]
 
 
 def _user() -> str:

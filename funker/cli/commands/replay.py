@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from funker.admin import jobs_admin_api
 from funker.cli import foreground, options, output
 from funker.cli.commands.jobs.group import ask
 from funker.cli.output import Format
@@ -43,7 +44,7 @@ def replay(
     from funker.client.call_encoding import request, result_of
 
     form = options.chosen(format, json, default=Format.TABLE)
-    job = ask(ctx, None, {"do": "replay", "id": id})
+    job = ask(ctx, None, jobs_admin_api.replay(id))
     backend = ctx.obj.backend()
     config = config_of(backend, job, env or [], timeout or _TIMEOUT)
     with foreground.opened(ctx.obj, [config], [None], join=True) as (function,):
@@ -60,7 +61,7 @@ def replay(
 
 
 def config_of(
-    backend: Backend, job: dict[str, Any], env: list[str], timeout: str
+    backend: Backend, job: jobs_admin_api.ReplayInput, env: list[str], timeout: str
 ) -> FunctionConfig:
     """Return the job's function with a new name. Raises `SpecError`, `ImageMissing`."""
     from funker.backends.errors import ImageMissing
@@ -97,7 +98,7 @@ def config_of(
     )
 
 
-def _deploy(function: foreground.Foreground, job: dict[str, Any]) -> None:
+def _deploy(function: foreground.Foreground, job: jobs_admin_api.ReplayInput) -> None:
     """Raises `ImageMissing` if the job's image is gone."""
     from funker.backends.errors import ImageMissing, Unsupported
 

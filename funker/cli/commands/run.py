@@ -86,7 +86,7 @@ def _serve(function: Foreground, *, restart: bool) -> int:
 
 def _call(function: Foreground, sent: Payload) -> None:
     """Make one call and print the answer. Raises `CallError`."""
-    from funker.client.call_encoding import invoke
+    from funker.client.transport.base import invoke
 
     with function.backend.transport(function.name) as transport:
         result = invoke(transport, function.name, sent.body, sent.content_type)

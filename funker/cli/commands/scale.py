@@ -11,7 +11,7 @@ from funker.cli.exit_codes import UsageError
 from funker.cli.session import backend_of
 
 if TYPE_CHECKING:
-    from funker.backends.base import DeployedFunction
+    from funker.backends.models import DeployedFunction
 
 _USAGE = "Usage: funker scale NAME=N [NAME=auto]..."
 #: Stands for scaling with the load.

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from funker.cli.output import milliseconds
-from funker.protocol.status import CallRecord
+from funker.protocol.call_record import CallRecord
 
 #: Columns of the bar that shows when each call ran.
 _WIDTH = 30

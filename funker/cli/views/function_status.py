@@ -6,16 +6,18 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
+from funker.admin import dashboard_api
 from funker.cli import output
-from funker.names.lookup import function_of_canary
+from funker.names.canaries import function_of_canary
 from funker.protocol.errors import FunkerError
-from funker.protocol.key_permissions import JOBS, PAGE
+from funker.protocol.key_permissions import JOBS
 from funker.protocol.status import FunctionStatus, RecentCalls, RouterStatus
 from funker.telemetry.controller_conditions import Problem, problems, silent_router
 from funker.telemetry.function_conditions import Trouble, broken, troubles
 
 if TYPE_CHECKING:
-    from funker.backends.base import Backend, Controller, DeployedFunction
+    from funker.backends.base import Backend, Controller
+    from funker.backends.models import DeployedFunction
 
 #: Seconds for the jobs' process to answer.
 _PAGE_S = 5.0
@@ -189,13 +191,11 @@ def _state(function: DeployedFunction, status: FunctionStatus | None) -> Functio
 
 def _said(controller: Controller, status: RouterStatus) -> dict[str, list[Trouble]] | None:
     """Ask the jobs' process, which also knows how functions were before. None: it doesn't run."""
-    from funker.client.call_encoding import answer, encode_value, request
-
     if JOBS not in status.functions:
         return None
-    content_type, body = encode_value({"do": "functions", "new": True})
+    request = dashboard_api.functions()
     try:
-        told = answer(controller.run(request(PAGE, body, content_type, deadline=_PAGE_S)))
+        told = request.result(controller.run(request.call(deadline=_PAGE_S)))
     except FunkerError as error:
         output.warn(f"functions aren't compared with how they were before: {error.message}")
         return None

@@ -37,7 +37,8 @@ def print_parts(
     `upload`. Raises a `CallError`.
     """
     from funker.client.call_encoding import result_of
-    from funker.client.transport.stream_reader import AnswerReader, PartDecoder
+    from funker.client.transport.stream import PartDecoder
+    from funker.client.transport.stream_reader import AnswerReader
     from funker.protocol.flow_control import WINDOW
     from funker.protocol.framing import PartReader
 

@@ -10,12 +10,21 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import Any, Protocol
 
+from funker.client.call_encoding import request, result_of
 from funker.client.transport.pending import WaitingRoom
 from funker.client.transport.router_session import Asked, BodyRead, CancelAsked, Event, Submitted
 from funker.client.transport.stream_reader import SIGNAL_S, AnswerReader, Outcome
 from funker.client.transport.upload import BodyPump
 from funker.protocol.errors import ProtocolError, RouterUnavailable
-from funker.protocol.messages import Call, Error, Ping, Query, Reply, Result
+from funker.protocol.messages import (
+    JSON,
+    Call,
+    Error,
+    Ping,
+    Query,
+    Reply,
+    Result,
+)
 
 #: Seconds for which a router waits for news, unless its client asks for another time.
 NEWS_S = 5.0
@@ -195,3 +204,24 @@ def json_value(reply: Reply) -> Any:
         return json.loads(reply.body or b"")
     except (ValueError, RecursionError) as error:
         raise ProtocolError(f"the router's answer isn't JSON: {error}") from None
+
+
+def invoke(
+    transport: Transport,
+    name: str,
+    body: bytes,
+    content_type: str = JSON,
+    *,
+    timeout: float | None = None,
+    deadline: float | None = None,
+    idempotent: bool = False,
+    cancel: threading.Event | None = None,
+) -> Result:
+    """Make a call with raw bytes, and return the answer. Raises a `CallError`.
+
+    `timeout` and `deadline` are in seconds, as in `funker.function`.
+    """
+    call = request(
+        name, body, content_type, timeout=timeout, deadline=deadline, idempotent=idempotent
+    )
+    return result_of(transport.run(call, cancel=cancel))

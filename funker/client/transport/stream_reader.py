@@ -6,21 +6,12 @@ function down, and needs no more memory.
 
 from __future__ import annotations
 
-import codecs
 import contextlib
-import json
 import queue
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator
 
-from funker.client.call_encoding import answer
-from funker.protocol.errors import ProtocolError
 from funker.protocol.flow_control import WINDOW
-from funker.protocol.framing import PartReader
-from funker.protocol.messages import JSON, Error, Part, Pong, Reply, Result, media_type
-
-if TYPE_CHECKING:
-    from funker.client.transport.async_stream_reader import LoopAnswerReader
+from funker.protocol.messages import Error, Part, Pong, Reply, Result
 
 #: Seconds until a thread notices a Ctrl-C that came just before it began to wait.
 SIGNAL_S = 1.0
@@ -88,94 +79,3 @@ class AnswerReader:
         assert isinstance(item, Result)
         self.result = item
         return None
-
-
-class PartDecoder:
-    """Decodes an answer into the values that the function yielded: JSON values, str or bytes."""
-
-    def __init__(self, head: Part) -> None:
-        self._reader = PartReader()
-        self._has_items = head.items
-        kind = media_type(head.content_type)
-        self._is_text = kind.startswith("text/") or kind == JSON
-        self._text = codecs.getincrementaldecoder("utf-8")()  # a part may end within a character
-
-    def feed(self, data: bytes) -> list[Any]:
-        """Return the values that are complete. Raises `ProtocolError`."""
-        try:
-            return [*self._decoded(self._reader.parts(data))]
-        except (ValueError, RecursionError) as error:
-            raise _unreadable(error) from None
-
-    def end(self) -> None:
-        """Check the end of the answer. Raises `ProtocolError` if it ends within a character."""
-        try:
-            self._text.decode(b"", final=True)
-        except ValueError as error:
-            raise _unreadable(error) from None
-
-    def _decoded(self, parts: list[bytes]) -> Iterator[Any]:
-        for part in parts:
-            if self._has_items:
-                yield json.loads(part)
-            elif not self._is_text:
-                yield part
-            elif (text := self._text.decode(part)) or not part:
-                yield text
-
-
-class Stream:
-    """The parts of a function's answer. Use `for part in stream` or `async for`.
-
-    Each iteration makes a call. Leaving the loop cancels the call. An answer that the function
-    doesn't stream is one part.
-    """
-
-    def __init__(
-        self,
-        begin: Callable[[], Result | Error | AnswerReader],
-        begin_in_loop: Callable[[], Awaitable[Result | Error | LoopAnswerReader]],
-    ) -> None:
-        """Both functions make the call, and return when the answer begins."""
-        self._begin, self._begin_in_loop = begin, begin_in_loop
-
-    def __iter__(self) -> Iterator[Any]:
-        outcome = self._begin()
-        if not isinstance(outcome, AnswerReader):
-            yield from _at_once(outcome)
-            return
-        decoder = PartDecoder(outcome.head)
-        try:
-            for data in outcome:
-                yield from decoder.feed(data)
-            decoder.end()
-        finally:
-            outcome.close()
-
-    async def __aiter__(self) -> AsyncIterator[Any]:
-        outcome = await self._begin_in_loop()
-        if isinstance(outcome, Result | Error):
-            for part in _at_once(outcome):
-                yield part
-            return
-        decoder = PartDecoder(outcome.head)
-        try:
-            async for data in outcome:
-                for part in decoder.feed(data):
-                    yield part
-            decoder.end()
-        finally:
-            outcome.close()
-
-
-def _at_once(outcome: Result | Error) -> list[Any]:
-    value = answer(outcome)
-    return value if isinstance(outcome, Result) and outcome.items else [value]
-
-
-def _unreadable(error: Exception) -> ProtocolError:
-    return ProtocolError(
-        f"a part of the answer can't be read: {error}",
-        hint="a program that writes other data than text needs"
-        " `-e FUNKER_CONTENT_TYPE=application/octet-stream`",
-    )

@@ -5,16 +5,17 @@
 
 from __future__ import annotations
 
-import json
-from typing import Any
+from typing import TypeVar
 
 from starlette.requests import Request
 
-from funker.client.call_encoding import answer, request
+from funker.client.builtin_request import BuiltinRequest
 from funker.client.caller_settings import max_body
 from funker.gateway.request.headers import credential_of
 from funker.gateway.response.from_outcome import STATUS
 from funker.protocol.errors import CallError, PayloadTooLarge
+
+T = TypeVar("T")
 
 #: Seconds to wait for an answer.
 ANSWER_S = 30.0
@@ -45,13 +46,14 @@ async def body_of(http: Request) -> bytes:
     return bytes(body)
 
 
-async def ask(http: Request, function: str, do: str, **fields: object) -> Any:
-    """Call a function with `{"do": …}` and return its answer. Raises `CallError`."""
-    body = json.dumps({"do": do, **fields}).encode()
-    deadline = _SLOW_REQUESTS.get(do, ANSWER_S)
-    call = request(function, body, deadline=deadline, idempotent=do in _IDEMPOTENT_REQUESTS)
+async def ask(http: Request, request: BuiltinRequest[T]) -> T:
+    """Send a request with the HTTP client's token, and return the result. Raises `CallError`."""
+    call = request.call(
+        deadline=_SLOW_REQUESTS.get(request.operation, ANSWER_S),
+        idempotent=request.operation in _IDEMPOTENT_REQUESTS,
+    )
     router = http.app.state.router
-    return answer(await router.run_routed(call.replace(credential=credential(http))))
+    return request.result(await router.run_routed(call.replace(credential=credential(http))))
 
 
 def status_of(error: CallError) -> int:

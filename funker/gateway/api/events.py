@@ -21,6 +21,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
+from funker.client import jobs_api
 from funker.gateway.api.builtin_calls import ask, body_of, refusal_of, status_of
 from funker.protocol.errors import CallError
 from funker.protocol.messages import BYTES, media_type
@@ -83,8 +84,7 @@ async def publish(request: Request) -> Response:
             if event.get("id") is None:  # the call to `funker.jobs` may be repeated
                 event["id"] = secrets.token_hex(16)
         environment = request.query_params.get("environment")
-        options = {"environment": environment} if environment else {}
-        answer = await ask(request, "funker.jobs", "publish", events=events, **options)
+        answer = await ask(request, jobs_api.publish(events, environment=environment))
         return JSONResponse(answer, 202)
     except ValueError as error:
         return _refused(400, "bad_event", str(error))

@@ -17,8 +17,9 @@ from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.api.tool_list import ToolList
 from funker.gateway.http.cycle import Conversation
 from funker.gateway.http.response import text
+from funker.gateway.http.types import Header
 from funker.gateway.request.function_cache import Directory
-from funker.gateway.request.headers import Header, credential_of
+from funker.gateway.request.headers import credential_of
 from funker.gateway.request.routes import host_of
 from funker.mcp import messages, tool_calls
 from funker.mcp.messages import Message, Refused

@@ -1,7 +1,5 @@
 """Metrics for Prometheus at `/metrics`, for the functions that a token may call.
 
-The page asks here, too, what is wrong with the controller.
-
 docs/guides/monitoring.md lists them. FUNKER_OPENFAAS_METRICS=1 adds four metrics for OpenFaaS's
 dashboards.
 """
@@ -24,14 +22,14 @@ from prometheus_client.core import (
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 from prometheus_client.registry import Collector
 from starlette.requests import Request
-from starlette.responses import JSONResponse, PlainTextResponse, Response
+from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
 from funker.gateway.request.headers import credential_of
 from funker.gateway.response.from_outcome import STATUS
-from funker.protocol.errors import CallError, RouterUnavailable
+from funker.protocol.errors import CallError
 from funker.protocol.status import BUCKETS_S, RouterStatus
-from funker.telemetry.controller_conditions import problems, silent_router
+from funker.telemetry.controller_conditions import problems
 from funker.telemetry.function_conditions import STOPPED, troubles
 
 #: One function in the router's answer to `metrics`.
@@ -184,17 +182,4 @@ async def metrics(request: Request) -> Response:
     return Response(generate_latest(registry), media_type=CONTENT_TYPE_LATEST)
 
 
-async def controller(request: Request) -> Response:
-    """Say what is wrong with the controller, for the page, even if the jobs' process is silent."""
-    credential = credential_of(request.headers.get("authorization", ""))
-    if not credential:
-        return JSONResponse([], 401)
-    try:
-        answer = await request.app.state.router.query("controller", credential=credential)
-        found = problems(RouterStatus.from_json(answer))
-    except RouterUnavailable as error:
-        found = [silent_router(error.message)]
-    return JSONResponse([each.to_json() for each in found])
-
-
-ROUTES = [Route("/metrics", metrics), Route("/page/controller", controller)]
+ROUTES = [Route("/metrics", metrics)]

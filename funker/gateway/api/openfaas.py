@@ -21,10 +21,11 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response, Strea
 from starlette.routing import Route
 
 from funker import __version__
+from funker.admin import fleet_api
+from funker.client.builtin_request import BuiltinRequest
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.api import builtin_calls
 from funker.protocol.errors import CallError
-from funker.protocol.key_permissions import FLEET
 from funker.spec.openfaas import Body, FunctionDeployment, Namespace, Resources, settings_of
 
 #: The only namespace.
@@ -107,15 +108,18 @@ class Operation(NamedTuple):
     query: Sequence[tuple[str, Mapping[str, Any]]] = ()
 
 
+T = TypeVar("T")
+
+
 class FleetCaller:
     """Asks `funker.fleet` on behalf of a request's token."""
 
     def __init__(self, request: Request) -> None:
         self._request = request
 
-    async def ask(self, do: str, **fields: object) -> Any:
+    async def ask(self, request: BuiltinRequest[T]) -> T:
         """Raises `CallError`."""
-        return await builtin_calls.ask(self._request, FLEET, do, **fields)
+        return await builtin_calls.ask(self._request, request)
 
     async def calls_of(self) -> Mapping[str, int]:
         """Return the number of finished calls for each function."""
@@ -142,7 +146,7 @@ def config_of(deployment: FunctionDeployment, *, public: bool) -> dict[str, Any]
     return {**settings_of(deployment), "public": public, "labels": labels}
 
 
-def status_of(function: Mapping[str, Any], calls: int) -> FunctionStatus:
+def status_of(function: fleet_api.FunctionInfo, calls: int) -> FunctionStatus:
     labels, env = function["labels"], dict(function["env"])
     process = env.pop("fprocess", "")
     # A function with no replicas still answers calls, and `faas-cli ready` waits for this number.
@@ -189,21 +193,21 @@ def _resources(amounts: Mapping[str, Any]) -> Resources | None:
 
 async def list_functions(fleet: FleetCaller, _: None, __: Request) -> object:
     """List all functions."""
-    functions, calls = await asyncio.gather(fleet.ask("ls"), fleet.calls_of())
+    functions, calls = await asyncio.gather(fleet.ask(fleet_api.ls()), fleet.calls_of())
     return [status_of(each, calls.get(each["name"], 0)) for each in functions]
 
 
 async def describe_function(fleet: FleetCaller, _: None, request: Request) -> object:
     """Describe a function."""
     name = without_namespace(request.path_params["name"])
-    function, calls = await asyncio.gather(fleet.ask("inspect", name=name), fleet.calls_of())
+    function, calls = await asyncio.gather(fleet.ask(fleet_api.inspect(name)), fleet.calls_of())
     return status_of(function, calls.get(function["name"], 0))
 
 
 async def create_function(fleet: FleetCaller, deployment: FunctionDeployment, _: Request) -> object:
     """Deploy a function. Its replicas start afterwards."""
     public = os.environ.get("FUNKER_OPENFAAS_PRIVATE") != "1"
-    await fleet.ask("deploy", config=config_of(deployment, public=public))
+    await fleet.ask(fleet_api.deploy({"config": config_of(deployment, public=public)}))
     return None
 
 
@@ -212,27 +216,27 @@ async def update_function(
 ) -> object:
     """Deploy another version of an existing function."""
     # A 404 makes the client create the function.
-    await fleet.ask("inspect", name=deployment.service)
+    await fleet.ask(fleet_api.inspect(deployment.service))
     return await create_function(fleet, deployment, request)
 
 
 async def delete_function(fleet: FleetCaller, which: FunctionName, _: Request) -> object:
     """Remove a function."""
-    await fleet.ask("rm", name=without_namespace(which.function_name))
+    await fleet.ask(fleet_api.remove(without_namespace(which.function_name)))
     return None
 
 
 async def scale_function(fleet: FleetCaller, wanted: ScaleRequest, request: Request) -> object:
     """Change the number of a function's replicas."""
     await fleet.ask(
-        "scale", name=without_namespace(request.path_params["name"]), replicas=wanted.replicas
+        fleet_api.scale(without_namespace(request.path_params["name"]), wanted.replicas)
     )
     return None
 
 
 async def info(fleet: FleetCaller, _: None, __: Request) -> object:
     """Describe the gateway and the controller."""
-    known = await fleet.ask("info")
+    known = await fleet.ask(fleet_api.info())
     # A hash of all files, since an installed package has no commit.
     sha = known.get("program", "")  # missing in older releases
     version = {"sha": sha, "release": known["version"], "commit_message": ""}
@@ -243,12 +247,12 @@ async def info(fleet: FleetCaller, _: None, __: Request) -> object:
 
 async def list_secrets(fleet: FleetCaller, _: None, __: Request) -> object:
     """List the names of secrets."""
-    return [SecretName(name=name) for name in await fleet.ask("secrets")]
+    return [SecretName(name=name) for name in await fleet.ask(fleet_api.secrets())]
 
 
 async def create_secret(fleet: FleetCaller, secret: Secret, _: Request) -> object:
     """Create a secret."""
-    if secret.name in await fleet.ask("secrets"):
+    if secret.name in await fleet.ask(fleet_api.secrets()):
         raise _Refused(409, f"the secret {secret.name} already exists")
     await _set_secret(fleet, secret)
     return None
@@ -264,29 +268,29 @@ async def update_secret(fleet: FleetCaller, secret: Secret, _: Request) -> objec
 async def delete_secret(fleet: FleetCaller, which: SecretName, _: Request) -> object:
     """Remove a secret."""
     await _existing(fleet, which.name)
-    await fleet.ask("secret_rm", name=which.name)
+    await fleet.ask(fleet_api.remove_secret(which.name))
     return None
 
 
 async def _existing(fleet: FleetCaller, name: str) -> None:
-    if name not in await fleet.ask("secrets"):
+    if name not in await fleet.ask(fleet_api.secrets()):
         raise _Refused(404, f"the secret {name} does not exist")
 
 
 async def _set_secret(fleet: FleetCaller, secret: Secret) -> None:
     value = secret.raw_value or base64.b64encode(secret.value.encode()).decode()
-    await fleet.ask("secret_set", name=secret.name, value=value, replace=True)
+    await fleet.ask(fleet_api.set_secret(secret.name, value, replace=True))
 
 
 async def namespaces(fleet: FleetCaller, _: None, __: Request) -> object:
     """List the only namespace."""
-    await fleet.ask("info")  # fails without a valid token
+    await fleet.ask(fleet_api.info())  # fails without a valid token
     return [NAMESPACE]
 
 
 async def namespace(fleet: FleetCaller, _: None, request: Request) -> object:
     """Describe a namespace."""
-    await fleet.ask("info")
+    await fleet.ask(fleet_api.info())
     if request.path_params["namespace"] != NAMESPACE:
         raise _Refused(404, f"the only namespace is {NAMESPACE}")
     return {"name": NAMESPACE, "annotations": {}, "labels": {}}
@@ -301,10 +305,14 @@ async def logs(fleet: FleetCaller, _: None, request: Request) -> object:
     except ValueError:
         raise _Refused(400, "tail: not a number") from None
     instance = asked.get("instance", "")
-    fields: dict[str, Any] = {"name": name, "instance": instance}
-    if tail > 0:
-        fields["tail"] = min(tail, 1000)
-    first = await fleet.ask("logs", since=asked.get("since", ""), **fields)
+    first = await fleet.ask(
+        fleet_api.logs(
+            name,
+            instance=instance,
+            since=asked.get("since", ""),
+            tail=min(tail, 1000) if tail > 0 else None,
+        )
+    )
     follows = asked.get("follow", "").lower() in _TRUE
 
     async def lines() -> AsyncIterator[str]:
@@ -315,7 +323,7 @@ async def logs(fleet: FleetCaller, _: None, request: Request) -> object:
             if not follows:
                 return
             await asyncio.sleep(FOLLOW_S)
-            page = await fleet.ask("logs", name=name, instance=instance, since=page["until"])
+            page = await fleet.ask(fleet_api.logs(name, instance=instance, since=page["until"]))
 
     return StreamingResponse(lines(), media_type="application/x-ndjson")
 

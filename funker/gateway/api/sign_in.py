@@ -5,20 +5,18 @@
 
 from __future__ import annotations
 
-import json
 import time
 
-from funker.client.call_encoding import answer, request
+from funker.admin import dashboard_api
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.http.response import Response, refusal
+from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import host_of
 from funker.gateway.request.sessions import SIGNED_OUT, Sessions
-from funker.gateway.request.to_call import Request
 from funker.gateway.response import html_pages
 from funker.gateway.response.from_outcome import STATUS
 from funker.protocol.errors import CallError, Unauthorized, call_error
 from funker.protocol.http_tokens import FOR_APP, TOKEN_PREFIX, credential
-from funker.protocol.key_permissions import SIGN_IN
 
 #: Seconds for the controller to read a code.
 CODE_S = 10.0
@@ -60,9 +58,9 @@ async def _credential(text: str, visitor: Request, router: LoopTransport) -> str
         if not visitor.has_session:
             raise Unauthorized("This browser doesn't keep the cookie. Allow cookies for this site.")
         return visitor.credential
-    body = json.dumps({"do": "sign_in", "code": text[:100]}).encode()
-    found = str(
-        answer(await router.run_routed(request(SIGN_IN, body, deadline=CODE_S))).get("token")
+    exchange = dashboard_api.sign_in(text[:100])
+    found = exchange.result(await router.run_routed(exchange.call(deadline=CODE_S))).get(
+        "token", ""
     )
     if not found.startswith(FOR_APP):
         raise Unauthorized("This link has been used, or is too old. Ask for a new one.")

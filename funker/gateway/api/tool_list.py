@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import time
 from typing import Any, NamedTuple
 
-from funker.client.call_encoding import answer, request
+from funker.admin import dashboard_api
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.api.builtin_calls import ANSWER_S
 from funker.mcp import tool_schema
-from funker.protocol.key_permissions import PAGE
 from funker.spec import signature as parameters
 
 #: Seconds for which a list is used again, and the most lists to keep.
@@ -32,9 +30,9 @@ class ToolList:
         """Return the tools by name. Raises `CallError`, also for an unknown token."""
         at, found = self._kept.get(credential, (-KEPT_S, {}))
         if is_new or time.monotonic() > at + KEPT_S:
-            body = json.dumps({"do": "tools", "new": is_new}).encode()
-            call = request(PAGE, body, deadline=ANSWER_S).replace(credential=credential)
-            listed = [_tool(**each) for each in answer(await self._router.run_routed(call))]
+            request = dashboard_api.tools(bypass_cache=is_new)
+            call = request.call(deadline=ANSWER_S).replace(credential=credential)
+            listed = [_tool(**each) for each in request.result(await self._router.run_routed(call))]
             found = {each.described["name"]: each for each in listed}
             self._kept = self._kept if len(self._kept) < MOST else {}
             self._kept[credential] = time.monotonic(), found

@@ -1,9 +1,8 @@
 """A client's connection: gets the requests answered, one after the other.
 
-    RequestReader ── ClientConnection ─┬─ Exchange      a request to a web server
-                                       └─ Conversation  a call, or one of the gateway's own pages
+    RequestReader ── ClientConnection ── Answerer
 
-Here is what both ways of answering need: order, limits, and the end of a connection.
+This module has what every request handler needs: ordering, limits, and closing the connection.
 """
 
 from __future__ import annotations
@@ -15,15 +14,13 @@ import socket
 import struct
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 from funker.gateway.http.parser import Head, Refusal, RequestReader
 from funker.gateway.http.response import text
 from funker.gateway.http.serializer import AnswerFraming
-from funker.gateway.request.headers import Header
-
-if TYPE_CHECKING:
-    from funker.gateway.http.listener import Front
+from funker.gateway.http.types import Header
 
 #: Seconds to keep an idle connection open. Proxies in front close idle connections after up to 120
 #: s (Caddy). If the gateway did so first, requests could get lost.
@@ -71,6 +68,25 @@ class Answerer:
         """Answer with an error, because the gateway ends."""
 
 
+class ServerState:
+    """What all connections of a process share.
+
+    `handler_for` returns the handler of a request. Connections beyond `max_connections` are closed
+    at once.
+    """
+
+    def __init__(self, handler_for: Callable[[Received], Answerer], max_connections: int) -> None:
+        self.handler_for = handler_for
+        self.max_connections = max_connections
+        self.connections: set[ClientConnection] = set()
+        #: Whether responses carry `Connection: close`, so that clients move to another server.
+        self.is_draining = False
+        #: Whether each connection closes after its current response.
+        self.is_closing = False
+        #: The value of the `Date` header.
+        self.date = b""
+
+
 class Received:
     """A request as far as it has come, and the way back to its client."""
 
@@ -110,12 +126,12 @@ class Received:
 
     def begin(self, status: int, headers: list[Header], reason: bytes = b"") -> bytes:
         """Return the beginning of the answer, which the caller has to write."""
-        front = self.connection.front
+        server = self.connection.server
         # A client that waits for `100 Continue` may send its body after the answer, or not.
         is_unclear = not self.is_whole and not self.size and self.awaits_continue
-        if front.is_leaving or is_unclear:
+        if server.is_draining or is_unclear:
             self.framing.keeps_alive = False
-        return self.framing.begin(status, headers, date=front.date, reason=reason)
+        return self.framing.begin(status, headers, date=server.date, reason=reason)
 
     def write(self, data: bytes) -> None:
         transport = self.connection.transport
@@ -142,8 +158,8 @@ class ClientConnection(asyncio.Protocol):
     transport: Any
     _reader: RequestReader
 
-    def __init__(self, front: Front) -> None:
-        self.front = front
+    def __init__(self, server: ServerState) -> None:
+        self.server = server
         #: Whether the client reads more slowly than its answers come.
         self.is_slow = False
         # The requests without a complete answer, oldest first, and what answers the oldest.
@@ -165,8 +181,8 @@ class ClientConnection(asyncio.Protocol):
         self.transport = transport
         peer = transport.get_extra_info("peername")
         self._reader = RequestReader(self, peer[0] if peer else "", time.monotonic())
-        self.front.connections.add(self)
-        if len(self.front.connections) > self.front.most:
+        self.server.connections.add(self)
+        if len(self.server.connections) > self.server.max_connections:
             self.transport.abort()
 
     def data_received(self, data: bytes) -> None:
@@ -189,7 +205,7 @@ class ClientConnection(asyncio.Protocol):
         return True
 
     def connection_lost(self, _: Exception | None) -> None:
-        self.front.connections.discard(self)
+        self.server.connections.discard(self)
         self._requests.clear()
         self._stop_answerer()
 
@@ -210,7 +226,7 @@ class ClientConnection(asyncio.Protocol):
         self._is_used = True
         self._requests.append(received)
         if len(self._requests) == 1:
-            self.answer_with(self.front.answerer(received))
+            self.answer_with(self.server.handler_for(received))
         elif len(self._requests) > MAX_AHEAD:
             self.transport.abort()
         else:
@@ -257,10 +273,10 @@ class ClientConnection(asyncio.Protocol):
         received.take()
         if self.transport.is_closing():
             return
-        if not received.framing.keeps_alive or self.front.is_closing:
+        if not received.framing.keeps_alive or self.server.is_closing:
             self._end()
         elif self._requests:
-            self.answer_with(self.front.answerer(self._requests[0]))
+            self.answer_with(self.server.handler_for(self._requests[0]))
         elif self._refusal is not None:
             self._send_refusal(self._refusal)
         elif self._is_half_closed:
@@ -295,7 +311,7 @@ class ClientConnection(asyncio.Protocol):
     def _send_refusal(self, refusal: Refusal) -> None:
         status, headers, body = text(refusal.status, str(refusal))
         framing = AnswerFraming(Head("GET", keeps_alive=False))
-        self.transport.write(framing.begin(status, headers, date=self.front.date) + body)
+        self.transport.write(framing.begin(status, headers, date=self.server.date) + body)
         self._end()
 
     def _stop_answerer(self) -> None:

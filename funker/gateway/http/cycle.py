@@ -11,7 +11,7 @@ from starlette.types import ASGIApp, Message
 
 from funker.gateway.http.connection import Answerer, Received
 from funker.gateway.http.response import text
-from funker.gateway.request.headers import Header
+from funker.gateway.http.types import Header
 
 log = logging.getLogger(__name__)
 
@@ -23,9 +23,12 @@ class Conversation(Answerer):
     """Reads the body and writes the answer: `begin`, any number of `write`s, `end`.
 
     `handle` is cancelled if the client disconnects, or if the gateway can't wait any longer.
+    `reroute` returns another handler for the request, if `pass_on` asks for one.
     """
 
-    def __init__(self, received: Received, handle: Handle) -> None:
+    def __init__(
+        self, received: Received, handle: Handle, reroute: Callable[[Received], Answerer | None]
+    ) -> None:
         self.head = received.head
         #: Headers that no answer may have.
         self.dropped: frozenset[bytes] = frozenset()
@@ -33,6 +36,7 @@ class Conversation(Answerer):
         self.is_over = False
         self._received, self._framing = received, received.framing
         self._handle = handle
+        self._reroute = reroute
         self._news, self._is_writable = asyncio.Event(), asyncio.Event()
         if not received.connection.is_slow:
             self._is_writable.set()
@@ -112,12 +116,11 @@ class Conversation(Answerer):
         self._received.connection.break_off(self._received)
 
     def pass_on(self) -> bool:
-        """Let a web server answer instead, if the function has one. Nothing was read yet."""
-        connection = self._received.connection
-        if (exchange := connection.front.exchange(self._received)) is None:
+        """Hand the request to another handler, if there is one. Call it before `read`."""
+        if (handler := self._reroute(self._received)) is None:
             return False
         self.is_over = True
-        connection.answer_with(exchange)
+        self._received.connection.answer_with(handler)
         return True
 
     def _begin(self, status: int, headers: Sequence[Header]) -> bytes:

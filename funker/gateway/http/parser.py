@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 import httptools
 
-from funker.gateway.request.headers import Header
+from funker.gateway.http.types import Header
 
 #: Seconds for a request's headers to arrive, and for every `PROGRESS` bytes of its body.
 REQUEST_S = 30.0

@@ -6,8 +6,10 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from funker.gateway.request.headers import Header
-from funker.protocol.messages import JSON, TEXT
+from funker.gateway.http.types import Header
+
+JSON = "application/json"
+TEXT = "text/plain; charset=utf-8"
 
 
 class Response(NamedTuple):

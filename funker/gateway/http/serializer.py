@@ -6,8 +6,7 @@ import functools
 from http import HTTPStatus
 
 from funker.gateway.http.parser import Head
-from funker.gateway.request.headers import Header
-from funker.telemetry.proxy_stats import SWITCHING
+from funker.gateway.http.types import SWITCHING, Header
 
 #: The beginning of every answer.
 VERSION = b"HTTP/1.1 "

@@ -12,7 +12,7 @@ import time
 
 from funker.gateway.http.connection import Answerer, Received
 from funker.gateway.proxy.leases import FunctionVisits, Visit
-from funker.gateway.request.to_call import Request
+from funker.gateway.request.function_request import Request
 from funker.gateway.response import html_pages
 from funker.gateway.response.from_outcome import hint_for
 from funker.protocol.errors import DeadlineExceeded, Unauthorized

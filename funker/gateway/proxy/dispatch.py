@@ -1,36 +1,47 @@
-"""Finds the requests that go straight to functions' web servers."""
+"""Chooses the handler of a request: the reverse proxy, or else the gateway's app."""
 
 from __future__ import annotations
 
 import time
 
-from funker.gateway.http.connection import Received
+from funker.gateway.http.connection import Answerer, Received
+from funker.gateway.http.cycle import Conversation, Handle
 from funker.gateway.proxy.leases import Visits
 from funker.gateway.proxy.proxy_request import Exchange
 from funker.gateway.request.forwarded import ClientAddresses
 from funker.gateway.request.function_cache import Directory
+from funker.gateway.request.function_request import Request
 from funker.gateway.request.sessions import Sessions
-from funker.gateway.request.to_call import Request
 from funker.gateway.request.tracing import RequestTrace, Tracer
 from funker.gateway.response.intercepts import own_answer
 
 
-class WebRequests:
+class Dispatcher:
+    """`app` handles the requests that aren't proxied."""
+
     def __init__(
         self,
+        app: Handle,
         visits: Visits,
         directory: Directory,
         clients: ClientAddresses,
         sessions: Sessions,
         tracer: Tracer | None = None,
     ) -> None:
+        self._app = app
         self._sessions = sessions
         self._visits = visits
         self._tracer = tracer
         self._directory = directory
         self._clients = clients
 
-    def exchange(self, received: Received) -> Exchange | None:
+    def handler_for(self, received: Received) -> Answerer:
+        return self._proxied(received) or self._to_app(received)
+
+    def _to_app(self, received: Received) -> Answerer:
+        return Conversation(received, self._app, self._proxied)
+
+    def _proxied(self, received: Received) -> Exchange | None:
         """Return the way of a request to a web server. None: the function has none, or takes only
         calls, or the gateway itself answers."""
         head = received.head
@@ -54,4 +65,4 @@ class WebRequests:
         if request.is_at_door or own_answer(request) is not None:
             return None
         trace = RequestTrace(self._tracer, request) if self._tracer is not None else None
-        return Exchange(received, request, self._visits, self._directory, trace)
+        return Exchange(received, request, self._visits, self._directory, trace, self._to_app)

@@ -18,22 +18,24 @@ import asyncio
 import math
 import os
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from funker.gateway.http.connection import AHEAD, Answerer, Received
+from funker.gateway.http.types import SWITCHING, Header
 from funker.gateway.proxy.cold_start_page import PAGE_S, WakingPage
 from funker.gateway.proxy.upstream import ServerConnection, connect
-from funker.gateway.request.headers import Header, hop_by_hop
+from funker.gateway.request.headers import hop_by_hop
 from funker.gateway.response.from_outcome import for_client, respond
 from funker.gateway.response.prefix_rewrite import kept_below_prefix
 from funker.protocol.errors import DeadlineExceeded, FunctionTimeout, ReplicaLost, RouterUnavailable
 from funker.protocol.messages import Error
-from funker.telemetry.proxy_stats import NO_VISITS, SWITCHING, Receipt
+from funker.telemetry.proxy_stats import NO_VISITS, Receipt
 
 if TYPE_CHECKING:
     from funker.gateway.proxy.leases import Visit, Visits
     from funker.gateway.request.function_cache import Directory
-    from funker.gateway.request.to_call import Request
+    from funker.gateway.request.function_request import Request
     from funker.gateway.request.tracing import RequestTrace
 
 #: The code in the receipt of a request whose client has disconnected.
@@ -60,7 +62,10 @@ class Exchange(Answerer):
         visits: Visits,
         directory: Directory,
         trace: RequestTrace | None,
+        as_call: Callable[[Received], Answerer],
     ) -> None:
+        """`as_call` returns the handler for a replica that takes calls, but no proxied requests."""
+        self._as_call = as_call
         self.is_waiting = True
         self._received, self._framing, self._request = received, received.framing, request
         self._connection, self._directory, self._trace = received.connection, directory, trace
@@ -102,7 +107,7 @@ class Exchange(Answerer):
         """There is no visit for the request."""
         self.is_waiting = False
         if error.code == NO_VISITS:
-            self._connection.answer_with(self._connection.front.conversation(self._received))
+            self._connection.answer_with(self._as_call(self._received))
             return
         self._request.label = error.id or self._request.label
         if error.code == DeadlineExceeded.code and self._is_starting():

@@ -9,8 +9,7 @@ from typing import Any, NamedTuple, Protocol
 
 import httptools
 
-from funker.gateway.request.headers import Header
-from funker.telemetry.proxy_stats import SWITCHING
+from funker.gateway.http.types import SWITCHING, Header
 
 #: Seconds for the server to accept a connection.
 CONNECT_S = 5.0

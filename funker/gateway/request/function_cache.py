@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from funker.gateway.request.headers import Header
+from funker.gateway.http.types import Header
 from funker.gateway.request.routes import HostNames, Target, target_of
 from funker.names.lookup import FunctionNames
 from funker.protocol.key_permissions import ASYNC

@@ -11,10 +11,9 @@ import functools
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from funker.gateway.http.types import Header
 from funker.gateway.request.forwarded import IS_OURS, ClientAddresses
 from funker.protocol.http_tokens import TOKEN_PREFIX, credential
-
-Header = tuple[bytes, bytes]
 
 #: Headers between two neighbours only, in both directions.
 HOP_BY_HOP = frozenset(

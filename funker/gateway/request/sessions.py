@@ -11,7 +11,7 @@ import hmac
 import os
 from collections.abc import Mapping, Sequence
 
-from funker.gateway.request.headers import Header
+from funker.gateway.http.types import Header
 from funker.gateway.request.routes import host_of
 
 #: Browsers accept this prefix only over HTTPS or on their own machine, and only for one host name.

@@ -22,7 +22,7 @@ from funker.protocol.messages import Call, Error, Result
 if TYPE_CHECKING:
     from opentelemetry.trace import Span
 
-    from funker.gateway.request.to_call import Request
+    from funker.gateway.request.function_request import Request
 
 #: Methods in the conventions. Other methods are recorded as `_OTHER`.
 _METHODS = {

@@ -6,8 +6,8 @@ never allow credentials: a page has to know a token, and can't use its visitor's
 
 from __future__ import annotations
 
-from funker.gateway.request.headers import Header
-from funker.gateway.request.to_call import Request
+from funker.gateway.http.types import Header
+from funker.gateway.request.function_request import Request
 
 #: Seconds for which a browser may remember a permission.
 _REMEMBERED_S = 600

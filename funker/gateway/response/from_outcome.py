@@ -9,8 +9,9 @@ import re
 
 from funker import __version__
 from funker.gateway.http.response import Response, refusal, text
-from funker.gateway.request.headers import HOP_BY_HOP, Header
-from funker.gateway.request.to_call import HeadersTooLarge, Request
+from funker.gateway.http.types import Header
+from funker.gateway.request.function_request import HeadersTooLarge, Request
+from funker.gateway.request.headers import HOP_BY_HOP
 from funker.gateway.response import cors, html_pages
 from funker.gateway.response.prefix_rewrite import kept_below_prefix
 from funker.protocol.errors import CODES, ProtocolError

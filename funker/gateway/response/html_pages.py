@@ -14,8 +14,8 @@ from html import escape
 from pathlib import Path
 
 from funker.gateway.http.response import Response, text
-from funker.gateway.request.headers import Header
-from funker.gateway.request.to_call import Request
+from funker.gateway.http.types import Header
+from funker.gateway.request.function_request import Request
 
 HTML = "text/html; charset=utf-8"
 # `<meta http-equiv="refresh">` only scrolls if the address has a part after #.

@@ -6,8 +6,8 @@ import functools
 import re
 
 from funker.gateway.http.response import Response, refusal, text
-from funker.gateway.request.headers import Header
-from funker.gateway.request.to_call import Request
+from funker.gateway.http.types import Header
+from funker.gateway.request.function_request import Request
 from funker.gateway.response import cors
 
 #: Parts of what uptime monitors say in `User-Agent`. The word "monitor" alone is also in the names

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import re
 
-from funker.gateway.request.headers import Header
-from funker.gateway.request.to_call import Request
+from funker.gateway.http.types import Header
+from funker.gateway.request.function_request import Request
 from funker.protocol.key_permissions import ASYNC
 
 #: Browsers ignore longer attributes of a cookie (RFC 6265bis, 5.6).

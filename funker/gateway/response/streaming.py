@@ -13,7 +13,7 @@ import time
 
 from funker.client.transport.async_stream_reader import LoopAnswerReader
 from funker.gateway.http.cycle import Conversation
-from funker.gateway.request.to_call import EVENT_ID, Request
+from funker.gateway.request.function_request import EVENT_ID, Request
 from funker.gateway.response.from_outcome import respond
 from funker.protocol.errors import CallError, ProtocolError, RouterUnavailable
 from funker.protocol.framing import PartReader

@@ -15,7 +15,8 @@ import json
 import time
 from urllib.parse import parse_qs
 
-from funker.jobs.api.jobs_function import WAIT_S, Cancel, Jobs, KeyReused, NoSuchJob
+from funker.jobs.api.context import Jobs, KeyReused, NoSuchJob
+from funker.jobs.api.job_requests import WAIT_S, Cancel
 from funker.jobs.api.responses import http_answer, json_answer
 from funker.jobs.queue import serialize
 from funker.jobs.queue.store import FINAL, NewJob

@@ -9,10 +9,10 @@ from typing import Annotated, Any, Literal
 from pydantic import Base64Bytes, Field
 
 from funker.client.call_encoding import encode_value
-from funker.jobs.api.jobs_function import Jobs, JobsRequest, NoSuchJob
+from funker.jobs.api.context import Jobs, JobsRequest, NoSuchJob
 from funker.jobs.queue import retries, serialize, steps
 from funker.jobs.queue.store import Job, State, Store
-from funker.names.lookup import canary_of
+from funker.names.canaries import canary_of
 from funker.protocol.messages import JSON, Call
 from funker.spec.parse.values import SpecError
 

@@ -16,7 +16,7 @@ from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.dashboard.baselines import LINE_MIN, Paces, Present
 from funker.jobs.db.database import BadStore
 from funker.jobs.queue.store_thread import StoreThread
-from funker.names.lookup import Environment, Environments
+from funker.names.environments import Environment, Environments
 from funker.protocol.errors import QueueFull
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.telemetry.function_conditions import Trouble, about_quiet, troubles

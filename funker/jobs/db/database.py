@@ -55,7 +55,11 @@ class BadStore(FunkerError):
 
 
 class Database:
-    """A database with one connection, which is renewed after errors. Thread-safe."""
+    """A database with two connections, which are renewed after errors. Thread-safe.
+
+    `transaction` has one connection, and `reading` the other. With a single writer in the process,
+    SQLite never reports a conflict between two transactions.
+    """
 
     def __init__(self, place: str) -> None:
         """`place` is a file, or a URL like `postgresql://user:password@host/name`.
@@ -70,27 +74,11 @@ class Database:
         self.name = shown_url.render_as_string() if self.is_shared else str(url.database)
         self._lock = threading.RLock()
         self._connection: sa.Connection | None = None
+        self._read_lock = threading.Lock()
         #: Hears each error of the database, in the thread of the query.
         self.on_error: Callable[[FunkerError], None] = lambda _: None
-        # Check the connection before each use.
-        options: dict[str, Any] = {"pool_size": 1, "max_overflow": 0, "pool_pre_ping": True}
-        if self.is_shared:
-            try:
-                self._engine = sa.create_engine(url, connect_args=_POSTGRESQL, **options)
-            except ModuleNotFoundError:
-                hint = "pip install 'psycopg[binary]'"
-                raise BadStore(
-                    "psycopg, the driver for PostgreSQL, is not installed", hint=hint
-                ) from None
-            sa.event.listen(self._engine, "connect", _set_up_postgresql)
-        else:
-            _check_sqlite_version()
-            arguments = {"timeout": LOCKED_S, "check_same_thread": False}
-            self._engine = sa.create_engine(
-                url, poolclass=sa.QueuePool, connect_args=arguments, **options
-            )
-            sa.event.listen(self._engine, "connect", _set_up_sqlite)
-            sa.event.listen(self._engine, "begin", _begin_sqlite)
+        self._engine = _create_engine(url)
+        self._read_engine = _create_engine(url)
         try:
             with self.transaction() as connection:
                 self.lock()
@@ -102,6 +90,8 @@ class Database:
     def close(self) -> None:
         with self._lock:
             self._engine.dispose()
+        with self._read_lock:
+            self._read_engine.dispose()
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[sa.Connection]:
@@ -115,22 +105,35 @@ class Database:
             if self._connection is not None:
                 yield self._connection
                 return
-            try:
-                connection = self._engine.connect()
-            except sa.exc.DBAPIError as error:
-                raise self._translate(error, is_connected=False) from None
-            try:
-                with connection, connection.begin():
-                    self._connection = connection
+            with self._begin(self._engine) as connection:
+                self._connection = connection
+                try:
                     yield connection
-            except sa.exc.IntegrityError:
-                raise  # a bug in this program
-            except sa.exc.DBAPIError as error:
-                raise self._translate(
-                    error, is_connected=not error.connection_invalidated
-                ) from None
-            finally:
-                self._connection = None
+                finally:
+                    self._connection = None
+
+    @contextlib.contextmanager
+    def reading(self) -> Iterator[sa.Connection]:
+        """Run queries on the second connection, so that a slow one doesn't delay `transaction`.
+
+        They see only committed data. Not reentrant. Raises errors like `transaction`.
+        """
+        with self._read_lock, self._begin(self._read_engine) as connection:
+            yield connection
+
+    @contextlib.contextmanager
+    def _begin(self, engine: sa.Engine) -> Iterator[sa.Connection]:
+        try:
+            connection = engine.connect()
+        except sa.exc.DBAPIError as error:
+            raise self._translate(error, is_connected=False) from None
+        try:
+            with connection, connection.begin():
+                yield connection
+        except sa.exc.IntegrityError:
+            raise  # a bug in this program
+        except sa.exc.DBAPIError as error:
+            raise self._translate(error, is_connected=not error.connection_invalidated) from None
 
     def lock(self) -> None:
         """Block other processes at this point until the transaction ends."""
@@ -221,6 +224,27 @@ def distinct_values(
     following = sa.select(sa.func.min(column)).where(*where, column > one.c.value)
     all = one.union_all(sa.select(following.scalar_subquery()).where(one.c.value.is_not(None)))
     return sa.select(all.c.value).where(all.c.value.is_not(None))
+
+
+def _create_engine(url: sa.URL) -> sa.Engine:
+    """Return an engine with one connection, which is checked before each use."""
+    options: dict[str, Any] = {"pool_size": 1, "max_overflow": 0, "pool_pre_ping": True}
+    if url.get_backend_name() == "postgresql":
+        try:
+            engine = sa.create_engine(url, connect_args=_POSTGRESQL, **options)
+        except ModuleNotFoundError:
+            hint = "pip install 'psycopg[binary]'"
+            raise BadStore(
+                "psycopg, the driver for PostgreSQL, is not installed", hint=hint
+            ) from None
+        sa.event.listen(engine, "connect", _set_up_postgresql)
+        return engine
+    _check_sqlite_version()
+    arguments = {"timeout": LOCKED_S, "check_same_thread": False}
+    engine = sa.create_engine(url, poolclass=sa.QueuePool, connect_args=arguments, **options)
+    sa.event.listen(engine, "connect", _set_up_sqlite)
+    sa.event.listen(engine, "begin", _begin_sqlite)
+    return engine
 
 
 def _url(place: str) -> sa.URL:

@@ -18,9 +18,9 @@ from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.history.records import CallHistoryStore, HeardRouter, HistoryQuery
 from funker.jobs.history.rollup_store import MinutesStore
 from funker.jobs.queue.store_thread import keep_trying
+from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import CallError
 from funker.protocol.key_permissions import FLEET, covers
-from funker.protocol.status import CallRecord
 from funker.telemetry.payload_samples import CallContents
 from funker.telemetry.rollups import CallMinute
 

@@ -4,7 +4,7 @@ A record is JSON beside the columns for searches, so a new field needs no migrat
 times in seconds.
 
 The beginnings of input and answer have a table and a limit of their own, so that they don't push
-out records.
+out records. Queries use a connection of their own, so a slow one doesn't delay jobs.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import sqlalchemy as sa
 
 from funker.jobs.db.database import Database, distinct_values
 from funker.jobs.db.schema import metadata, milliseconds_in
-from funker.protocol.status import CallRecord
+from funker.protocol.call_record import CallRecord
 from funker.telemetry.payload_samples import CallContents
 
 #: Maximum bytes of all records, and of all contents.
@@ -153,7 +153,7 @@ class CallHistoryStore:
     def contents(self, ids: Collection[str]) -> dict[str, CallContents]:
         """Return what is known of the calls with these ids."""
         query = sa.select(_contents.c.contents).where(_contents.c.id.in_(ids))
-        with self._database.transaction() as connection:
+        with self._database.reading() as connection:
             found = [CallContents.from_json(json.loads(text)) for text in connection.scalars(query)]
         return {each.id: each for each in found}
 
@@ -174,7 +174,7 @@ class CallHistoryStore:
             query = query.where(_c.ended_at < search.until)
         if search.failed:
             query = query.where(_c.failed)
-        with self._database.transaction() as connection:
+        with self._database.reading() as connection:
             if search.after:
                 last = sa.select(first, _c.id).where(_c.id == search.after)
                 if (row := connection.execute(last).first()) is None:
@@ -184,7 +184,7 @@ class CallHistoryStore:
 
     def tree(self, id: str) -> list[CallRecord]:
         """Return the call with this id, the calls above it, and all calls below the first one."""
-        with self._database.transaction() as connection:
+        with self._database.reading() as connection:
 
             def records(*where: sa.ColumnElement[bool], limit: int) -> list[CallRecord]:
                 query = sa.select(_c.record).where(*where).order_by(_c.ended_at).limit(limit)
@@ -209,14 +209,14 @@ class CallHistoryStore:
             return [*found.values()]
 
     def functions(self) -> list[str]:
-        with self._database.transaction() as connection:
+        with self._database.reading() as connection:
             return [*connection.scalars(distinct_values(_c.function))]
 
     def gaps(self, since: float, now_epoch: str) -> list[Gap]:
         """Return the gaps since a time. `now_epoch` identifies the current router."""
         query = sa.select(_routers).where(_routers.c.heard_at >= since)
         found = []
-        with self._database.transaction() as connection:
+        with self._database.reading() as connection:
             for router in (HeardRouter(*row) for row in connection.execute(query)):
                 if router.dropped and router.dropped_at >= since:
                     found.append(Gap(router.dropped_at, router.dropped))
@@ -247,7 +247,7 @@ class CallHistoryStore:
 
         Assumes that all rows have the same size.
         """
-        with self._database.transaction() as connection:
+        with self._database.reading() as connection:
             query = sa.select(sa.func.sum(table.c.size), sa.func.count()).select_from(table)
             total, count = connection.execute(query).one()
             if (total or 0) <= most:

@@ -60,19 +60,19 @@ class MinutesStore:
     def newest(self) -> tuple[int, int]:
         """Return the beginning of the last minute, and how many rows it has. No minute: zeros."""
         query = sa.select(_c.at, sa.func.count()).group_by(_c.at).order_by(_c.at.desc()).limit(1)
-        with self._database.transaction() as connection:
+        with self._database.reading() as connection:
             found = connection.execute(query).one_or_none()
         return (0, 0) if found is None else (found[0], found[1])
 
     def last(self, function: str, since: float) -> int:
         """Return the beginning of a function's last minute with calls. 0: there is none."""
         query = sa.select(sa.func.max(_c.at)).where(_c.function == function, _c.at >= since)
-        with self._database.transaction() as connection:
+        with self._database.reading() as connection:
             return connection.scalar(query) or 0
 
     def version_before(self, function: str, version: int, since: float, at: float) -> int | None:
         """Return the version that ran before this one, which began at this time. None: none."""
-        with self._database.transaction() as connection:
+        with self._database.reading() as connection:
             mine = (_c.function == function, _c.at >= since, _c.at <= at)
             query = sa.select(_c.version).where(*mine, _c.version != version)
             query = query.order_by(_c.at.desc()).limit(1)
@@ -94,7 +94,7 @@ class MinutesStore:
             connection.execute(_minutes.delete().where(_c.at < before))
 
     def _read(self, query: sa.Select[Any]) -> list[CallMinute]:
-        with self._database.transaction() as connection:
+        with self._database.reading() as connection:
             rows = connection.execute(query).all()
         return [
             CallMinute.from_json(

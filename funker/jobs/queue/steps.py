@@ -32,7 +32,7 @@ from funker.protocol.errors import FunkerError
 from funker.protocol.messages import JSON, PAUSE, Error, Result
 from funker.protocol.retry_policy import delay
 from funker.spec.parse.values import MAX_WAIT_S, SpecError, parse_duration
-from funker.spec.schedule import Schedule
+from funker.spec.policies.schedule import Schedule
 
 #: Bytes of all answers of a job. Each call loads them in one message.
 MAX_BYTES = 8 * 1024 * 1024

@@ -11,7 +11,7 @@ from funker.jobs.queue.serialize import time_text
 from funker.jobs.queue.store import FINAL, NewJob, Store
 from funker.protocol.status import Fact
 from funker.spec import Triggers
-from funker.spec.schedule import Schedule
+from funker.spec.policies.schedule import Schedule
 
 #: Seconds after which a run counts as missed.
 MISSED_S = 60

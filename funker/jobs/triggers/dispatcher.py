@@ -29,7 +29,7 @@ from funker.jobs.triggers.cron import (
     note_name,
 )
 from funker.jobs.triggers.events import read_event, subscribers
-from funker.names.lookup import Environment, Environments
+from funker.names.environments import Environment, Environments
 from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.messages import Call
 from funker.protocol.status import Fact, RouterStatus

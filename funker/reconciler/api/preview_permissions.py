@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from funker.backends.base import DeployedFunction
 from funker.backends.errors import NameTaken
+from funker.backends.models import DeployedFunction
 from funker.protocol.key_permissions import JOBS
 from funker.reconciler.api.deploy_permissions import with_operators
 from funker.spec import FunctionConfig, SpecError, Triggers, check_name, previews

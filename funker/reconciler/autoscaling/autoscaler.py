@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from funker.backends.base import DeployedFunction
+from funker.backends.models import DeployedFunction
 from funker.protocol.status import FunctionStatus
 from funker.reconciler.autoscaling.recommender import (
     CHURN,
@@ -23,7 +23,7 @@ from funker.reconciler.autoscaling.recommender import (
     decide,
 )
 from funker.reconciler.commands import Command, SetReplicas, TellOperator
-from funker.spec.scale_policy import STARTS_PER_CORE
+from funker.spec.policies.scale_policy import STARTS_PER_CORE
 from funker.spec.versions import number_in
 
 #: Seconds between two messages about a number that changes in the same direction.

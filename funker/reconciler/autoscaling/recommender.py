@@ -27,7 +27,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from funker.spec import CallPolicy, ScalePolicy
-from funker.spec.scale_policy import STARTS_PER_CORE
+from funker.spec.policies.scale_policy import STARTS_PER_CORE
 
 #: Seconds for which the number stays at the largest target.
 WINDOW = 60.0

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from funker.names.lookup import canary_of, function_of_canary
+from funker.names.canaries import canary_of, function_of_canary
 from funker.protocol.status import FunctionStatus
 from funker.reconciler.commands import Command, ReleaseCanary, WithdrawCanary
 from funker.reconciler.rollout.regression import CallCount

@@ -5,10 +5,11 @@ from __future__ import annotations
 import logging
 from dataclasses import replace
 
-from funker.backends.base import Backend, Seen
+from funker.backends.base import Backend
 from funker.backends.errors import Removed
+from funker.backends.models import Seen
 from funker.backends.route_conflicts import require_free
-from funker.names.lookup import canary_of
+from funker.names.canaries import canary_of
 from funker.protocol.errors import FunkerError
 from funker.reconciler.commands import ReleaseCanary, WithdrawCanary
 from funker.spec.canary import read_canary

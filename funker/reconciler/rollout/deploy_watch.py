@@ -13,7 +13,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 
-from funker.backends.base import DeployedFunction
+from funker.backends.models import DeployedFunction
 from funker.protocol.status import FunctionStatus
 from funker.reconciler.commands import RevertDeploy
 from funker.spec.canary import LABEL as CANARY_LABEL

@@ -74,8 +74,16 @@ from funker.router.core.scheduling.load_shedding import hopeless, refusal
 from funker.router.core.scheduling.scheduler import Scheduler
 from funker.router.core.state.deadlines import Deadlines
 from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT
-from funker.router.core.state.liveness import SWEEP_S, Caller, Callers
-from funker.router.core.state.open_calls import GRACE_S, STOPPED, EndedCalls, OpenCall, Phase
+from funker.router.core.state.liveness import SWEEP_S
+from funker.router.core.state.open_calls import (
+    GRACE_S,
+    STOPPED,
+    Caller,
+    Callers,
+    EndedCalls,
+    OpenCall,
+    Phase,
+)
 from funker.router.core.state.queue import Limits
 from funker.router.core.state.replicas import Due, FunctionPool, Orphan, Replica, Replicas
 from funker.router.core.stats.call_log import record

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import Message, decode
-from funker.protocol.status import CallRecord
 from funker.router.core.fast_codec import read_id
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.stats.records import RawContents

@@ -11,9 +11,9 @@ from collections import OrderedDict
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import ReplicaLost
 from funker.protocol.messages import Cancel, Error
-from funker.protocol.status import CallRecord
 from funker.router.core.events import Action, CountCalls, LogCall, Send
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import Replica, Replicas

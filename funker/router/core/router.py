@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from hashlib import blake2b
 
+from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import (
     PROTOCOL,
     Accept,
@@ -29,7 +30,7 @@ from funker.protocol.messages import (
     Result,
     Served,
 )
-from funker.protocol.status import CallRecord, FunctionStatus
+from funker.protocol.status import FunctionStatus
 from funker.router.core.call_state import CallStates
 from funker.router.core.events import Action, Event, LogOutput, Passing, Received, Send, Unreachable
 from funker.router.core.fast_codec import json_text, pong
@@ -43,16 +44,8 @@ from funker.router.core.scheduling.scheduler import Scheduler
 from funker.router.core.state.deadlines import Deadlines
 from funker.router.core.state.demand import Histogram
 from funker.router.core.state.dispatch_log import Handouts, Unrecorded
-from funker.router.core.state.liveness import (
-    LOST_S,
-    REJOIN_S,
-    SUSPECT_S,
-    SWEEP_S,
-    Caller,
-    Callers,
-    Peer,
-)
-from funker.router.core.state.open_calls import OpenCall, Phase
+from funker.router.core.state.liveness import LOST_S, REJOIN_S, SUSPECT_S, SWEEP_S, Peer
+from funker.router.core.state.open_calls import Caller, Callers, OpenCall, Phase
 from funker.router.core.state.queue import Limits
 from funker.router.core.state.replicas import Due, Orphan, Replica, Replicas
 from funker.telemetry.proxy_stats import ServedRequests

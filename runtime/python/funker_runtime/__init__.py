@@ -28,9 +28,10 @@ import os
 import sys
 from typing import TYPE_CHECKING, NoReturn
 
-from funker_runtime.handlers.loader import load, prepared
+from funker_runtime.handlers.loader import load
 from funker_runtime.invocation.handler import Handler
 from funker_runtime.isolation import worker
+from funker_runtime.sdk.wrapping import prepared
 from funker_runtime.settings import (
     GATEWAY_URL,
     SettingError,
@@ -38,7 +39,7 @@ from funker_runtime.settings import (
     endpoint,
     identity,
     own_token,
-    settings,
+    read_settings,
 )
 
 if TYPE_CHECKING:
@@ -124,7 +125,7 @@ def _serve(find: worker.Finder, default_name: str) -> NoReturn:
         scratch_copy.enter_copy(snapshot, os.environ["FUNKER_SCRATCH"])
     token = ""
     try:
-        options = settings(os.environ)
+        options = read_settings(os.environ)
         if not options.internet:
             from funker_runtime.sandbox import no_internet
 

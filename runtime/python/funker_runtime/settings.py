@@ -53,8 +53,9 @@ from funker.protocol.http_tokens import credential, http_token
 from funker.protocol.key_files import client_keys, takes_direct_calls
 from funker.protocol.messages import MAX_BODY, REPLICA_PORT
 from funker_runtime import linux
-from funker_runtime.handlers.loader import DEFAULT_HANDLER
 
+#: The handler of an image without FUNKER_HANDLER.
+DEFAULT_HANDLER = "handler:handle"
 #: The swarm's gateway, on the network `funker`.
 GATEWAY_URL = "http://funker-gateway:8080"
 #: Bytes that a call may log by default.
@@ -102,7 +103,7 @@ class Settings(NamedTuple):
         return self.server_port > 0 and self.isolation == "none" and not self.max_calls
 
 
-def settings(environ: Mapping[str, str]) -> Settings:
+def read_settings(environ: Mapping[str, str]) -> Settings:
     """Return the settings in an environment. Raises `SettingError`."""
     isolation = _isolation(environ)
     return Settings(

@@ -14,7 +14,8 @@ import pytest
 
 from funker.backends.swarm.relay.client import RelayClient
 from funker.client.call_encoding import request
-from funker.client.transport.stream_reader import AnswerReader, PartDecoder
+from funker.client.transport.stream import PartDecoder
+from funker.client.transport.stream_reader import AnswerReader
 from funker.protocol.errors import FunctionError, ReplicaLost
 from funker.protocol.flow_control import WINDOW
 from funker.protocol.messages import BYTES, Error, Result

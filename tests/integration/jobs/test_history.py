@@ -14,7 +14,7 @@ import pytest
 from funker.deploy.keys import create_key
 from funker.jobs.history.records import CallHistoryStore, HeardRouter
 from funker.jobs.queue.store import Store
-from funker.protocol.status import CallRecord
+from funker.protocol.call_record import CallRecord
 from tests.integration.local.conftest import Machine, kill
 from tests.waiting import until
 

@@ -17,13 +17,14 @@ from typing import Any
 
 import pytest
 
-from funker.backends.base import Deployment
 from funker.backends.errors import BackendError
 from funker.backends.local import agent_api
 from funker.backends.local.backend import Local
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
-from funker.client.call_encoding import decode_value, encode_value, invoke
+from funker.backends.models import Deployment
+from funker.client.call_encoding import decode_value, encode_value
+from funker.client.transport.base import invoke
 from funker.images.source.reader import read_source
 from funker.protocol.errors import CallError
 from funker.spec import FunctionSpec

@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-from funker.client.call_encoding import encode_value, invoke
+from funker.client.call_encoding import encode_value
+from funker.client.transport.base import invoke
 from funker.protocol.call_ledger import HOLD_S
 from funker.protocol.errors import ReplicaLost, RouterUnavailable
 from funker.router.core.recovery import KEPT_S

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from funker.backends.local.backend import Local
-from funker.client.call_encoding import invoke
+from funker.client.transport.base import invoke
 from funker.protocol.errors import FunctionCrashed, FunctionError, FunctionTimeout
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.ports import free_port

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from funker.spec.scale_policy import STARTS_PER_CORE
+from funker.spec.policies.scale_policy import STARTS_PER_CORE
 from tests.effort import pause
 from tests.waiting import until
 

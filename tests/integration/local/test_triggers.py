@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from funker.client.call_encoding import decode_value, encode_value, invoke
+from funker.client.call_encoding import decode_value, encode_value
+from funker.client.transport.base import invoke
 from funker.deploy.keys import create_key
 from funker.protocol.status import RouterStatus
 from funker.spec import Triggers

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from funker.backends.base import LogLine
 from funker.backends.log_lines import unwrapped
+from funker.backends.models import LogLine
 
 TOLD = {"time": "T", "function": "add", "call": "c1", "stream": "stdout", "text": "hello"}
 

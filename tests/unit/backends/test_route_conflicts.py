@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from funker.backends.base import DeployedFunction
 from funker.backends.errors import AddressTaken
+from funker.backends.models import DeployedFunction
 from funker.backends.route_conflicts import require_free, with_owners
 from funker.spec import FunctionSpec
 from funker.spec.environments import PROJECT_LABEL, OwnNames

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from funker.backends.base import LogLine
+from funker.backends.models import LogLine
 from funker.cli import main, session
 from tests.unit.cli.fake_backend import FakeBackend, ScriptedController
 

@@ -12,21 +12,13 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
 from funker.backends import deployment
-from funker.backends.base import (
-    Controller,
-    DeployedFunction,
-    Deployment,
-    LogLine,
-    NodeReport,
-    Permit,
-    Prepared,
-    Seen,
-    Transport,
-)
+from funker.backends.base import Controller, Permit, Transport
 from funker.backends.deployment import Written, with_replicas
 from funker.backends.errors import BackendError, NoController, NoPolicy
 from funker.backends.labelled_store import Item, StoreBackend
-from funker.client.call_encoding import decode_value, encode_value, invoke
+from funker.backends.models import DeployedFunction, Deployment, LogLine, NodeReport, Prepared, Seen
+from funker.client.call_encoding import decode_value, encode_value
+from funker.client.transport.base import invoke
 from funker.jobs.dashboard.overview import States
 from funker.names.lookup import choose
 from funker.protocol.key_permissions import JOBS, PAGE

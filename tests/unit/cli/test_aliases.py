@@ -33,7 +33,8 @@ def requests(monkeypatch):
 @pytest.mark.parametrize("command", ["signal", "answer"])
 def test_both_commands_send_the_same_signal(typed, requests, command):
     assert typed("jobs", command, JOB, "approved", "true") == (0, "", "")
-    assert requests == [{"do": "answer", "id": JOB, "name": "approved", "value": True}]
+    content = {"body": "dHJ1ZQ==", "content_type": "application/json"}
+    assert requests == [{"do": "answer", "id": JOB, "name": "approved", **content}]
 
 
 @pytest.mark.parametrize("method", ["signal", "answer"])

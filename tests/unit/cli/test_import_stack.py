@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.backends.base import Prepared
+from funker.backends.models import Prepared
 
 STACK = """
 provider: {name: openfaas}

@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from funker.backends.base import LogLine
+from funker.backends.models import LogLine
 from funker.cli import options
 from funker.cli.commands import logs
 from funker.cli.exit_codes import UsageError

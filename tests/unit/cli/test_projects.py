@@ -14,7 +14,7 @@ from ruamel.yaml import YAML
 
 from funker.backends.errors import DeployFailed
 from funker.cli.exit_codes import DIFFERS
-from funker.names.lookup import canary_of
+from funker.names.canaries import canary_of
 from funker.spec import FunctionSpec
 from funker.spec.canary import as_canary
 from funker.spec.environments import PROJECT_LABEL

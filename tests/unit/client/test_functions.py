@@ -10,8 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.client import functions
-from funker.client.call_encoding import decode_value, encode_value, invoke
+from funker.client.call_encoding import decode_value, encode_value
 from funker.client.transport import pool
+from funker.client.transport.base import invoke
 from funker.protocol.errors import FunctionError, PayloadTooLarge, ProtocolError
 from funker.protocol.messages import BYTES, JSON, TEXT, Call, Error, Result
 

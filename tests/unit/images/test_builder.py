@@ -27,7 +27,7 @@ WriteFunction = Callable[..., Path]
 
 # The shared layer
 
-SHARED = ("client/", "protocol/", "rpc/", "util/")
+SHARED = ("aio.py", "client/", "protocol/", "rpc/", "util/")
 
 
 def test_the_shared_layer_holds_only_what_a_replica_needs() -> None:

@@ -11,7 +11,7 @@ from funker.mcp.tool_calls import MAX_STRUCTURED, MAX_TEXT, body_for, tool_resul
 from funker.protocol.messages import BYTES, JSON, Error, Result
 from funker.spec.signature import Parameter, Signature
 from funker_runtime.codec import multipart
-from funker_runtime.codec.arguments import Parameters
+from funker_runtime.codec.parameters import Parameters
 
 ID = "1d" * 16
 PNG = b"\x89PNG\r\n"

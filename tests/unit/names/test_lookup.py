@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from funker.names.lookup import Environment, Environments, FunctionNames, choose
+from funker.names.environments import Environment, Environments
+from funker.names.lookup import FunctionNames, choose
 from funker.protocol.errors import AmbiguousFunction, FunctionNotFound
 
 STACKS = {"shop_add": "shop", "shop_price": "shop", "desk_price": "desk", "sub": ""}

@@ -80,7 +80,8 @@ def test_an_unreadable_key_file_raises_an_error_with_advice(key_file: Path) -> N
     for directory in key_file.parents:
         if "pytest" in str(directory):
             directory.chmod(0o755)
-    script = "from funker.protocol.key_files import *; import os; os.setuid(65534); client_keys(os.environ)"
+    script = "from funker.protocol.key_files import *; import os; "
+    script += "os.setuid(65534); client_keys(os.environ)"
     environ = {**os.environ, "FUNKER_KEY_FILE": str(key_file)}
     done = subprocess.run(
         [sys.executable, "-c", script], env=environ, capture_output=True, text=True, check=False

@@ -6,8 +6,9 @@ import json
 
 import pytest
 
+from funker.protocol.call_record import CallRecord
 from funker.protocol.retry_policy import CallPolicy
-from funker.protocol.status import CallRecord, FunctionStatus, ReplicaStatus, RouterStatus
+from funker.protocol.status import FunctionStatus, ReplicaStatus, RouterStatus
 
 ADD = FunctionStatus(
     queued=1,

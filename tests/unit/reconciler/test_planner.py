@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from funker.backends.base import DeployedFunction
+from funker.backends.models import DeployedFunction
 from funker.protocol.key_permissions import Key
 from funker.reconciler.commands import Command, Revive, TellOperator
 from funker.reconciler.planner import PATIENCE, RETRY, RETRY_MAX, STEADY, Planner

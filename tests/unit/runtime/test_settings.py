@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from funker.protocol import dns
 from funker_runtime import linux
-from funker_runtime.settings import SettingError, Settings, identity, settings
+from funker_runtime.settings import SettingError, Settings, identity, read_settings
 
 # The package has a function of the same name.
 read = importlib.import_module("funker_runtime.settings")
@@ -33,15 +33,15 @@ def dns_knows(monkeypatch: pytest.MonkeyPatch) -> Any:
 
 
 def test_an_empty_environment_gives_the_defaults() -> None:
-    assert settings({}) == Settings(listen=settings({}).listen)
-    assert settings({}).handler == "handler:handle"
-    assert settings({}).timeout == 60
-    assert settings({}).max_body == 16 * 1024 * 1024
+    assert read_settings({}) == Settings(listen=read_settings({}).listen)
+    assert read_settings({}).handler == "handler:handle"
+    assert read_settings({}).timeout == 60
+    assert read_settings({}).max_body == 16 * 1024 * 1024
 
 
 @pytest.mark.parametrize("name", [*NAMES, "FUNKER_LISTEN"])
 def test_an_empty_variable_is_no_variable(name: str) -> None:
-    assert settings({name: ""}) == settings({})
+    assert read_settings({name: ""}) == read_settings({})
 
 
 @pytest.mark.parametrize(
@@ -51,8 +51,8 @@ def test_only_a_container_listens_on_all_addresses(
     in_container: bool, listen: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(read, "_in_container", lambda: in_container)
-    assert settings({}).listen == listen
-    assert settings({"FUNKER_LISTEN": "tcp://*:1"}).listen == "tcp://*:1"
+    assert read_settings({}).listen == listen
+    assert read_settings({"FUNKER_LISTEN": "tcp://*:1"}).listen == "tcp://*:1"
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ def test_only_a_container_listens_on_all_addresses(
     ],
 )
 def test_times_are_understood(text: str, seconds: float) -> None:
-    assert settings({"FUNKER_TIMEOUT": text}).timeout == seconds
+    assert read_settings({"FUNKER_TIMEOUT": text}).timeout == seconds
 
 
 @pytest.mark.parametrize(
@@ -93,15 +93,15 @@ def test_times_are_understood(text: str, seconds: float) -> None:
 )
 def test_the_error_for_an_invalid_time_names_the_variable_and_a_valid_value(text: str) -> None:
     with pytest.raises(SettingError) as caught:
-        settings({"FUNKER_TIMEOUT": text})
+        read_settings({"FUNKER_TIMEOUT": text})
     assert str(caught.value) == (
         f"FUNKER_TIMEOUT: expected a time such as 500ms, 30s or 5m, got {text!r}"
     )
 
 
 def test_a_limit_for_bodies_is_understood() -> None:
-    assert settings({"FUNKER_MAX_BODY": "1000"}).max_body == 1000
-    assert settings({"FUNKER_MAX_BODY": " 1000\n"}).max_body == 1000
+    assert read_settings({"FUNKER_MAX_BODY": "1000"}).max_body == 1000
+    assert read_settings({"FUNKER_MAX_BODY": " 1000\n"}).max_body == 1000
 
 
 @pytest.mark.parametrize("text", ["0", "-1", "16m", "1.5", "x", "²", "٣", "9" * 19, "9" * 5000])
@@ -109,48 +109,53 @@ def test_the_error_for_an_invalid_limit_names_the_limit_and_a_valid_value(text: 
     with pytest.raises(
         SettingError, match=r"^FUNKER_MAX_BODY: expected a number of bytes such as 16777216, got "
     ):
-        settings({"FUNKER_MAX_BODY": text})
+        read_settings({"FUNKER_MAX_BODY": text})
 
 
 def test_containers_are_the_default_and_have_one_slot() -> None:
-    assert settings({"FUNKER_ISOLATION": "container", "FUNKER_SLOTS": "7"}) == settings({})
-    assert (settings({}).isolation, settings({}).slots) == ("container", 1)
+    assert read_settings({"FUNKER_ISOLATION": "container", "FUNKER_SLOTS": "7"}) == read_settings(
+        {}
+    )
+    assert (read_settings({}).isolation, read_settings({}).slots) == ("container", 1)
 
 
 def test_processes_have_as_many_slots_as_there_are_cpus_or_as_told() -> None:
-    told = settings({"FUNKER_ISOLATION": "process"})
+    told = read_settings({"FUNKER_ISOLATION": "process"})
     assert told.isolation == "process"
     assert 1 <= told.slots <= len(os.sched_getaffinity(0))
-    assert settings({"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "7"}).slots == 7
+    assert read_settings({"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "7"}).slots == 7
 
 
 @pytest.mark.parametrize("text", ["0", "-1", "two", "1.5", "1025", "9" * 5000, "²"])
 def test_the_error_for_invalid_slots_names_the_variable(text: str) -> None:
     with pytest.raises(SettingError, match="FUNKER_SLOTS: expected a number from 1 to 1024"):
-        settings({"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": text})
+        read_settings({"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": text})
 
 
 def test_another_isolation_is_refused() -> None:
     with pytest.raises(SettingError, match="expected container, process or none, got 'vm'"):
-        settings({"FUNKER_ISOLATION": "vm"})
+        read_settings({"FUNKER_ISOLATION": "vm"})
 
 
 def test_processes_need_linux(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(linux, "LINUX", False)
     with pytest.raises(SettingError, match="`process` needs Linux"):
-        settings({"FUNKER_ISOLATION": "process"})
+        read_settings({"FUNKER_ISOLATION": "process"})
 
 
 def test_limits_are_understood_or_named() -> None:
-    assert settings({"FUNKER_ULIMITS": "as=1000,nofile=20"}).ulimits == {"as": 1000, "nofile": 20}
+    assert read_settings({"FUNKER_ULIMITS": "as=1000,nofile=20"}).ulimits == {
+        "as": 1000,
+        "nofile": 20,
+    }
     with pytest.raises(SettingError, match=r"FUNKER_ULIMITS: .*'core=1'"):
-        settings({"FUNKER_ULIMITS": "core=1"})
+        read_settings({"FUNKER_ULIMITS": "core=1"})
 
 
 def test_paths_that_calls_may_write_to_are_absolute() -> None:
-    assert settings({"FUNKER_WRITABLE": "/srv/a:/srv/b"}).writable == ("/srv/a", "/srv/b")
+    assert read_settings({"FUNKER_WRITABLE": "/srv/a:/srv/b"}).writable == ("/srv/a", "/srv/b")
     with pytest.raises(SettingError, match="FUNKER_WRITABLE: expected absolute paths, got 'srv'"):
-        settings({"FUNKER_WRITABLE": "/srv/a:srv"})
+        read_settings({"FUNKER_WRITABLE": "/srv/a:srv"})
 
 
 @given(st.dictionaries(st.sampled_from(NAMES), st.text(st.characters())))
@@ -158,7 +163,7 @@ def test_no_environment_gives_anything_but_settings_or_a_setting_error(
     environ: dict[str, str],
 ) -> None:
     try:
-        told = settings(environ)
+        told = read_settings(environ)
     except SettingError:
         return
     assert told.timeout > 0

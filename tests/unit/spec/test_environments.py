@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.names.lookup import Environment
+from funker.names.environments import Environment
 from funker.protocol.key_permissions import ALL, Key, function_key
 from funker.spec.environments import PROJECT_LABEL, OwnNames, environments, is_in, with_own_names
 

@@ -7,6 +7,7 @@ import functools
 import time
 from collections.abc import Collection
 
+from funker.admin import jobs_admin_api
 from funker.backends.errors import BackendError, ControllerFailed, DeployFailed, NoNodeFits
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.relay.process import open_controller
@@ -142,7 +143,7 @@ def jobs_answer(engine: Engine, seconds: float) -> bool:
             contextlib.suppress(FunkerError),
             contextlib.closing(open_controller(engine)) as controller,
         ):
-            asked = question({"do": "ls", "limit": 1}, deadline=left)
+            asked = question(jobs_admin_api.ls(limit=1), deadline=left)
             if isinstance(controller.run(asked), Result):
                 return True
         time.sleep(POLL)

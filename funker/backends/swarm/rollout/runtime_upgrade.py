@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 from funker.backends import deployment
-from funker.backends.base import Deployment
 from funker.backends.deployment import Written
 from funker.backends.errors import NameTaken
 from funker.backends.labelled_store import VersionStore
+from funker.backends.models import Deployment
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.images import repository_of
 from funker.backends.swarm.rollout.service_change import ServiceEdit

@@ -10,10 +10,11 @@ from typing import Any
 
 import docker.errors
 
-from funker.backends.base import Outcome, Permit
+from funker.backends.base import Permit
 from funker.backends.deployment import Running, Written, old_version_serves, with_replicas
 from funker.backends.errors import BackendError, NameTaken, Removed
 from funker.backends.labelled_store import VersionStore
+from funker.backends.models import Outcome
 from funker.backends.swarm import image_pull_check
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.rollout.preflight import TRIAL_LABEL, try_out

@@ -29,7 +29,7 @@ from funker.images.plan import has_runtime
 from funker.protocol.defaults import FAILED_S
 from funker.spec.function import GRACE
 from funker.spec.labels import PORT_LABEL, read_port
-from funker.spec.replica_env import PORT_VARIABLE
+from funker.spec.reserved_variables import PORT_VARIABLE
 
 #: Docker's default delay before a restart, in seconds.
 _DEFAULT_DELAY = 5.0

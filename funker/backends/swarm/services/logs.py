@@ -15,8 +15,8 @@ from urllib.parse import unquote
 import docker.errors
 import requests
 
-from funker.backends.base import LogLine
 from funker.backends.log_lines import unwrapped
+from funker.backends.models import LogLine
 from funker.backends.swarm.engine.client import TIMEOUT, Engine
 
 _TASK = "com.docker.swarm.task.id"

@@ -33,7 +33,8 @@ from funker.spec.labels import (
     read_port,
     read_settings,
 )
-from funker.spec.replica_env import PORT_VARIABLE, settings_of
+from funker.spec.replica_env import settings_of
+from funker.spec.reserved_variables import PORT_VARIABLE
 from funker.spec.settings_table import SETTINGS
 
 #: A service as the Docker API returns it.

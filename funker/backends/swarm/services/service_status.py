@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
-from funker.backends.base import DeployedFunction, NodeReport
+from funker.backends.models import DeployedFunction, NodeReport
 from funker.backends.swarm.services import lint
 from funker.backends.swarm.services.components import part
 from funker.backends.swarm.services.network import is_attachable, is_ours

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import functools
 import time
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Annotated, Any
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 
+from funker.admin import jobs_admin_api
 from funker.cli import options, output, router_address
 from funker.cli.call_body import NOTHING
 from funker.cli.commands.call import payload, transport
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, as_json, as_yaml, columns_of, render, render_one
 from funker.cli.views.results import print_answer
+from funker.client import jobs_api
+from funker.client.builtin_request import BuiltinRequest
 from funker.protocol.errors import FunctionError
 from funker.protocol.key_permissions import ANYBODY, JOBS, is_reserved
 from funker.protocol.messages import TEXT
@@ -28,6 +31,8 @@ app = typer.Typer(
     rich_markup_mode=None,
     suggest_commands=False,
 )
+
+T = TypeVar("T")
 
 #: Digits of a job's id.
 DIGITS = 32
@@ -124,11 +129,9 @@ def submit(
     json: options.Json = False,
 ) -> None:
     """Submit a background job and print its id."""
-    from funker.client.jobs import submission
-
     form = options.chosen(format, json, default=Format.NAME)
     sent = payload(arguments or [], data, content_type).at_once()
-    fields = submission(
+    request = jobs_api.submit(
         _full_name(ctx, name, way),
         sent.body,
         sent.content_type,
@@ -144,7 +147,7 @@ def submit(
         at_once=concurrency_limit,
         debounce=debounce,
     )
-    output.data(render_one(ask(ctx, way, fields), form, key="id"))
+    output.data(render_one(ask(ctx, way, request), form, key="id"))
 
 
 def publish(
@@ -172,8 +175,7 @@ def publish(
     form = options.chosen(format, json, default=Format.TABLE)
     sent = payload(arguments or [], data, content_type).at_once()
     event = described(type, sent.body, {"datacontenttype": sent.content_type})
-    place = {"environment": environment} if environment else {}
-    (published,) = ask(ctx, way, {"do": "publish", "events": [event], **place})
+    (published,) = ask(ctx, way, jobs_api.publish([event], environment=environment))
     found = [{"function": name, "id": id} for name, id in published["jobs"].items()]
     if not found:
         output.warn(f"no function subscribes to {type}")
@@ -212,14 +214,17 @@ def list_jobs(
 ) -> None:
     """List recent jobs."""
     form = options.chosen(format, json, default=Format.TABLE)
-    fields = {"do": "schedules"} if schedules else {"do": "ls", "state": state, "limit": limit}
-    fields |= {"search": search} if search and not schedules else {}
-    found = _of_function(
-        ctx, way, name or "", lambda full: ask(ctx, way, {**fields, "function": full})
-    )
+
+    def fetch(function: str) -> Sequence[Mapping[str, Any]]:
+        if schedules:
+            return ask(ctx, way, jobs_admin_api.schedules(function=function))
+        request = jobs_admin_api.ls(function=function, state=state, search=search, limit=limit)
+        return ask(ctx, way, request)
+
+    found = _of_function(ctx, way, name or "", fetch)
     columns, key = (_SCHEDULES, "function") if schedules else (_COLUMNS, "id")
     if form is Format.TABLE and schedules:
-        found = [each | {"next_at": each.get("says") or each["next_at"]} for each in found]
+        found = [{**each, "next_at": each.get("says") or each["next_at"]} for each in found]
     elif form is Format.TABLE:
         found = [_row(job, now=time.time()) for job in found]
     output.data(render(found, form, columns=columns, key=key))
@@ -234,11 +239,9 @@ def run(
     json: options.Json = False,
 ) -> None:
     """Trigger a scheduled function now. Runs it without arguments and prints the job's id."""
-    from funker.client.jobs import submission
-
     form = options.chosen(format, json, default=Format.NAME)
-    fields = submission(_full_name(ctx, name, way), NOTHING.body, NOTHING.content_type)
-    output.data(render_one(ask(ctx, way, fields), form, key="id"))
+    request = jobs_api.submit(_full_name(ctx, name, way), NOTHING.body, NOTHING.content_type)
+    output.data(render_one(ask(ctx, way, request), form, key="id"))
 
 
 @app.command()
@@ -251,7 +254,7 @@ def inspect(
 ) -> None:
     """Show all details of a job."""
     form = options.chosen(format, json, default=Format.JSON)
-    found = ask(ctx, way, {"do": "inspect", "id": whole_id(ctx, way, id)})
+    found = ask(ctx, way, jobs_admin_api.inspect(whole_id(ctx, way, id)))
     output.data(as_yaml(found) if form is Format.YAML else as_json(found))
 
 
@@ -273,7 +276,7 @@ def result(
 
     form = options.chosen(format, json, default=Format.TABLE)
     seconds = None if timeout is None else parse_duration(timeout, field="timeout")
-    job = Job(whole_id(ctx, way, id), ask=lambda fields: ask(ctx, way, fields))
+    job = Job(whole_id(ctx, way, id), ask=lambda request: ask(ctx, way, request))
     value = job.result(seconds)
     is_text = isinstance(value, str)  # printed like the answer of `funker call`
     content_type, body = (TEXT, value.encode()) if is_text else encode_value(value)
@@ -290,7 +293,7 @@ def cancel(
 ) -> None:
     """Cancel a job, even if it is running. Prints its state."""
     form = options.chosen(format, json, default=Format.NAME)
-    job = ask(ctx, way, {"do": "cancel", "id": whole_id(ctx, way, id)})
+    job = ask(ctx, way, jobs_api.cancel(whole_id(ctx, way, id)))
     output.data(render_one(job, form, key="state"))
 
 
@@ -302,7 +305,14 @@ def retry(
 
     If you name a job by its id and its key no longer exists, you become its owner.
     """
-    _change(ctx, way, "retry", ids or [], function, answer_key="retried")
+
+    def retry_jobs(job_ids: list[str], function: str) -> int:
+        result = ask(ctx, way, jobs_admin_api.retry(job_ids, function=function))
+        if taken_over := result.get("taken_over"):
+            output.note(f"Jobs whose key no longer exists now run with your rights: {taken_over}.")
+        return result["retried"]
+
+    _change(ctx, way, ids or [], function, retry_jobs)
 
 
 @app.command()
@@ -320,8 +330,9 @@ def transfer(
     """Transfer jobs to another key. They continue with its permissions. Prints their number."""
     if bool(ids) == bool(from_key):
         raise UsageError("name either jobs or a key", hint="Give ids, or `--from KEY`.")
-    chosen = {"ids": [whole_id(ctx, way, id) for id in ids or []], "from_key": from_key}
-    done = ask(ctx, way, {"do": "transfer", **chosen, "to_key": to_key})["transferred"]
+    job_ids = [whole_id(ctx, way, id) for id in ids or []]
+    request = jobs_admin_api.transfer(job_ids, from_key=from_key, to_key=to_key)
+    done = ask(ctx, way, request)["transferred"]
     if from_key and not done:
         output.warn(f"the key {from_key} has no jobs to transfer")
     output.data(f"{done}\n")
@@ -332,29 +343,31 @@ def remove(
     ctx: typer.Context, ids: Ids = None, function: OfFunction = "", way: options.Router = None
 ) -> None:
     """Delete finished jobs and print their number."""
-    _change(ctx, way, "rm", ids or [], function, answer_key="removed")
+
+    def remove_jobs(job_ids: list[str], function: str) -> int:
+        return ask(ctx, way, jobs_admin_api.remove(job_ids, function=function))["removed"]
+
+    _change(ctx, way, ids or [], function, remove_jobs)
 
 
 def _change(
-    ctx: typer.Context, way: str | None, do: str, ids: list[str], function: str, *, answer_key: str
+    ctx: typer.Context,
+    way: str | None,
+    ids: list[str],
+    function: str,
+    change: Callable[[list[str], str], int],
 ) -> None:
+    """Apply `change` to the jobs with these IDs, or to a function's, and print their number."""
     if not ids and not function:
         raise UsageError("the job's id is missing", hint="Give ids, or `--function NAME`.")
     ids = [whole_id(ctx, way, id) for id in ids]
-
-    def change(full_name: str) -> Any:
-        changed = ask(ctx, way, {"do": do, "ids": ids, "function": full_name})
-        if taken_over := changed.get("taken_over"):
-            output.note(f"Jobs whose key no longer exists now run with your rights: {taken_over}.")
-        return changed[answer_key]
-
-    done = _of_function(ctx, way, function, change)
+    done = _of_function(ctx, way, function, functools.partial(change, ids))
     if done < len(set(ids)):
         output.warn("jobs that are waiting or running stay; `funker jobs cancel` cancels them")
     output.data(f"{done}\n")
 
 
-def _row(job: dict[str, Any], *, now: float) -> dict[str, Any]:
+def _row(job: Mapping[str, Any], *, now: float) -> dict[str, Any]:
     from datetime import datetime
 
     due, created = (datetime.fromisoformat(job[at]).timestamp() for at in ("due_at", "created_at"))
@@ -372,7 +385,7 @@ def whole_id(ctx: typer.Context, way: str | None, id: str) -> str:
     """
     if len(id) >= DIGITS:
         return id
-    latest = ask(ctx, way, {"do": "ls", "limit": 1000})
+    latest = ask(ctx, way, jobs_admin_api.ls(limit=1000))
     found = [job["id"] for job in latest if job["id"].startswith(id.lower())]
     if found and (keyed := _job_with_key(ctx, way, id)):
         if keyed["caller"] != ANYBODY:
@@ -383,17 +396,17 @@ def whole_id(ctx: typer.Context, way: str | None, id: str) -> str:
     return found[0] if found else id
 
 
-def _job_with_key(ctx: typer.Context, way: str | None, key: str) -> dict[str, Any] | None:
+def _job_with_key(ctx: typer.Context, way: str | None, key: str) -> jobs_api.JobStatus | None:
     """Raises `UsageError` if several jobs have the key."""
     try:
-        return dict(ask(ctx, way, {"do": "status", "id": key}))
+        return ask(ctx, way, jobs_api.status(key))
     except UsageError as error:
         if error.message.startswith("there is no job"):
             return None
         raise
 
 
-def _of_function(ctx: typer.Context, way: str | None, name: str, get: Callable[[str], Any]) -> Any:
+def _of_function(ctx: typer.Context, way: str | None, name: str, get: Callable[[str], T]) -> T:
     """Call `get` with the name, and if that finds nothing, with the full name.
 
     Removed functions need the full name. Raises `FunctionNotFound`.
@@ -431,16 +444,15 @@ def _expect_process(backend: Backend) -> None:
         raise problem
 
 
-def ask(ctx: typer.Context, way: str | None, fields: Mapping[str, Any]) -> Any:
+def ask(ctx: typer.Context, way: str | None, request: BuiltinRequest[T]) -> T:
     """Return the answer of `funker.jobs`. Raises a `CallError`."""
-    from funker.client.call_encoding import answer
     from funker.client.jobs import question
 
     if not router_address.address(way):
         _expect_process(ctx.obj.backend())
     with transport(ctx.obj, JOBS, None, way) as (router, _):
         try:
-            return answer(router.run(question(fields)))
+            return request.result(router.run(question(request)))
         except FunctionError as error:
             if error.traceback:
                 raise

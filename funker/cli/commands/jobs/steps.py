@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from json import dumps
 from typing import Annotated, Any
 
@@ -11,6 +12,8 @@ import typer
 from funker.cli import options, output
 from funker.cli.commands.jobs.group import Id, app, ask, whole_id
 from funker.cli.output import Format, age, columns_of, milliseconds, render
+from funker.client import jobs_api
+from funker.client.call_encoding import encode_value
 from funker.protocol import arguments
 
 #: Characters of an answer in the table.
@@ -27,7 +30,7 @@ def steps(
 ) -> None:
     """List a job's workflow steps, and what it is waiting for."""
     form = options.chosen(format, json, default=Format.TABLE)
-    found = ask(ctx, way, {"do": "steps", "id": whole_id(ctx, way, id)})
+    found = ask(ctx, way, jobs_api.steps(whole_id(ctx, way, id)))
     rows = [_row(step) for step in found] if form is Format.TABLE else found
     columns = {"STEP": "name", **columns_of("state", "failures", "took", "due", "answer")}
     output.data(render(rows, form, columns=columns))
@@ -47,8 +50,8 @@ def signal(
     The job's `wait_for(STEP)` returns VALUE. For a step that may have run, VALUE is recorded as
     its result. Only the first signal for each name counts.
     """
-    fields = {"id": whole_id(ctx, way, id), "name": name, "value": arguments.value(value)}
-    told = ask(ctx, way, {"do": "answer", **fields})
+    content_type, body = encode_value(arguments.value(value))
+    told = ask(ctx, way, jobs_api.complete_step(whole_id(ctx, way, id), name, content_type, body))
     if not told["is_new"]:
         output.warn(f"{name} has already finished, so this signal is ignored")
     elif not told["kind"]:
@@ -57,7 +60,7 @@ def signal(
         output.note(f"`funker jobs retry {id}` resumes the job.")
 
 
-def _row(step: dict[str, Any]) -> dict[str, Any]:
+def _row(step: Mapping[str, Any]) -> dict[str, Any]:
     from datetime import datetime
 
     begun, ended, until = (
@@ -66,7 +69,8 @@ def _row(step: dict[str, Any]) -> dict[str, Any]:
     )
     said = dumps(step["value"], ensure_ascii=False) if "value" in step else step.get("content_type")
     said = step["failure"].get("message", "").partition("\n")[0] if "failure" in step else said
-    return step | {
+    return {
+        **step,
         "took": milliseconds(1000 * (ended - begun)) if ended else None,
         "due": f"in {age(max(until - time.time(), 0))}" if step["state"] == "waiting" else None,
         "answer": said and said[:_SHOWN],

@@ -1,11 +1,16 @@
 """The functions, as reported by the reconciler. Pure.
 
-The body of a SNAPSHOT is a JSON object: {"functions": {FULL NAME: {"names": [short names], "calls":
-{a call policy}, "scaling": object or null, ...}}, "keys": [{a `funker.protocol.key_permissions.Key`}],
-"environments": [{a `funker.names.lookup.Environment`}], "jobs_problem": {"message", "hint"} or
-null, "facts": [{a `funker.protocol.status.Fact`}]}. The other fields of a function are copied into its
-status (`funker.protocol.status.REPORTED`). Only `names` is required, and unknown fields are ignored, so
-router and reconciler may be of different releases.
+The body of a SNAPSHOT is a JSON object:
+
+    functions      by full name: {"names": [short names], "calls": a call policy, "scaling": an
+                   object or null, ...}
+    keys           a list of `key_permissions.Key`
+    environments   a list of `Environment`
+    jobs_problem   {"message", "hint"} or null
+    facts          a list of `status.Fact`
+
+The other fields of a function are copied into its status (`status.REPORTED`). Only `names` is
+required, and unknown fields are ignored, so router and reconciler may be of different releases.
 """
 
 from __future__ import annotations
@@ -14,7 +19,8 @@ import json
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from funker.names.lookup import Environment, Environments, FunctionNames
+from funker.names.environments import Environment, Environments
+from funker.names.lookup import FunctionNames
 from funker.protocol.errors import ProtocolError
 from funker.protocol.key_permissions import Key, is_reserved
 from funker.protocol.messages import Error

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from funker.names.lookup import function_of_canary
+from funker.names.canaries import function_of_canary
 from funker.protocol.key_permissions import OF_JOBS
 from funker.protocol.messages import Error
 from funker.router.core.functions.access import UNDECIDED, Access

@@ -187,7 +187,7 @@ class Circles:
         for circle in [pool.circle for pool in pools if pool.circle is not None]:
             pools |= circle.pools
         known = next(iter(pools)).circle
-        if known is not None and known.pools == pools:
+        if isinstance(known, Circle) and known.pools == pools:
             return known
         circle = Circle(pools, self._chains)
         for pool in pools:

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from zlib import crc32
 
-from funker.names.lookup import canary_of
+from funker.names.canaries import canary_of
 from funker.protocol.errors import QueueFull
 from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import Error
@@ -27,8 +27,8 @@ from funker.router.core.functions.access import UNDECIDED
 from funker.router.core.functions.catalogue import Names
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.scheduling.load_shedding import refusal, too_many_waiting
-from funker.router.core.state.liveness import LOST_S, Caller
-from funker.router.core.state.open_calls import OpenCall
+from funker.router.core.state.liveness import LOST_S
+from funker.router.core.state.open_calls import Caller, OpenCall
 from funker.router.core.state.queue import Limits
 from funker.router.core.state.replicas import FunctionPool, Replica, Replicas
 

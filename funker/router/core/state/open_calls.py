@@ -13,7 +13,7 @@ from typing import NamedTuple
 from funker.client.transport.direct_call import patience
 from funker.protocol.messages import Call, Error
 from funker.router.core.state.dispatch_log import NOT_HANDED_OUT, Handout
-from funker.router.core.state.liveness import Caller
+from funker.router.core.state.liveness import DISPATCH_S, KEEP_MAX_S, PONGS, Peer
 
 #: Seconds after a deadline or a CANCEL in which the replica may still report the outcome.
 GRACE_S = 0.4
@@ -143,3 +143,63 @@ class EndedCalls:
     def forget_old(self, now: float) -> None:
         while self._calls and next(iter(self._calls.values())).at < now - REMEMBER_S:
             self._calls.popitem(last=False)
+
+
+class Caller(Peer):
+    """A peer with calls. The router hands out calls only while their caller is attached.
+
+    A caller is attached while it echoes this router's PONGs: until `DISPATCH_S` after the router
+    sent the last echoed PONG. The router sends a call within `LATE_S` of handing it out, or not at
+    all. The caller turns to another router later than that. So no call runs on two routers, and the
+    next router finds complete notes.
+    """
+
+    __slots__ = ("_attached_until", "_keep_s", "_pongs", "calls", "stalled", "would_serve")
+
+    def __init__(self, peer: bytes, now: float) -> None:
+        super().__init__(peer, now)
+        self.calls: dict[str, OpenCall] = {}
+        # Seconds for which the calls go on without their caller.
+        self._keep_s = 0.0
+        #: Calls that could have been handed out while the caller was silent. They go first
+        #: afterwards.
+        self.stalled: dict[str, OpenCall] = {}
+        #: The function of a replica that was refused because of its key.
+        self.would_serve = ""
+        # When each PONG without an echo was sent, by stamp.
+        self._pongs: OrderedDict[int, float] = OrderedDict()
+        self._attached_until = float("-inf")
+
+    def take(self, call: OpenCall) -> None:
+        self.calls[call.id] = call
+        self._keep_s = max(self._keep_s, min(call.message.keep_ms / 1000, KEEP_MAX_S))
+
+    def is_away(self, now: float) -> bool:
+        """Return whether the calls go on without their caller, if they may."""
+        return super().is_lost(now)
+
+    def is_lost(self, now: float) -> bool:
+        return super().is_lost(now - self._keep_s)
+
+    def is_attached(self, now: float) -> bool:
+        return self._attached_until > now and self.gone_at is None
+
+    def note_pong(self, stamp: int, now: float) -> None:
+        self._pongs[stamp] = now
+        if len(self._pongs) > PONGS:
+            self._pongs.popitem(last=False)
+
+    def note_echo(self, stamp: int) -> bool:
+        """Accept the echo of a PONG. Return False if the caller wasn't sent this PONG lately."""
+        sent_at = self._pongs.get(stamp)
+        if sent_at is None:
+            return False
+        self._attached_until = max(self._attached_until, sent_at + DISPATCH_S)
+        return True
+
+
+class Callers(dict[bytes, Caller]):
+    def meet(self, peer: bytes, now: float) -> Caller:
+        if peer not in self:
+            self[peer] = Caller(peer, now)
+        return self[peer]

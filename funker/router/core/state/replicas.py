@@ -18,7 +18,7 @@ import math
 from collections import OrderedDict
 from collections.abc import Container, Iterator, Mapping
 from math import inf
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple, Protocol
 
 from funker.protocol.messages import Call, Ready
 from funker.protocol.retry_policy import CallPolicy
@@ -31,9 +31,6 @@ from funker.router.core.state.liveness import REJOIN_S, Peer
 from funker.router.core.state.load_failures import LoadFailures
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.queue import Budget, Limits, Queue
-
-if TYPE_CHECKING:
-    from funker.router.core.scheduling.deadlocks import Circle
 
 #: Seconds until the router tries a taken slot again: the first time, and at most. The pause starts
 #: over after `CALM_S` seconds without a BUSY.
@@ -127,6 +124,25 @@ class Orphan(NamedTuple):
 Due = str | Replica | Orphan
 
 
+class WaitCycle(Protocol):
+    """Functions that have deadlocked on each other. `scheduling.deadlocks` implements it."""
+
+    pools: set[FunctionPool]
+    functions: tuple[str, ...]
+    #: When the router last failed a call to break a deadlock.
+    ended_at: float
+
+    @property
+    def oldest(self) -> OpenCall | None:
+        """The running call that began first."""
+
+    def has_made(self, call: OpenCall) -> bool:
+        """Return whether a running call of the cycle waits for this call."""
+
+    def pop(self, pool: FunctionPool, now: float) -> OpenCall | None:
+        """Dequeue the next call, unless the oldest call chain may need the free slots."""
+
+
 class FunctionPool:
     """A function with replicas, waiting calls and measurements."""
 
@@ -163,7 +179,7 @@ class FunctionPool:
         self.load_failures = LoadFailures()
         self.crashes = CrashHistory()
         #: Functions that wait for each other, if this function is among them.
-        self.circle: Circle | None = None
+        self.circle: WaitCycle | None = None
 
     @property
     def starting(self) -> int:

@@ -12,9 +12,10 @@ from dataclasses import replace
 from itertools import islice
 from typing import Any
 
+from funker.protocol.call_record import CallRecord
 from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import Error
-from funker.protocol.status import CallRecord, FunctionStatus
+from funker.protocol.status import FunctionStatus
 from funker.router.core.fast_codec import read_figures
 from funker.router.core.state.open_calls import OpenCall, Phase
 from funker.router.core.state.replicas import Replica

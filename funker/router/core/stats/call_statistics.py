@@ -8,6 +8,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Iterator, Mapping
 from math import ceil
 
+from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import (
     BadRequest,
     Cancelled,
@@ -17,7 +18,7 @@ from funker.protocol.errors import (
     FunctionTimeout,
     InitFailed,
 )
-from funker.protocol.status import CallRecord, RecentCalls
+from funker.protocol.status import RecentCalls
 from funker.router.core.fast_codec import server_error
 from funker.router.core.state.demand import Histogram
 from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, START, CallMinute, place_of, quantile_ms

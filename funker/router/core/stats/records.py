@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import JSON
-from funker.protocol.status import CallRecord
 from funker.router.core.fast_codec import read_figures
 from funker.router.core.stats.outbox import Row
 from funker.telemetry.payload_samples import CallContents, beginning, middle_cut

@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from funker_runtime.codec.results import permanent, text_type
+from funker_runtime.codec.errors import permanent
+from funker_runtime.codec.results import text_type
 
 #: Bytes within which the headers must end.
 LIMIT = 64 * 1024

@@ -9,9 +9,7 @@ from typing import Any
 
 from funker.protocol.errors import CallError
 from funker.protocol.messages import clip
-from funker_runtime.codec.arguments import BadBody
-from funker_runtime.codec.results import TooLarge, is_permanent
-from funker_runtime.invocation.handler import ForeignError
+from funker_runtime.codec.errors import BadBody, ForeignError, TooLarge, is_permanent
 
 #: Characters of an exception's text, which may be a whole document.
 MAX_TEXT = 2000

@@ -6,7 +6,8 @@ from typing import Any
 from urllib.parse import unquote_plus
 
 from funker.protocol.arguments import from_form
-from funker_runtime.codec.arguments import Parameters, from_json
+from funker_runtime.codec.json_body import from_json
+from funker_runtime.codec.parameters import Parameters
 
 
 def read(body: bytes, takes: Parameters) -> Any:

@@ -10,7 +10,7 @@ from typing import Any
 from funker.protocol.arguments import by_name, value
 from funker.protocol.messages import BYTES
 from funker.util import fast_json
-from funker_runtime.codec.arguments import Parameters
+from funker_runtime.codec.parameters import Parameters
 
 #: The value of a file input without a chosen file.
 _NOT_CHOSEN = object()

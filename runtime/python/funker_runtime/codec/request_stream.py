@@ -10,7 +10,7 @@ import socket
 from collections.abc import Mapping
 from typing import Any, BinaryIO
 
-from funker_runtime.codec.results import TooLarge
+from funker_runtime.codec.errors import TooLarge
 from funker_runtime.codec.stream_cancel import await_stop
 
 #: Bytes to read at once.

@@ -9,70 +9,21 @@ and bytes, and makes other values the items of a JSON array.
 from __future__ import annotations
 
 import contextlib
-import io
-import os
 import socket
-import stat
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any
 
 from funker.protocol.framing import framed
 from funker.protocol.messages import BYTES, JSON, TEXT, media_type
 from funker.util import fast_json
-from funker_runtime.codec.arguments import is_json
-from funker_runtime.codec.results import BYTES_LIKE, Answer, TooLarge, check, permanent, text_type
+from funker_runtime.codec.errors import TooLarge, permanent
+from funker_runtime.codec.json_body import is_json
+from funker_runtime.codec.results import BYTES_LIKE, Answer, check, text_type
 from funker_runtime.codec.stream_cancel import await_stop
 
 #: Content types with one JSON value in each line.
 LINES = ("application/x-ndjson", "application/jsonl", "application/jsonlines")
-#: Bytes to read at once.
-CHUNK = 64 * 1024
 _NO_LIMIT = float("inf")
-
-
-def iterated(answer: object) -> Iterator[Any] | AsyncIterator[Any] | None:
-    """Return the parts of an iterator or a file; None for other results."""
-    if hasattr(answer, "__anext__"):
-        return answer  # type: ignore[return-value]
-    if not hasattr(answer, "__next__"):
-        return None
-    if hasattr(answer, "read"):  # lines can have any length
-        return _Chunks(answer)
-    return answer  # type: ignore[return-value]
-
-
-class _Chunks(Iterator[Any]):
-    """The rest of an open file, which another program may still be writing."""
-
-    def __init__(self, file: Any) -> None:
-        #: Bytes; None: unknown.
-        self.length = self._left = _length(file)
-        # `read` would wait for all parts of a pipe.
-        self._read = getattr(file, "read1", file.read)
-        self._has_begun = False
-
-    def __next__(self) -> Any:
-        part = self._read(CHUNK if self._left is None else min(CHUNK, self._left))
-        if not part and self._has_begun:
-            raise StopIteration
-        self._has_begun = (
-            True  # even if empty: an empty file is empty text or bytes, not an empty list
-        )
-        if self._left is not None:
-            self._left -= len(part)
-        return part
-
-
-def _length(file: Any) -> int | None:
-    if isinstance(file, io.BytesIO):
-        return file.getbuffer().nbytes - file.tell()
-    raw = getattr(file, "raw", file)
-    if isinstance(raw, io.FileIO):  # text, or compressed
-        with contextlib.suppress(OSError):
-            about = os.fstat(raw.fileno())
-            if stat.S_ISREG(about.st_mode) and about.st_size:  # files in /proc have size 0
-                return max(about.st_size - int(file.tell()), 0)
-    return None
 
 
 class Delivery:

@@ -6,11 +6,11 @@ import codecs
 import contextlib
 import sys
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
-from funker.protocol.errors import CallError
 from funker.protocol.messages import BYTES, JSON, TEXT, is_http_response
 from funker.util import fast_json
+from funker_runtime.codec.errors import permanent
 
 #: Bytes of an answer's status and headers, as JSON. The whole header of a message has 64 KiB.
 MAX_HTTP = 32 * 1024
@@ -33,27 +33,6 @@ BYTES_LIKE = (bytes, bytearray, memoryview)
 Answer = tuple[dict[str, Any], bytes]
 
 
-E = TypeVar("E", bound=Exception)
-_MARK = "_funker_permanent"
-
-
-def permanent(error: E) -> E:
-    """Mark an error about an answer that can't be sent: a retry would fail in the same way."""
-    error.__dict__[_MARK] = True
-    return error
-
-
-def is_permanent(error: BaseException) -> bool:
-    """Whether the answer couldn't be sent, or that of a function that the handler called."""
-    return error.permanent if isinstance(error, CallError) else hasattr(error, _MARK)
-
-
-class TooLarge(Exception):
-    """Raised for a body, or a part of an answer, above the limit."""
-
-    code = "payload_too_large"
-
-
 def encode(answer: object) -> tuple[dict[str, Any], Any]:
     """Return head and body of an answer. The body is bytes, or an iterator for a streamed answer.
 
@@ -70,9 +49,9 @@ def encode(answer: object) -> tuple[dict[str, Any], Any]:
         http = sys.modules.get("funker_runtime.sdk.http")
         if http is not None and isinstance(answer, http.Response):
             return answer.encoded()  # type: ignore[no-any-return]
-        from funker_runtime.codec import result_stream
+        from funker_runtime.codec import iterators
 
-        if (parts := result_stream.iterated(answer)) is not None:
+        if (parts := iterators.iterated(answer)) is not None:
             return {}, parts
         message = (
             f"the answer can't be sent ({error}): return JSON values, str or bytes, or yield them"

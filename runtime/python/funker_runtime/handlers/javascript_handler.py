@@ -30,11 +30,13 @@ from typing import Any
 from funker.protocol.messages import media_type
 from funker.util import fast_json
 from funker_runtime.codec import forms
-from funker_runtime.codec.arguments import FORM, MULTIPART, Parameters, argument, is_json
+from funker_runtime.codec.arguments import FORM, MULTIPART, argument
+from funker_runtime.codec.errors import ForeignError
+from funker_runtime.codec.json_body import is_json
+from funker_runtime.codec.parameters import Parameters
 from funker_runtime.codec.results import Answer
 from funker_runtime.handlers.child_process import CompanionProcess
 from funker_runtime.handlers.command import executable
-from funker_runtime.invocation.handler import ForeignError
 from funker_runtime.sdk.http import Headers, request_of
 from funker_runtime.settings import time_limit_ms
 

@@ -46,7 +46,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 from funker.protocol.messages import BYTES, JSON
 from funker_runtime import linux
 from funker_runtime.codec import cgi
-from funker_runtime.codec.results import Answer, guess_type, permanent, type_of_beginning
+from funker_runtime.codec.errors import permanent
+from funker_runtime.codec.results import Answer, guess_type, type_of_beginning
 from funker_runtime.handlers.command import executable, located
 from funker_runtime.handlers.loader import HandlerError
 from funker_runtime.invocation.handler import RawHandler
@@ -277,7 +278,8 @@ def _as_json(call: Mapping[str, Any], body: bytes) -> tuple[Mapping[str, Any], b
 
     A file in a form becomes an object with `name`, `contentType` and `base64`.
     """
-    from funker_runtime.codec.arguments import Parameters, argument
+    from funker_runtime.codec.arguments import argument
+    from funker_runtime.codec.parameters import Parameters
 
     value = argument(call, body, Parameters(None))
     if isinstance(value, bytes | str):

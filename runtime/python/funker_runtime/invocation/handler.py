@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING, Any
 
 from funker.client import call_context
 from funker.protocol.messages import JSON, PAUSE
-from funker_runtime.codec.arguments import Parameters, argument, from_json, is_form, parameters_of
+from funker_runtime.codec.arguments import argument, is_form
+from funker_runtime.codec.json_body import from_json
+from funker_runtime.codec.parameters import Parameters, parameters_of
 from funker_runtime.codec.results import Answer, encode
 
 if TYPE_CHECKING:
@@ -99,14 +101,6 @@ class FileHandler(CallableHandler):
 Handler = Callable[..., Any] | RawHandler
 #: Code flags of `async def`, without and with `yield`. (`inspect` takes long to import.)
 _ASYNC = 0x80 | 0x200
-
-
-class ForeignError(Exception):
-    """Raised for an error in another language, with message, exception_type and traceback."""
-
-    def __init__(self, description: dict[str, Any]) -> None:
-        super().__init__(description["message"])
-        self.description = description
 
 
 class Paused(BaseException):

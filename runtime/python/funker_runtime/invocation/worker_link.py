@@ -15,6 +15,7 @@ from funker.protocol.messages import Call
 from funker.util import fast_json
 from funker_runtime import linux
 from funker_runtime.codec import error_report
+from funker_runtime.codec.results import Answer, check
 
 #: Bytes of one message; SEQPACKET messages must fit a socket buffer (about 200 KiB).
 MAX_CONTROL = 96 * 1024
@@ -112,3 +113,15 @@ def call_header(call: Call) -> dict[str, Any]:
     if call.visit:
         header["visit"] = True
     return header
+
+
+def answer_message(answer: Answer, max_body: int) -> tuple[dict[str, Any], bytes | None]:
+    """Return the message for an answer, and the body unless it is too large.
+
+    Raises `ValueError` for an invalid status or header.
+    """
+    head, body = answer
+    check(head)
+    if len(body) > max_body:
+        return {"oversized": len(body)}, None
+    return {"answer": head}, body

@@ -117,7 +117,7 @@ class _Calls:
     def _answered(self, call: dict[str, Any], body: bytes | None) -> Outcome:
         try:
             answer = invoke(self._function, call, worker_link.require_body(body))
-            return worker.answer_message(answer, self._max_body)
+            return worker_link.answer_message(answer, self._max_body)
         except Exception as error:  # noqa: BLE001 - a handler can raise anything
             return {"error": error_report.describe(error)}, None
 
@@ -313,7 +313,7 @@ class Loop(_Calls):
     async def _outcome(self, call: dict[str, Any], body: bytes | None) -> Outcome:
         try:
             answer = await respond(self._function, call, worker_link.require_body(body))
-            return worker.answer_message(answer, self._max_body)
+            return worker_link.answer_message(answer, self._max_body)
         except asyncio.CancelledError as error:
             if _is_stopped():
                 raise

@@ -30,9 +30,14 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from funker.protocol.messages import JSON
 from funker_runtime import linux
 from funker_runtime.codec import error_report
-from funker_runtime.codec.results import Answer, check
 from funker_runtime.invocation.handler import Handler, RawHandler, invoke
-from funker_runtime.invocation.worker_link import receive, require_body, send, send_outcome
+from funker_runtime.invocation.worker_link import (
+    answer_message,
+    receive,
+    require_body,
+    send,
+    send_outcome,
+)
 
 if TYPE_CHECKING:
     from funker_runtime.settings import Settings
@@ -134,18 +139,6 @@ def run_call(
         outcome, answer = {"error": error_report.describe(error)}, None
     send_outcome(link, {**outcome, "process": _used(function, begun)}, answer)
     return "error" not in outcome
-
-
-def answer_message(answer: Answer, max_body: int) -> tuple[dict[str, Any], bytes | None]:
-    """Return the message for an answer, and the body unless it is too large.
-
-    Raises `ValueError` for an invalid status or header.
-    """
-    head, body = answer
-    check(head)
-    if len(body) > max_body:
-        return {"oversized": len(body)}, None
-    return {"answer": head}, body
 
 
 def computed(foreign: RawHandler | None = None) -> float:

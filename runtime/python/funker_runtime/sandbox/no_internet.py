@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from funker.protocol.key_files import find_client_file
@@ -13,14 +14,13 @@ from funker_runtime.settings import SettingError
 
 if TYPE_CHECKING:
     from funker_runtime.invocation.handler import Handler
-    from funker_runtime.isolation.worker import Finder
     from funker_runtime.settings import Settings
 
 #: Landlock's rules without the key, for each call. Empty: there is no key, or no Landlock.
 _rules: list[int] = []
 
 
-def load(find: Finder, settings: Settings) -> Handler:
+def load(find: Callable[[Settings], Handler], settings: Settings) -> Handler:
     """Restrict this process for good, and load the handler. Raises `SettingError`."""
     try:
         seccomp.forbid_sockets()

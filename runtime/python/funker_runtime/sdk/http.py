@@ -7,8 +7,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import CodeType
 from typing import Any
 
-from funker_runtime.codec.arguments import VARARGS, Parameters, argument, is_form
-from funker_runtime.codec.results import encode, permanent
+from funker_runtime.codec.arguments import argument, is_form
+from funker_runtime.codec.errors import permanent
+from funker_runtime.codec.parameters import VARARGS, Parameters
+from funker_runtime.codec.results import encode
 from funker_runtime.invocation.handler import CallableHandler, is_async
 
 

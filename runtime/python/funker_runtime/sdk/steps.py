@@ -16,17 +16,17 @@ import os
 import sys
 import threading
 import time
-from base64 import b64encode
 from collections.abc import Awaitable, Callable, Generator
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast
 
-from funker.client import call_context, jobs
-from funker.client.call_encoding import encode_value
+from funker.client import call_context, jobs, jobs_api
+from funker.client.builtin_request import BuiltinRequest
+from funker.client.call_encoding import decode_value, encode_value
 from funker.protocol.errors import CallError, FunctionError, FunkerError
 from funker_runtime.codec import error_report
-from funker_runtime.codec.results import permanent
-from funker_runtime.invocation import handler
+from funker_runtime.codec.errors import permanent
+from funker_runtime.invocation import handler, worker_link
 from funker_runtime.invocation.handler import Paused
 from funker_runtime.settings import time_limit_ms
 
@@ -38,7 +38,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 Fields = dict[str, Any]
 #: Yields a question for `funker.jobs`, seconds to sleep, or None to have the step's function run.
-Flow = Generator[Fields | float | None, Any, Any]
+Flow = Generator[BuiltinRequest[Any] | float | None, Any, Any]
 
 #: Seconds between two tries to reach the jobs' process, and the errors after which to try again.
 RETRY_S = 0.5
@@ -148,9 +148,10 @@ def progress(fraction: float, text: str = "") -> None:
     """
     if (run := _run()) and (time.monotonic() > run.told_at + PROGRESS_S or fraction >= 1):
         run.told_at = time.monotonic()
-        said = {"fraction": min(max(fraction, 0), 1), "text": text[:200]}
         with contextlib.suppress(CallError):
-            ask({"do": "progress", "id": run.call["job"], **said}, deadline=1)
+            ask(
+                jobs_api.progress(run.call["job"], min(max(fraction, 0), 1), text[:200]), deadline=1
+            )
 
 
 #: `funker.testing.job` replaces this.
@@ -183,8 +184,9 @@ def _step(name: str) -> Flow:
         _before.set((run.token, name))
         return _value((yield from _take(run, name, {})), name)
     outcome = yield from _outcome(name)
-    state = "dead" if "failure" in outcome else "done"
-    return _value({**outcome, "state": state}, name)
+    if "failure" in outcome:
+        return _value({**outcome, "state": "dead"}, name)
+    return decode_value(**outcome)
 
 
 def _wait(kind: str, name: str, until: Any) -> Flow:
@@ -239,16 +241,18 @@ def _take(run: _Run, name: str, more: Fields) -> Flow:
 
 
 def _anew(run: _Run, name: str, more: Fields) -> Flow:
-    which = {"id": run.call["job"], "name": name}
-    found = yield from _asked(do="begin", run=run.token, all=run.known is None, **which, **more)
+    job_id = run.call["job"]
+    found = yield from _asked(
+        jobs_api.begin_step(job_id, name, run=run.token, with_finished=run.known is None, **more)
+    )
     run.known = run.known or {each["name"]: each for each in found["steps"]}
     if found["state"] != "running":
         return found
     outcome = yield from _outcome(name)
     run.taken += 1
     if "failure" in outcome:
-        return (yield from _asked(do="fail", run=run.token, **which, **outcome))
-    return (yield from _asked(do="answer", **which, **outcome))
+        return (yield from _asked(jobs_api.fail_step(job_id, name, run=run.token, **outcome)))
+    return (yield from _asked(jobs_api.complete_step(job_id, name, **outcome)))
 
 
 def _outcome(name: str) -> Flow:
@@ -262,14 +266,14 @@ def _outcome(name: str) -> Flow:
         return {"failure": error_report.describe(permanent(error) if has_run else error)}
     finally:
         _inside.reset(token)
-    return {"content_type": content_type, "body": b64encode(body).decode()}
+    return {"content_type": content_type, "body": body}
 
 
-def _asked(**fields: Any) -> Flow:
+def _asked(request: BuiltinRequest[Any]) -> Flow:
     """Ask until the jobs' process answers: a step that has run must not be forgotten."""
     while True:
         try:
-            return (yield fields)
+            return (yield request)
         except CallError as error:
             if error.code not in PASSING:
                 raise permanent(FunkerError(f"{error.message}. {error.hint}".strip())) from None
@@ -307,12 +311,9 @@ def _exit_if_isolated(run: _Run) -> None:
     outlet: tuple[Any, int | None, int] = run.call.get("outlet") or (None, 0, 0)
     link, slot, max_body = outlet
     if slot is None and (answer := handler.pause_answer(run.job)):
-        from funker_runtime.invocation import worker_link
-        from funker_runtime.isolation import worker
-
         with contextlib.suppress(OSError, ValueError):  # the handler may have closed it
             sys.stdout.flush()
-        worker_link.send_outcome(link, *worker.answer_message(answer, max_body))
+        worker_link.send_outcome(link, *worker_link.answer_message(answer, max_body))
         os._exit(0)
 
 
@@ -359,7 +360,7 @@ def _follow(flow: Flow, function: Callable[[], Any] = dict) -> Any:
                 try:
                     if isinstance(need, float):
                         time.sleep(need)
-                    got = ask(need) if isinstance(need, dict) else need or function()
+                    got = ask(need) if isinstance(need, BuiltinRequest) else need or function()
                 except Exception as error:  # noqa: BLE001 - the flow decides
                     need = flow.throw(error)
                 else:
@@ -376,7 +377,7 @@ async def _follow_async(flow: Flow, function: Callable[[], Any] = dict) -> Any:
             need = next(flow)
             while True:
                 try:
-                    if isinstance(need, dict):
+                    if isinstance(need, BuiltinRequest):
                         got = await asyncio.to_thread(ask, need)
                     else:
                         got = await (asyncio.sleep(need) if need else function())

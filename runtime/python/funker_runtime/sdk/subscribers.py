@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
 from funker_runtime.codec.results import Answer
-from funker_runtime.handlers.loader import prepared
 from funker_runtime.invocation.handler import Handler, RawHandler, invoke, is_async, respond
+from funker_runtime.sdk.wrapping import prepared
 
 Subscriber = TypeVar("Subscriber", bound=Callable[..., Any])
 

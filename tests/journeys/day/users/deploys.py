@@ -6,7 +6,7 @@ import contextlib
 import signal
 import time
 
-from funker.names.lookup import canary_of
+from funker.names.canaries import canary_of
 from tests.journeys.day import symptoms
 from tests.journeys.day.judge import BAD_VERSION, REPORT_DELAY_S
 from tests.journeys.day.user import User

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from funker.client.transport.async_stream_reader import LoopAnswerReader
-from funker.client.transport.stream_reader import AnswerReader, PartDecoder
+from funker.client.transport.stream import PartDecoder
+from funker.client.transport.stream_reader import AnswerReader
 from funker.protocol.errors import FunctionError, ProtocolError
 from funker.protocol.flow_control import WINDOW
 from funker.protocol.framing import framed

@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
-from pathlib import Path
 
 import pytest
 
-import funker.page
-from funker.gateway.api.dashboard_files import policy
+from funker.gateway.api.dashboard_files import FILES, policy
 
-FILES = Path(next(iter(funker.page.__path__)))
 INDEX = (FILES / "index.html").read_text()
 NAMES = {
-    "preact": "dashboard/vendor/preact.mjs",
-    "preact/hooks": "dashboard/vendor/hooks.mjs",
-    "htm": "dashboard/vendor/htm.mjs",
+    "preact": "vendor/preact.mjs",
+    "preact/hooks": "vendor/hooks.mjs",
+    "htm": "vendor/htm.mjs",
 }
 
 
@@ -25,7 +23,7 @@ def needed(name: str, found: set[str]) -> set[str]:
         found.add(name)
         if not name.startswith("vendor/"):
             for other in re.findall(r'^import .* from "(.+?)";', (FILES / name).read_text(), re.M):
-                needed(NAMES.get(other, other.removeprefix("./")), found)
+                needed(NAMES.get(other) or posixpath.normpath(f"{name}/../{other}"), found)
     return found
 
 

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from funker.gateway.http.parser import Head
+from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import target_of
-from funker.gateway.request.to_call import Request
 from funker.gateway.response.from_outcome import STATUS, Response, respond
 from funker.protocol.errors import CODES
 from funker.protocol.messages import Error, Result

@@ -6,8 +6,8 @@ import pytest
 
 from funker.gateway.http.parser import Head
 from funker.gateway.request.function_cache import Directory
+from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import target_of
-from funker.gateway.request.to_call import Request
 from funker.gateway.response.from_outcome import respond
 from funker.gateway.response.intercepts import own_answer
 from funker.protocol.messages import Error, Result

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from funker.gateway.http.parser import Head
+from funker.gateway.http.types import Header
 from funker.gateway.request.function_cache import Directory
-from funker.gateway.request.headers import Header
+from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import Target, target_of
-from funker.gateway.request.to_call import Request
 from funker.gateway.response.prefix_rewrite import kept_below_prefix, with_own_cookies
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.status import FunctionStatus

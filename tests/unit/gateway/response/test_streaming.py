@@ -8,8 +8,8 @@ from typing import Any
 
 from funker.client.transport.async_stream_reader import LoopAnswerReader
 from funker.gateway.http.parser import Head
+from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import target_of
-from funker.gateway.request.to_call import Request
 from funker.gateway.response import streaming
 from funker.protocol.framing import framed
 from funker.protocol.messages import TEXT, Part

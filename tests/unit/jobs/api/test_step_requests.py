@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
-from funker.jobs.api.jobs_function import Jobs, NoSuchJob
+from funker.jobs.api.context import Jobs, NoSuchJob
 from funker.jobs.api.step_requests import Answer, Begin, Fail, Progress, Steps
 from funker.jobs.queue import retries, steps
 from funker.jobs.queue.steps import StepRefused
 from funker.jobs.queue.store import Ended, Job, NewJob, State, Store
 from funker.jobs.queue.store_thread import StoreThread
-from funker.names.lookup import canary_of
+from funker.names.canaries import canary_of
 from funker.protocol.key_permissions import ANYBODY, FLEET, JOBS
 from funker.protocol.messages import Call
 from funker.spec import SpecError

@@ -14,6 +14,7 @@ import sqlalchemy as sa
 
 from funker.jobs.db import database
 from funker.jobs.db.database import BadStore, StoreUnreachable
+from funker.jobs.history.records import CallHistoryStore, HistoryQuery
 from funker.jobs.queue import steps
 from funker.jobs.queue import store as store_module
 from funker.jobs.queue.store import NewJob, Store
@@ -172,3 +173,27 @@ def test_an_old_sqlite_is_refused_with_a_remedy(
     monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 34, 1))
     with pytest.raises(BadStore, match=r"SQLite 3\.35 or later, and this Python has 3\.34\.1"):
         Store(str(tmp_path / "jobs.db"))
+
+
+def test_a_slow_history_query_does_not_block_jobs(store: Store) -> None:
+    history = CallHistoryStore(store)
+    is_querying, may_finish = threading.Event(), threading.Event()
+
+    @sa.event.listens_for(sa.Engine, "after_cursor_execute")
+    def stall(_connection, _cursor, statement, *_):
+        if "FROM receipts" in statement:
+            is_querying.set()
+            may_finish.wait()
+
+    with ThreadPoolExecutor(2) as threads:
+        try:
+            query = threads.submit(history.find, HistoryQuery())
+            until(is_querying.is_set)
+            submission = threads.submit(store.add, [NewJob("add")], NOW)
+            until(submission.done)
+            assert not query.done()
+        finally:
+            may_finish.set()
+    sa.event.remove(sa.Engine, "after_cursor_execute", stall)
+    assert store.get(*submission.result()).function == "add"
+    assert query.result() == []

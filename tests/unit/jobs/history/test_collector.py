@@ -13,7 +13,7 @@ from funker.jobs.history.collector import CallHistory
 from funker.jobs.history.records import CallHistoryStore, HeardRouter, HistoryQuery
 from funker.jobs.history.rollup_store import MinutesStore
 from funker.jobs.queue.store import Store
-from funker.protocol.status import CallRecord
+from funker.protocol.call_record import CallRecord
 
 ROUTER = HeardRouter("0e" * 16, 1.0, dropped=0, dropped_at=0.0, complete=False)
 

@@ -10,7 +10,7 @@ import sqlalchemy as sa
 
 from funker.jobs.history.records import CallHistoryStore, Gap, HeardRouter, HistoryQuery
 from funker.jobs.queue.store import Store
-from funker.protocol.status import CallRecord
+from funker.protocol.call_record import CallRecord
 from funker.telemetry.payload_samples import CallContents
 
 NOW = 1_000_000.0

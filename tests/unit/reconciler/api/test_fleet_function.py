@@ -11,7 +11,7 @@ from typing import Any, NoReturn
 
 import pytest
 
-from funker.backends.base import DeployedFunction, Deployment, LogLine, Permit, Prepared
+from funker.backends.base import Permit
 from funker.backends.errors import (
     AddressTaken,
     BackendError,
@@ -20,11 +20,13 @@ from funker.backends.errors import (
     NoPolicy,
     Overtaken,
 )
+from funker.backends.models import DeployedFunction, Deployment, LogLine, Prepared
 from funker.images.registry import PushError
 from funker.project import last_applied
 from funker.protocol.errors import FunctionNotFound, FunkerError
 from funker.protocol.messages import Call
-from funker.reconciler.api import fleet_function
+from funker.reconciler.api import background_deploys, fleet_function, function_requests
+from funker.reconciler.api.context import FleetContext
 from funker.reconciler.api.fleet_function import FleetFunction
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.canary import LABEL
@@ -129,7 +131,9 @@ class Fleet:
 
     def __init__(self, **options: Any) -> None:
         self.backend = Backend()
-        self.service = FleetFunction(self.backend, **{"remote_deploy": True, **options})  # type: ignore[arg-type]
+        self.service = FleetFunction(
+            FleetContext(self.backend, **{"remote_deploy": True, **options})
+        )
 
     def ask(self, do: str, function: str = fleet_function.FLEET, **fields: Any) -> Any:
         body = json.dumps({"do": do, **fields}).encode()
@@ -140,7 +144,7 @@ class Fleet:
         return self.ask("deploy", config={"name": "sub", "image": "sub:1", **config})
 
     def until_deployed(self) -> None:
-        if begun := self.service.deploys.get("sub"):
+        if begun := self.service.context.deploys.latest.get("sub"):
             assert not wait([begun.replicas], timeout=PATIENCE).not_done
 
 
@@ -325,7 +329,7 @@ def test_a_deploy_goes_on_after_its_answer(fleet: Fleet) -> None:
     fleet.until_deployed()
     (spec,) = fleet.backend.made
     assert (spec.name, spec.image, spec.labels, spec.env) == ("sub", DIGEST, labels, {"A": "b"})
-    assert fleet.service.deploys == {}
+    assert fleet.service.context.deploys.latest == {}
 
 
 @pytest.mark.parametrize(("is_locked", "image"), [(False, f"reg:5000@{DIGEST}"), (True, DIGEST)])
@@ -342,7 +346,7 @@ def test_images_go_to_the_registry_if_there_is_one(is_locked: bool, image: str) 
 def test_a_function_is_listed_while_its_image_is_built(
     fleet: Fleet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fleet_function, "IMAGE_S", 0.01)
+    monkeypatch.setattr(background_deploys, "IMAGE_S", 0.01)
     pulled = threading.Event()
     monkeypatch.setattr(fleet.backend, "ready", lambda: pulled.wait(PATIENCE))
     fleet.deploy(env={"A": "b"})
@@ -363,7 +367,7 @@ def test_a_function_removed_during_its_deploy_stays_removed(fleet: Fleet) -> Non
     """A deploy may try a version, or pull an image, for minutes before it writes."""
     fleet.backend.may_write.clear()
     fleet.deploy(env={"A": "b"})
-    begun = fleet.service.deploys["sub"]
+    begun = fleet.service.context.deploys.latest["sub"]
     assert fleet.backend.trying.wait(PATIENCE)
     fleet.ask("rm", name="sub")
     fleet.backend.may_write.set()
@@ -388,7 +392,7 @@ def test_removing_a_function_removes_its_canary(fleet: Fleet) -> None:
 def test_a_caller_waiting_for_a_deploy_hears_that_another_replaced_it(
     fleet: Fleet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fleet_function, "IMAGE_S", 0.01)
+    monkeypatch.setattr(background_deploys, "IMAGE_S", 0.01)
     pulled, asked = threading.Event(), threading.Event()
 
     def ready() -> None:
@@ -428,7 +432,7 @@ def test_a_fixed_number_of_replicas_is_a_deployer_s_to_change() -> None:
 def test_an_answer_has_as_much_of_a_log_as_fits(
     fleet: Fleet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fleet_function, "MAX_TEXT", 2)
+    monkeypatch.setattr(function_requests, "MAX_TEXT", 2)
     fleet.backend.lines = [
         LogLine(text=text, stream="stdout", replica=replica, time=f"2026-01-31T12:00:0{at}.5Z")
         for at, (text, replica) in enumerate([("a", "1"), ("b", "1"), ("c", "2"), ("d", "1")])

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from funker.backends.base import DeployedFunction
 from funker.backends.errors import NameTaken
+from funker.backends.models import DeployedFunction
 from funker.protocol.key_permissions import JOBS
 from funker.reconciler.api.preview_permissions import LONGEST_S, with_rights
 from funker.spec import FunctionConfig, SpecError, previews

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from funker.backends.base import DeployedFunction
+from funker.backends.models import DeployedFunction
 from funker.reconciler.autoscaling.autoscaler import (
     FIRST_REPLICA_S,
     RETRY_MAX,

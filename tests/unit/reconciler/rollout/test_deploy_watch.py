@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from funker.backends.base import DeployedFunction
 from funker.backends.labelled_store import VersionStore
+from funker.backends.models import DeployedFunction
 from funker.protocol.status import CrashLoop, FunctionStatus
 from funker.reconciler.commands import RevertDeploy
 from funker.reconciler.rollout.deploy_watch import (

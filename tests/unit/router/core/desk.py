@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import (
     Accept,
     Ack,
@@ -20,7 +21,7 @@ from funker.protocol.messages import (
     decode,
     encode,
 )
-from funker.protocol.status import CallRecord, FunctionStatus
+from funker.protocol.status import FunctionStatus
 from funker.router.core.events import Action, Event, LogCall, LogOutput, Send, Tick, read_event
 from funker.router.core.router import Router
 from funker.router.core.state.dispatch_log import NOT_HANDED_OUT, Handout

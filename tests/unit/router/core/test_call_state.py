@@ -14,9 +14,9 @@ from funker.router.core.call_state import KEPT_BODY, NEXT, enter
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.recovery import RECOVERY_S
 from funker.router.core.state.dispatch_log import NOT_HANDED_OUT, Handout
-from funker.router.core.state.liveness import LOST_S, SWEEP_S, Caller
+from funker.router.core.state.liveness import LOST_S, SWEEP_S
 from funker.router.core.state.load_failures import FAILED_S
-from funker.router.core.state.open_calls import OpenCall, Phase
+from funker.router.core.state.open_calls import Caller, OpenCall, Phase
 from tests.unit.router.core.desk import (
     ANN,
     BEFORE,

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from funker.names.lookup import Environment
+from funker.names.environments import Environment
+from funker.protocol.call_record import CallRecord
 from funker.protocol.key_permissions import ALL, function_key, gateway_key
 from funker.protocol.messages import (
     PROTOCOL,
@@ -27,7 +28,7 @@ from funker.protocol.messages import (
     encode,
 )
 from funker.protocol.retry_policy import CallPolicy
-from funker.protocol.status import CallRecord, ReplicaStatus
+from funker.protocol.status import ReplicaStatus
 from funker.router.core.call_state import KEPT_BODY
 from funker.router.core.events import LogOutput, NoteHandout, Send, Tick, Unreachable, read_event
 from funker.router.core.fast_codec import json_text, pong

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from funker_runtime.codec.arguments import Parameters
+from funker_runtime.codec.parameters import Parameters
 
 LATER = "from __future__ import annotations\n"
 CHECKED = f"{LATER}from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    "

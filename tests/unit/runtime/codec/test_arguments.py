@@ -9,13 +9,13 @@ from typing import Any, BinaryIO
 import pytest
 
 from funker.gateway.http.parser import Head
+from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import Target
-from funker.gateway.request.to_call import Request
 from funker.protocol.messages import BYTES, JSON
 from funker_runtime.codec.arguments import FORM
-from funker_runtime.handlers.loader import prepared
 from funker_runtime.invocation import worker_link
 from funker_runtime.invocation.handler import invoke
+from funker_runtime.sdk.wrapping import prepared
 
 MULTIPART = "multipart/form-data; boundary=B"
 SENT = b'--B\r\nContent-Disposition: form-data; name="%b"; filename="a"\r\n\r\nabc\r\n--B--\r\n'

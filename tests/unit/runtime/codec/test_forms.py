@@ -12,8 +12,8 @@ import pytest
 
 from funker.protocol.messages import BYTES, TEXT
 from funker_runtime.codec.arguments import FORM
-from funker_runtime.handlers.loader import prepared
 from funker_runtime.invocation.handler import invoke
+from funker_runtime.sdk.wrapping import prepared
 
 HTTP = {"method": "POST", "path": "", "query": "", "headers": []}
 

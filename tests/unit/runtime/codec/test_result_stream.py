@@ -16,8 +16,8 @@ import pytest
 
 import funker
 from funker.protocol.messages import BYTES, JSON, TEXT
+from funker_runtime.codec.errors import TooLarge
 from funker_runtime.codec.result_stream import deliver
-from funker_runtime.codec.results import TooLarge
 from funker_runtime.invocation import handler as handlers
 from funker_runtime.isolation.concurrent_calls import Stopped
 

@@ -13,8 +13,8 @@ import pytest
 import funker
 from funker.protocol.messages import BYTES, JSON, TEXT
 from funker_runtime.codec.results import MAX_HTTP, check
-from funker_runtime.handlers.loader import prepared
 from funker_runtime.invocation.handler import invoke
+from funker_runtime.sdk.wrapping import prepared
 
 GET: dict[str, Any] = {
     "content_type": JSON,

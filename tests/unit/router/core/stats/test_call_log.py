@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
+from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import Query
-from funker.protocol.status import CallRecord, FunctionStatus
+from funker.protocol.status import FunctionStatus
 from funker.router.core.stats.call_log import CallLog
 from funker.router.core.stats.records import OUTPUT
 

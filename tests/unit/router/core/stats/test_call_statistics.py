@@ -6,7 +6,8 @@ import random
 
 import pytest
 
-from funker.protocol.status import CallRecord, RecentCalls
+from funker.protocol.call_record import CallRecord
+from funker.protocol.status import RecentCalls
 from funker.router.core.stats.call_statistics import Totals
 from funker.telemetry.rollups import RECENT_MIN
 

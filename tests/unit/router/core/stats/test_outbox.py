@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import Query
-from funker.protocol.status import CallRecord
 from funker.router.core.stats.call_log import CallLog
 from funker.router.core.stats.outbox import ANSWER_ROWS, SETTLE_S, WAIT_S, Handover
 from funker.router.core.stats.records import OUTPUT, RawContents

@@ -8,7 +8,7 @@ from typing import Annotated
 from pydantic import AfterValidator, BeforeValidator
 
 from funker.spec.attachments import Value
-from funker.spec.schedule import Schedule
+from funker.spec.policies.schedule import Schedule
 from funker.spec.settings_table import Missed
 
 
@@ -28,7 +28,7 @@ def _split(texts: str | Iterable[str]) -> tuple[str, ...]:
 class Triggers(Value):
     """Schedules and events that call a function. Raises `SpecError`."""
 
-    #: See `funker.spec.schedule`. Empty: never.
+    #: See `funker.spec.policies.schedule`. Empty: never.
     schedule: Annotated[str, AfterValidator(_check_schedule)] = ""
     #: Whether a run may start before the previous one has ended. Otherwise the run waits, and
     #: counts as missed.

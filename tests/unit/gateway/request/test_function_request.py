@@ -8,9 +8,9 @@ import hashlib
 import pytest
 
 from funker.gateway.http.parser import Head
+from funker.gateway.request.function_request import MAX_CALL_HEADER, HeadersTooLarge, Request
 from funker.gateway.request.headers import credential_of
 from funker.gateway.request.routes import target_of
-from funker.gateway.request.to_call import MAX_CALL_HEADER, HeadersTooLarge, Request
 from funker.protocol.errors import FunctionNotFound
 from funker.protocol.messages import Call, encode
 

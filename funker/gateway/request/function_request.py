@@ -10,9 +10,10 @@ import re
 
 from funker.client.call_encoding import request
 from funker.gateway.http.parser import Head
+from funker.gateway.http.types import Header
 from funker.gateway.request.forwarded import ClientAddresses
 from funker.gateway.request.function_cache import UNKNOWN, Known
-from funker.gateway.request.headers import PARENT, Header, passed_headers
+from funker.gateway.request.headers import PARENT, passed_headers
 from funker.gateway.request.routes import Target
 from funker.gateway.request.sessions import Sessions
 from funker.protocol.defaults import DEADLINE_S

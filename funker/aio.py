@@ -10,20 +10,21 @@ All calls of an event loop share one connection. A client has a connection of it
 
 from __future__ import annotations
 
-import importlib
 from typing import Any
 
 from funker.client import functions
 from funker.client.call_encoding import NOTHING, answer
+from funker.client.functions import Function
 from funker.client.transport.event_loop import LoopTransport
-from funker.client.transport.stream_reader import Stream
+from funker.client.transport.stream import Stream
 
 
 def __getattr__(name: str) -> Any:
     """Return `step`, `sleep`, `wait_for` or `idempotency_key`, which only handlers need."""
     if name not in ("step", "sleep", "wait_for", "idempotency_key"):
         raise AttributeError(f"module 'funker.aio' has no attribute {name!r}")
-    steps = importlib.import_module("funker_runtime.sdk.steps")
+    from funker_runtime.sdk import steps
+
     return getattr(steps, f"{name}_async", steps.idempotency_key)
 
 
@@ -43,9 +44,7 @@ class Client(LoopTransport):
     invalid address, and `Unauthorized` for an invalid key file.
     """
 
-    async def call(
-        self, function: str | functions.Function, value: Any = NOTHING, /, **kwargs: Any
-    ) -> Any:
+    async def call(self, function: str | Function, value: Any = NOTHING, /, **kwargs: Any) -> Any:
         """Call a function and return its answer.
 
         `function` is a name, or a result of `funker.function`. The handler gets the keyword
@@ -53,12 +52,10 @@ class Client(LoopTransport):
         """
         return answer(await _handle(function)._begin_in_loop(value, kwargs, self.begin))
 
-    def stream(
-        self, function: str | functions.Function, value: Any = NOTHING, /, **kwargs: Any
-    ) -> Stream:
+    def stream(self, function: str | Function, value: Any = NOTHING, /, **kwargs: Any) -> Stream:
         """Call a function and iterate over its answer with `async for`. See `funker.stream`."""
         return _handle(function)._stream(value, kwargs, self.begin)
 
 
-def _handle(function: str | functions.Function) -> functions.Function:
+def _handle(function: str | Function) -> Function:
     return functions.function(function) if isinstance(function, str) else function

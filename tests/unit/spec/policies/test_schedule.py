@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.spec import SpecError
-from funker.spec.schedule import Schedule
+from funker.spec.policies.schedule import Schedule
 
 BERLIN = ZoneInfo("Europe/Berlin")
 SCHEDULES = st.sampled_from(

@@ -1,0 +1,91 @@
+"""The requests to `funker.page` and `funker.sign-in`. Pure.
+
+The result types list only the fields that Python code reads. The dashboard reads more.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NotRequired, TypedDict
+
+from funker.client.builtin_request import BuiltinRequest
+from funker.protocol.key_permissions import PAGE, SIGN_IN
+
+
+class Invitation(TypedDict):
+    code: str
+
+
+class SignedIn(TypedDict):
+    #: Missing if the code is used or expired.
+    token: NotRequired[str]
+
+
+class ToolEntry(TypedDict):
+    name: str
+    #: The value of the function's signature label.
+    label: str
+    is_idempotent: bool
+
+
+class FunctionSummary(TypedDict):
+    name: str
+    calls: int
+    errors: int
+    median_ms: float | None
+    p95_ms: float | None
+    #: The function's conditions, in their JSON form.
+    troubles: list[dict[str, Any]]
+
+
+class FunctionSummaries(TypedDict):
+    functions: list[FunctionSummary]
+
+
+class TimeSeries(TypedDict):
+    """One point every `step_s` seconds, from the Unix time `first`."""
+
+    first: int
+    step_s: int
+    calls: list[int]
+    errors: list[int]
+    median_ms: list[float | None]
+    p95_ms: list[float | None]
+
+
+class FunctionDetails(FunctionSummary):
+    minutes: TimeSeries
+
+
+class CallDetails(TypedDict):
+    #: Samples of the input, the result and the traceback, if they were recorded.
+    contents: dict[str, Any] | None
+
+
+def functions() -> BuiltinRequest[FunctionSummaries]:
+    """Bypasses the cache that dashboards share."""
+    return BuiltinRequest(PAGE, "functions", new=True)
+
+
+def function(name: str, *, minutes: int) -> BuiltinRequest[FunctionDetails]:
+    return BuiltinRequest(PAGE, "function", name=name, minutes=minutes)
+
+
+def call(id: str) -> BuiltinRequest[CallDetails]:
+    return BuiltinRequest(PAGE, "call", id=id)
+
+
+def tools(*, bypass_cache: bool) -> BuiltinRequest[list[ToolEntry]]:
+    return BuiltinRequest(PAGE, "tools", new=bypass_cache)
+
+
+def invite(token: str) -> BuiltinRequest[Invitation]:
+    return BuiltinRequest(PAGE, "invite", token=token)
+
+
+def invite_to_app(credential: str, *, lifetime_s: float) -> BuiltinRequest[Invitation]:
+    """`credential` is the SHA-256 of a key's token."""
+    return BuiltinRequest(PAGE, "invite_to_app", credential=credential, lasts=lifetime_s)
+
+
+def sign_in(code: str) -> BuiltinRequest[SignedIn]:
+    return BuiltinRequest(SIGN_IN, "sign_in", code=code)

@@ -1,0 +1,135 @@
+"""The requests to `funker.fleet`, the admin API, and their results. Pure.
+
+A `scope` is the function that a restricted key calls instead: `funker.fleet:deploy` or
+`funker.fleet:preview`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, NotRequired, TypedDict
+
+from funker.client.builtin_request import BuiltinRequest
+from funker.protocol.key_permissions import FLEET, PREVIEW
+
+
+class ControllerInfo(TypedDict):
+    version: str
+    #: A hash of the controller's code. Older releases don't send it.
+    program: NotRequired[str]
+    backend: str
+    arch: str
+    remote_deploy: bool
+
+
+class FunctionInfo(TypedDict):
+    name: str
+    names: list[str]
+    image: str
+    replicas: int
+    running: int
+    created_at: str
+    labels: dict[str, str]
+    env: dict[str, str]
+    constraints: list[str]
+    secrets: list[str]
+    limits: dict[str, Any]
+    reservations: dict[str, Any]
+    read_only: bool
+    public: bool
+    http: dict[str, Any]
+    problem: str
+
+
+class FunctionConfigInfo(FunctionInfo):
+    #: The output of `Backend.inspect`. Empty until the first deploy has created the function.
+    config: dict[str, Any]
+
+
+class LogPage(TypedDict):
+    lines: list[dict[str, str]]
+    #: The `since` of the next page.
+    until: str
+
+
+class DeployFields(TypedDict):
+    """The fields of `DeployOptions` in the reconciler."""
+
+    config: Mapping[str, Any]
+    image_name: NotRequired[str]
+    project: NotRequired[str]
+    said: NotRequired[Mapping[str, Any]]
+    named: NotRequired[bool]
+    message: NotRequired[str]
+    commit: NotRequired[str]
+
+
+class Validated(TypedDict):
+    #: `message` and `hint` by function.
+    errors: dict[str, dict[str, str]]
+
+
+class RemovedPreview(TypedDict):
+    removed: list[str]
+    warnings: list[str]
+    urls: list[str]
+
+
+def info() -> BuiltinRequest[ControllerInfo]:
+    return BuiltinRequest(FLEET, "info")
+
+
+def ls() -> BuiltinRequest[list[FunctionInfo]]:
+    return BuiltinRequest(FLEET, "ls")
+
+
+def inspect(name: str) -> BuiltinRequest[FunctionConfigInfo]:
+    return BuiltinRequest(FLEET, "inspect", name=name)
+
+
+def versions(name: str) -> BuiltinRequest[list[dict[str, Any]]]:
+    return BuiltinRequest(FLEET, "versions", name=name)
+
+
+def logs(
+    name: str, *, instance: str, since: str, tail: int | None = None
+) -> BuiltinRequest[LogPage]:
+    return BuiltinRequest(FLEET, "logs", name=name, instance=instance, since=since, tail=tail)
+
+
+def scale(name: str, replicas: int) -> BuiltinRequest[object]:
+    return BuiltinRequest(FLEET, "scale", name=name, replicas=replicas)
+
+
+def begin(
+    deploys: Sequence[DeployFields], *, left_out: Collection[str], scope: str
+) -> BuiltinRequest[Validated]:
+    """Validate all functions of a project deploy. `left_out` are the project's other functions."""
+    return BuiltinRequest(scope, "begin", deploys=deploys, left_out=[*left_out])
+
+
+def deploy(
+    fields: DeployFields, *, wait: bool = False, scope: str = FLEET
+) -> BuiltinRequest[dict[str, Any]]:
+    """With `wait`, the result has the fields of a `Deployment`."""
+    return BuiltinRequest(scope, "deploy", **fields, wait=wait or None)
+
+
+def remove(name: str) -> BuiltinRequest[object]:
+    return BuiltinRequest(FLEET, "rm", name=name)
+
+
+def remove_preview(environment: str, *, keep: Sequence[str]) -> BuiltinRequest[RemovedPreview]:
+    return BuiltinRequest(PREVIEW, "rm", environment=environment, keep=keep)
+
+
+def secrets() -> BuiltinRequest[list[str]]:
+    return BuiltinRequest(FLEET, "secrets")
+
+
+def set_secret(name: str, value_base64: str, *, replace: bool) -> BuiltinRequest[object]:
+    return BuiltinRequest(FLEET, "secret_set", name=name, value=value_base64, replace=replace)
+
+
+def remove_secret(name: str) -> BuiltinRequest[object]:
+    return BuiltinRequest(FLEET, "secret_rm", name=name)

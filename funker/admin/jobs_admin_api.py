@@ -1,0 +1,136 @@
+"""The requests to `funker.jobs` that list and manage jobs, and read the call history. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NotRequired, TypedDict
+
+from funker.client.builtin_request import BuiltinRequest
+from funker.client.jobs_api import JobStatus
+from funker.protocol.key_permissions import JOBS
+
+
+class ScheduleStatus(TypedDict):
+    function: str
+    schedule: str
+    last_at: str | None
+    last_id: str | None
+    last_state: str | None
+    next_at: str | None
+    may_run: NotRequired[bool]
+    #: Why the schedule can't run, or "".
+    says: NotRequired[str]
+
+
+class Retried(TypedDict):
+    retried: int
+    #: Jobs whose key no longer exists, and which now belong to the caller.
+    taken_over: NotRequired[int]
+
+
+class Removed(TypedDict):
+    removed: int
+
+
+class Transferred(TypedDict):
+    transferred: int
+
+
+class Dependents(TypedDict):
+    count: int
+    #: The oldest of them.
+    jobs: list[JobStatus]
+
+
+class ReplayInput(TypedDict):
+    id: str
+    function: str
+    #: Empty if unknown.
+    image: str
+    #: In base64.
+    body: str
+    content_type: str
+    http: Any
+
+
+class HistoryGap(TypedDict):
+    """`dropped` calls are missing before the Unix time `at`. If 0, an unknown number after it."""
+
+    at: float
+    dropped: int
+
+
+class CallPage(TypedDict):
+    #: The JSON form of `CallRecord`.
+    calls: list[dict[str, Any]]
+    gaps: list[HistoryGap]
+
+
+def ls(
+    *, function: str = "", state: str | None = None, search: str = "", limit: int
+) -> BuiltinRequest[list[JobStatus]]:
+    return BuiltinRequest(
+        JOBS, "ls", function=function, state=state, search=search or None, limit=limit
+    )
+
+
+def schedules(*, function: str = "") -> BuiltinRequest[list[ScheduleStatus]]:
+    return BuiltinRequest(JOBS, "schedules", function=function)
+
+
+def inspect(id: str) -> BuiltinRequest[dict[str, Any]]:
+    return BuiltinRequest(JOBS, "inspect", id=id)
+
+
+def retry(ids: Sequence[str], *, function: str = "") -> BuiltinRequest[Retried]:
+    return BuiltinRequest(JOBS, "retry", ids=ids, function=function)
+
+
+def remove(ids: Sequence[str], *, function: str = "") -> BuiltinRequest[Removed]:
+    return BuiltinRequest(JOBS, "rm", ids=ids, function=function)
+
+
+def transfer(ids: Sequence[str], *, from_key: str, to_key: str) -> BuiltinRequest[Transferred]:
+    return BuiltinRequest(JOBS, "transfer", ids=ids, from_key=from_key, to_key=to_key)
+
+
+def cancel_waiting(functions: Sequence[str]) -> BuiltinRequest[object]:
+    return BuiltinRequest(JOBS, "cancel_waiting", functions=functions)
+
+
+def dependents(key: str) -> BuiltinRequest[Dependents]:
+    """The jobs that can't finish without this key."""
+    return BuiltinRequest(JOBS, "dependents", key=key)
+
+
+def replay(id: str) -> BuiltinRequest[ReplayInput]:
+    return BuiltinRequest(JOBS, "replay", id=id)
+
+
+def calls(
+    *,
+    function: str,
+    limit: int,
+    id: str = "",
+    since: float = 0.0,
+    failed: bool = False,
+    slowest: bool = False,
+    after: str = "",
+) -> BuiltinRequest[CallPage]:
+    """`id` is a prefix of call IDs. `after` is the last call of the previous page."""
+    return BuiltinRequest(
+        JOBS,
+        "calls",
+        function=function,
+        limit=limit,
+        id=id,
+        since=since,
+        failed=failed,
+        slowest=slowest or None,
+        after=after or None,
+    )
+
+
+def tree(id: str) -> BuiltinRequest[list[dict[str, Any]]]:
+    """The records of a call's ancestors and their descendants."""
+    return BuiltinRequest(JOBS, "tree", id=id)

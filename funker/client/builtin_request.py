@@ -1,0 +1,49 @@
+"""A typed request to a built-in function, such as `funker.jobs`. Pure.
+
+The `*_api` modules here and in `funker.admin` build requests. Callers send them over whichever
+transport they have: `request.result(transport.run(request.call()))`.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Generic, TypeVar, cast
+
+from funker.client import call_encoding
+from funker.protocol.messages import Call, Error, Result
+
+T_co = TypeVar("T_co", covariant=True)
+
+
+class BuiltinRequest(dict[str, Any], Generic[T_co]):
+    """The JSON body of a request to `function`. `T_co` is the type of the result.
+
+    Fields that are None are omitted, so a controller that predates an optional field accepts every
+    request that doesn't use it.
+    """
+
+    def __init__(self, function: str, operation: str, /, **fields: object) -> None:
+        super().__init__(do=operation)
+        self.update((name, value) for name, value in fields.items() if value is not None)
+        self.function = function
+        self.operation = operation
+
+    def call(
+        self,
+        *,
+        timeout: float | None = None,
+        deadline: float | None = None,
+        idempotent: bool = False,
+    ) -> Call:
+        """Return a new call that sends this request. Raises `PayloadTooLarge`."""
+        return call_encoding.request(
+            self.function,
+            json.dumps(self, default=str).encode(),
+            timeout=timeout,
+            deadline=deadline,
+            idempotent=idempotent,
+        )
+
+    def result(self, outcome: Result | Error) -> T_co:
+        """Decode the outcome of this request's call. Raises its `CallError`."""
+        return cast("T_co", call_encoding.answer(outcome))

@@ -1,0 +1,188 @@
+"""The requests to `funker.jobs` that the SDK and handlers make, and their results. Pure.
+
+docs/reference/controller-functions.md describes each field. `funker.admin.jobs_admin_api` has the
+other requests.
+"""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections.abc import Mapping, Sequence
+from typing import Any, NotRequired, TypedDict
+
+from funker.client.builtin_request import BuiltinRequest
+from funker.protocol.key_permissions import JOBS
+
+
+class Submitted(TypedDict):
+    id: str
+
+
+class Published(TypedDict):
+    id: str
+    #: Job IDs by subscriber.
+    jobs: dict[str, str]
+
+
+class JobStatus(TypedDict):
+    """A job without its input and result. Times are in RFC 3339."""
+
+    id: str
+    function: str
+    state: str
+    source: str
+    caller: str
+    callback: str
+    priority: int
+    attempt: int
+    due_at: str
+    created_at: str
+    started_at: str | None
+    ended_at: str | None
+    error: str
+    idempotency_key: str
+    #: The concurrency key.
+    share: str
+    #: The signals that the job waits for.
+    awaits: str
+    progress: dict[str, Any] | None
+    #: What the job is doing, as a sentence for users.
+    says: str
+
+
+class _Outcome(TypedDict):
+    """A JSON `value`, or a base64 `body` with its `content_type`, or a `failure`."""
+
+    state: str
+    value: NotRequired[Any]
+    body: NotRequired[str]
+    content_type: NotRequired[str]
+    failure: NotRequired[dict[str, Any]]
+
+
+class JobResult(_Outcome):
+    id: str
+
+
+class Step(_Outcome):
+    name: str
+    #: `step`, `sleep` or `wait`. Empty for a signal that arrived before the job reached its wait.
+    kind: str
+    position: int
+
+
+class BegunStep(Step):
+    #: The job's other finished steps, if they were requested.
+    steps: list[Step]
+
+
+class CompletedStep(Step):
+    #: False if the step had a result already, which it keeps.
+    is_new: bool
+    job_state: str
+
+
+class StepStatus(Step):
+    failures: int
+    begun_at: str | None
+    until: str | None
+    ended_at: str | None
+
+
+def submit(
+    function: str,
+    body: bytes,
+    content_type: str,
+    *,
+    delay: float | str | None = None,
+    at: str | None = None,
+    priority: int | None = None,
+    idempotency_key: str | None = None,
+    callback: str | None = None,
+    retries: int | None = None,
+    timeout: float | str | None = None,
+    deadline: float | str | None = None,
+    idempotent: bool | None = None,
+    share: str | None = None,
+    at_once: int | None = None,
+    debounce: str | None = None,
+) -> BuiltinRequest[Submitted]:
+    """`share` is the concurrency key, and `at_once` the concurrency limit."""
+    return BuiltinRequest(
+        JOBS,
+        "submit",
+        function=function,
+        body=b64encode(body).decode(),
+        content_type=content_type,
+        delay=delay,
+        at=at,
+        priority=priority,
+        idempotency_key=idempotency_key,
+        callback=callback,
+        retries=retries,
+        timeout=timeout,
+        deadline=deadline,
+        idempotent=idempotent,
+        share=share,
+        at_once=at_once,
+        debounce=debounce,
+    )
+
+
+def publish(
+    events: Sequence[Mapping[str, Any]], *, environment: str | None = None
+) -> BuiltinRequest[list[Published]]:
+    """`events` are in the JSON format of CloudEvents."""
+    return BuiltinRequest(JOBS, "publish", events=events, environment=environment or None)
+
+
+def status(id: str) -> BuiltinRequest[JobStatus]:
+    return BuiltinRequest(JOBS, "status", id=id)
+
+
+def result(id: str, *, wait_s: float) -> BuiltinRequest[JobResult]:
+    """A long poll: the response comes when the job has finished, or after `wait_s`."""
+    return BuiltinRequest(JOBS, "result", id=id, wait=wait_s)
+
+
+def cancel(id: str) -> BuiltinRequest[JobStatus]:
+    return BuiltinRequest(JOBS, "cancel", id=id)
+
+
+def steps(id: str) -> BuiltinRequest[list[StepStatus]]:
+    return BuiltinRequest(JOBS, "steps", id=id)
+
+
+def complete_step(
+    id: str, name: str, content_type: str, body: bytes
+) -> BuiltinRequest[CompletedStep]:
+    """Store the result of a step, or send the signal that a wait expects."""
+    encoded = b64encode(body).decode()
+    return BuiltinRequest(JOBS, "answer", id=id, name=name, body=encoded, content_type=content_type)
+
+
+def begin_step(
+    id: str,
+    name: str,
+    *,
+    run: str,
+    with_finished: bool,
+    kind: str | None = None,
+    until: float | str | None = None,
+    passed: int | None = None,
+) -> BuiltinRequest[BegunStep]:
+    """`run` identifies this run of the handler. `passed` is the last position it has replayed."""
+    request = BuiltinRequest[BegunStep](
+        JOBS, "begin", id=id, name=name, run=run, all=with_finished, kind=kind, passed=passed
+    )
+    if kind is not None:
+        request["until"] = until  # even None, which the controller must reject
+    return request
+
+
+def fail_step(id: str, name: str, *, run: str, failure: Mapping[str, Any]) -> BuiltinRequest[Step]:
+    return BuiltinRequest(JOBS, "fail", id=id, name=name, run=run, failure=failure)
+
+
+def progress(id: str, fraction: float, text: str) -> BuiltinRequest[object]:
+    return BuiltinRequest(JOBS, "progress", id=id, fraction=fraction, text=text)

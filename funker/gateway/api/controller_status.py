@@ -1,0 +1,28 @@
+"""`/page/controller`: the controller's conditions, for the dashboard."""
+
+from __future__ import annotations
+
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import Route
+
+from funker.gateway.request.headers import credential_of
+from funker.protocol.errors import RouterUnavailable
+from funker.protocol.status import RouterStatus
+from funker.telemetry.controller_conditions import problems, silent_router
+
+
+async def controller(request: Request) -> Response:
+    """Say what is wrong with the controller, for the page, even if the jobs' process is silent."""
+    credential = credential_of(request.headers.get("authorization", ""))
+    if not credential:
+        return JSONResponse([], 401)
+    try:
+        answer = await request.app.state.router.query("controller", credential=credential)
+        found = problems(RouterStatus.from_json(answer))
+    except RouterUnavailable as error:
+        found = [silent_router(error.message)]
+    return JSONResponse([each.to_json() for each in found])
+
+
+ROUTES = [Route("/page/controller", controller)]

@@ -1,0 +1,149 @@
+"""What all requests to `funker.jobs` share: submitting and finding jobs, and who may see them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+
+from funker.client.caller_settings import max_body
+from funker.jobs.history.collector import CallHistory
+from funker.jobs.queue import anonymous_keys, callbacks
+from funker.jobs.queue.callback_allowlist import AllowedHosts
+from funker.jobs.queue.runner import Runner
+from funker.jobs.queue.store import FINAL, Job, NewJob, Store
+from funker.jobs.queue.store_thread import StoreThread
+from funker.jobs.triggers.dispatcher import TriggeredJobs
+from funker.protocol.errors import FunkerError, PayloadTooLarge
+from funker.protocol.key_permissions import ANYBODY, CONTROL, FLEET, covers, is_reserved
+from funker.protocol.messages import Call
+from funker.service.builtin_request import Request
+from funker.spec.parse.values import SpecError
+
+
+class NoSuchJob(FunkerError):
+    """Raised when no job has this id, or the job belongs to another caller."""
+
+
+class KeyReused(FunkerError):
+    """Raised when an idempotency key is reused with another input."""
+
+
+class Jobs:
+    """The components that requests use, and the operations that they share. Not thread-safe."""
+
+    def __init__(
+        self,
+        store_thread: StoreThread,
+        runner: Runner,
+        triggers: TriggeredJobs,
+        history: CallHistory,
+        hosts: AllowedHosts,
+    ) -> None:
+        """`hosts` may receive callbacks."""
+        self.history = history
+        self.store_thread = store_thread
+        self.runner = runner
+        self.triggers = triggers
+        self._hosts = hosts
+
+    async def submit(self, job: NewJob, service: str = "") -> str:
+        """Store a job and return its id, or the id of an existing identical job.
+
+        Returns "" if the existing job is another anonymous client's (see `anonymous_jobs`).
+        Functions are stored by their full names. `service` is the caller's own service. Raises
+        `SpecError`, `KeyReused`, `PayloadTooLarge`, or errors of the store.
+        """
+        check_function(job.function)
+        if len(job.body) > (limit := max_body()):
+            raise PayloadTooLarge(
+                f"the body has {len(job.body)} bytes, the limit is {limit}",
+                hint="pass a reference to the data",
+                function=job.function,
+            )
+        callbacks.check(job.callback, self._hosts, caller=job.caller)
+        own_names = self.triggers.environments
+        callback = callbacks.with_full_name(
+            job.callback, lambda name: own_names.full_name(name, service, job.caller)
+        )
+        function, callback = [
+            name and await self.triggers.full_name(name, service)
+            for name in (job.function, callback)
+        ]
+        job = job._replace(function=function, callback=callback)
+
+        def add(store: Store) -> tuple[str, list[str]]:
+            replaced = store.replaced_by(job)
+            (id,) = store.add([anonymous_keys.with_own_key(store, job)], time.time())
+            if id == job.id:
+                return id, replaced
+            if (known := store.get(id)) and known.body != job.body:
+                raise KeyReused(
+                    f"the idempotency key {job.idempotency_key!r} was used for another input",
+                    hint="Use a new key for a new input.",
+                )
+            return id if not known or anonymous_keys.may_learn_id(known, job) else "", []
+
+        id, replaced = await self.store_thread.run(add)
+        for each in replaced:
+            self.runner.notify_ended(each)
+        self.runner.wake()
+        return id
+
+    async def find(self, id: str, caller: str, *, or_of: str = "") -> Job:
+        """Return the caller's job with this id or idempotency key, or one of the function `or_of`.
+
+        Keys can be guessed, so anonymous callers need the id, and their jobs never hide another
+        job with the same key. Raises `NoSuchJob`, or `SpecError` if a key fits several jobs.
+        """
+
+        async def visible(query: Callable[[Store], list[Job]]) -> list[Job]:
+            found = await self.store_thread.run(query)
+            own = [job for job in found if caller == job.caller or job.function == or_of]
+            return found if len(own) < len(found) and await self.sees_all(caller) else own
+
+        found = await visible(lambda store: [job] if (job := store.get(id)) else [])
+        if not found and caller != ANYBODY:
+            found = await visible(lambda store: store.with_key(id))
+            found = [job for job in found if job.caller != ANYBODY] or found
+        if not found:
+            raise NoSuchJob(f"there is no job {id}", hint="`funker jobs ls` lists them.")
+        if len(found) > 1:
+            hint = f"Use an id: {', '.join(f'{job.id} ({job.function})' for job in found[:3])}."
+            raise SpecError("id", f"{len(found)} jobs have the key {id}", hint=hint)
+        return found[0]
+
+    async def sees_all(self, caller: str) -> bool:
+        """Whether a key's owner may see and change the jobs of all callers."""
+        return caller in ("", CONTROL) or covers(await self.history.grants(caller), FLEET)
+
+    async def ended(self, id: str, caller: str, wait: float) -> Job:
+        """Return a job when it has ended, or after `wait` seconds."""
+        job = await self.find(id, caller)
+        if job.state in FINAL or not wait:
+            return job
+        with self.runner.end_of(job.id) as end:
+            # The job may have ended before `end_of` was called.
+            job = await self.find(job.id, caller)
+            if job.state not in FINAL:
+                await asyncio.wait([end], timeout=wait)
+                job = await self.find(job.id, caller)
+        return job
+
+
+class JobsRequest(Request):
+    """A request to `funker.jobs`, with its parameters as fields."""
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        """Raises `FunkerError`."""
+        raise NotImplementedError
+
+
+def check_function(name: str) -> None:
+    """Raise `SpecError` for a function that jobs may not call."""
+    if is_reserved(name):
+        raise SpecError("function", f"{name} can't be called by jobs", hint="Call it directly.")
+
+
+class OneJob(JobsRequest):
+    id: str

@@ -1,0 +1,108 @@
+"""The requests of `funker.jobs` that read the call history."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from base64 import b64encode
+from collections.abc import Sequence
+
+from pydantic import (
+    Field,
+)
+
+from funker.jobs.api.context import Jobs, JobsRequest, OneJob
+from funker.jobs.history.records import HistoryQuery
+from funker.jobs.queue import retries as job_retries
+from funker.jobs.queue.store import Job
+from funker.protocol.call_record import CallRecord
+from funker.protocol.messages import Call
+from funker.spec.parse.values import SpecError
+
+#: Calls of a job to search for an earlier run.
+SEARCHED_CALLS = 20
+#: Seconds in which the record of a call reaches the history.
+RECORD_S = 5.0
+
+
+class Calls(JobsRequest):
+    """List finished calls, the latest first, of functions that the caller may call.
+
+    `id` is the beginning of a call's id, `since` a Unix time. `after` is the id of the last call on
+    the page before. With `slowest`, the slowest come first. `gaps` lists missing calls: `dropped`
+    calls before the time `at`, or if 0, an unknown number after `at` because a router was killed.
+    """
+
+    do = "calls"
+    function: str = ""
+    id: str = Field(default="", pattern="^[0-9a-f]{0,32}$")
+    since: float = 0.0
+    failed: bool = False
+    after: str = Field(default="", pattern="^([0-9a-f]{32})?$")
+    slowest: bool = False
+    limit: int = Field(default=20, ge=1, le=1000)
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        query = HistoryQuery(**self.model_dump(exclude={"function"}))
+        return await jobs.history.find(
+            query, function=self.function, grants=await jobs.history.grants(call.caller)
+        )
+
+
+class Tree(JobsRequest):
+    """List the calls that belong to a call: those above, and all below the first one.
+
+    The `parent` of a call is the call whose function made it.
+    """
+
+    do = "tree"
+    id: str = Field(pattern="^[0-9a-f]{32}$")
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        found = await jobs.history.tree(self.id, grants=await jobs.history.grants(call.caller))
+        return [record.to_json() for record in found]
+
+
+class Replay(OneJob):
+    """Return everything needed to repeat a job's call. `id` is the job's or the call's id.
+
+    `image` is the function's image in the job's last call, or empty if unknown.
+    """
+
+    do = "replay"
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        grants = await jobs.history.grants(call.caller)
+        record = await jobs.history.find_one(self.id, grants=grants)
+        job_id = self.id if record is None else (record.source or "").partition(":")[2]
+        if not job_id:
+            raise SpecError(
+                "id",
+                f"{self.id} is not the call of a job",
+                hint="Only the input of jobs is stored.",
+            )
+        job = await jobs.find(job_id, call.caller)
+        if record is None or not record.image:
+            # A record comes from the router, a moment after the job has its result.
+            expected_by = (job.ended_at or job.started_at or 0) + RECORD_S
+            while not (last := await self._last(jobs, job, grants)) and time.time() < expected_by:
+                await asyncio.sleep(0.2)
+            record = last or record
+        return {
+            "id": job.id,
+            "function": job.function if record is None else record.function,
+            "image": "" if record is None else record.image or "",
+            "body": b64encode(job.body).decode(),
+            "content_type": job.content_type,
+            "http": json.loads(job.http) if job.http else None,
+        }
+
+    async def _last(self, jobs: Jobs, job: Job, grants: Sequence[str]) -> CallRecord | None:
+        """Return the record of the last call that ran. The current call may still be waiting."""
+        for attempt in range(job.attempt, max(job.attempt - SEARCHED_CALLS, 0), -1):
+            id = job_retries.call_id(job._replace(attempt=attempt))
+            record = await jobs.history.find_one(id, grants=grants)
+            if record is not None and record.image:
+                return record
+        return None

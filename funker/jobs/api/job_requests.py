@@ -1,0 +1,441 @@
+"""The requests of `funker.jobs` that submit, list and manage jobs."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable, Sequence
+from typing import Annotated, Any, TypeVar
+
+from pydantic import (
+    AwareDatetime,
+    Base64Bytes,
+    BeforeValidator,
+    Field,
+    ValidatorFunctionWrapHandler,
+    model_validator,
+)
+
+from funker.client.call_encoding import encode_value
+from funker.jobs.api.context import Jobs, JobsRequest, OneJob
+from funker.jobs.queue import callbacks, serialize
+from funker.jobs.queue import owners as job_owners
+from funker.jobs.queue import retries as job_retries
+from funker.jobs.queue import search as job_search
+from funker.jobs.queue.callback_allowlist import MAX_URL
+from funker.jobs.queue.concurrency_keys import AT_ONCE, MOST_AT_ONCE
+from funker.jobs.queue.store import FINAL, Ended, Job, NewJob, State, Store
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_permissions import ANYBODY, CALLBACK, CONTROL, FLEET, covers
+from funker.protocol.messages import JSON, Call
+from funker.spec.parse.values import MAX_LIFE_S, MAX_WAIT_S, SpecError, parse_duration
+
+T = TypeVar("T")
+#: Maximum seconds to wait for the end of a job.
+WAIT_S = 60.0
+#: Seconds to wait for a cancelled job to stop.
+CANCEL_S = 5.0
+#: Jobs to retry or remove at a time. Other queries run in between.
+BATCH = 1000
+#: Failed jobs in each state to read for the list of failures.
+MAX_FAILURES = 1000
+#: Seconds from the removal of a key to the question for its jobs, at most. Jobs fail meanwhile.
+REVOCATION_S = 30.0
+#: Jobs of a key to list.
+MAX_DEPENDENTS = 20
+
+
+def _seconds(field: str, most: float = MAX_LIFE_S) -> BeforeValidator:
+    return BeforeValidator(
+        lambda value: None if value is None else parse_duration(value, field=field, most=most)
+    )
+
+
+#: Fields of `Submit` that have another name in the Python client and on the command line.
+OPTION_NAMES = {"share": "concurrency_key", "at_once": "concurrency_limit"}
+
+
+class Submit(JobsRequest):
+    """Submit a job. Returns its `id` once the job is stored.
+
+    The input is a JSON `value`, or a `body` (base64) with its `content_type`.
+    """
+
+    do = "submit"
+    function: str = Field(min_length=1, max_length=callbacks.MAX_NAME)
+    value: Any = Field(default_factory=dict)
+    body: Base64Bytes | None = None
+    content_type: str = JSON
+    #: When the job may start: after a delay, or at a time.
+    delay: Annotated[float, _seconds("delay", MAX_WAIT_S)] = 0.0
+    at: AwareDatetime | None = None
+    priority: int = Field(default=0, ge=-1_000_000, le=1_000_000)
+    #: Requests with the same key create only one job per caller and function.
+    idempotency_key: str = Field(default="", max_length=255)
+    #: A function or URL to notify of the result.
+    callback: str = Field(default="", max_length=MAX_URL)
+    retries: int | None = Field(default=None, ge=0, le=1_000_000)
+    timeout: Annotated[float | None, _seconds("timeout")] = None
+    #: Seconds from now after which the job is pointless.
+    deadline: Annotated[float | None, _seconds("deadline")] = None
+    idempotent: bool = False
+    #: The concurrency key and limit: only `at_once` of a function's jobs per key run at a time.
+    share: str = Field(default="", max_length=255)
+    at_once: int | None = Field(default=None, ge=1, le=MOST_AT_ONCE)
+    #: Cancels the caller's jobs with the same text that haven't begun.
+    debounce: str = Field(default="", max_length=255)
+
+    @model_validator(mode="wrap")
+    @classmethod
+    def _check_concurrency(cls, data: Any, handler: ValidatorFunctionWrapHandler) -> Any:
+        """Raises `SpecError` under the option's name, with the request's field in the hint."""
+        try:
+            request = handler(data)
+        except SpecError as error:
+            if error.field not in OPTION_NAMES:
+                raise
+            hint = f"In a JSON request, this is the field `{error.field}`."
+            raise SpecError(OPTION_NAMES[error.field], error.problem, hint=hint) from None
+        if request.at_once and not request.share:
+            hint = "Set `--concurrency-key`, `concurrency_key` in Python, or `share` in JSON."
+            raise SpecError("concurrency_limit", "requires a concurrency key", hint=hint)
+        return request
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        if self.delay and self.at:
+            raise SpecError("at", "there is also a delay", hint="Set only one of them.")
+        now = time.time()
+        due_at = now + self.delay if self.at is None else self.at.timestamp()
+        content_type, body = self.content_type, self.body
+        if body is None:
+            content_type, body = encode_value(self.value)
+        job = NewJob(
+            self.function,
+            body,
+            content_type,
+            due_at,
+            self.priority,
+            idempotency_key=self.idempotency_key,
+            caller=call.caller,
+            callback=self.callback,
+            retries=self.retries,
+            timeout=self.timeout,
+            idempotent=self.idempotent,
+            expires_at=None if self.deadline is None else now + self.deadline,
+            # A repeated call must not create a second job.
+            id=call.id,
+            parent=call.parent or "",
+            share=self.share,
+            at_once=self.at_once or AT_ONCE,
+            debounce=self.debounce,
+        )
+        return {"id": await jobs.submit(job, call.service)}
+
+
+class Ls(JobsRequest):
+    """List the latest jobs, or those with all words of `search`. See `job_search`."""
+
+    do = "ls"
+    function: str = ""
+    state: State | None = None
+    search: str = Field(default="", max_length=500)
+    limit: int = Field(default=100, ge=1, le=1000)
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        caller = None if await jobs.sees_all(call.caller) else call.caller
+        state = self.state or ""
+        found = await jobs.store_thread.run(
+            lambda store: job_search.find(
+                store, self.search, function=self.function, state=state, caller=caller,
+                limit=self.limit,
+            )
+        )  # fmt: skip
+        stopped = jobs.runner.stopped
+        return [serialize.describe(job, stopped) | {"brief": serialize.brief(job)} for job in found]
+
+
+class Status(OneJob):
+    """Return the state of a job."""
+
+    do = "status"
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        return serialize.describe(await jobs.find(self.id, call.caller), jobs.runner.stopped)
+
+
+class Inspect(OneJob):
+    """Return a job with its `input`, its result, its last `calls`, and its HTTP request if any."""
+
+    do = "inspect"
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        job = await jobs.find(self.id, call.caller)
+        given = serialize.content(job.body, job.content_type)
+        http = {"http": json.loads(job.http)} if job.http else {}
+        about = serialize.describe(job, jobs.runner.stopped)
+        calls = job_retries.last_calls(job)
+        return {**about, "input": given, **http, **serialize.result(job), "calls": calls}
+
+
+class Result(OneJob):
+    """Return a job's answer or error. Waits up to `wait` seconds for the end of the job."""
+
+    do = "result"
+    wait: float = Field(default=0.0, ge=0, le=WAIT_S)
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        job = await jobs.ended(self.id, call.caller, self.wait)
+        return {"id": job.id, "state": job.state, **serialize.result(job)}
+
+
+class Cancel(OneJob):
+    """Cancel a job, and return its state."""
+
+    do = "cancel"
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        job = await jobs.find(self.id, call.caller)
+        if job.state not in FINAL:
+            now = time.time()
+
+            def cancel(store: Store) -> bool:
+                if done := store.cancel(job.id, now):
+                    store.add(callbacks.create(job, Ended(State.CANCELLED), now), now)
+                return done
+
+            if await jobs.store_thread.run(cancel):
+                jobs.runner.notify_ended(job.id)
+                jobs.runner.wake()
+            else:
+                jobs.runner.cancel(job.id)
+            job = await jobs.ended(job.id, call.caller, CANCEL_S)
+        return serialize.describe(job)
+
+
+class CancelWaiting(JobsRequest):
+    """Cancel all waiting jobs of functions that have gone, without callbacks."""
+
+    do = "cancel_waiting"
+    functions: tuple[str, ...] = Field(max_length=1000)
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        caller = None if await jobs.sees_all(call.caller) else call.caller
+
+        def cancel(store: Store) -> list[str]:
+            ids = [id for f in self.functions for id in store.ids(f, State.WAITING, caller=caller)]
+            return [id for id in ids if store.cancel(id, time.time())]
+
+        for id in (cancelled := await jobs.store_thread.run(cancel)):
+            jobs.runner.notify_ended(id)
+        return {"cancelled": len(cancelled)}
+
+
+async def _named(jobs: Jobs, ids: Sequence[str], caller: str) -> list[Job]:
+    """Return the jobs with these ids or idempotency keys, without their bodies and answers."""
+    return [(await jobs.find(id, caller))._replace(body=b"", answer=None) for id in ids]
+
+
+async def _in_batches(
+    jobs: Jobs, ids: Sequence[str], work: Callable[[Store, Sequence[str]], T]
+) -> list[T]:
+    """Run a query for each batch of jobs, and return the results."""
+    results: list[T] = []
+    for start in range(0, len(ids), BATCH):
+        batch = ids[start : start + BATCH]
+        results.append(await jobs.store_thread.run(lambda store, batch=batch: work(store, batch)))  # type: ignore[misc]
+    return results
+
+
+class _ManyJobs(JobsRequest):
+    """Jobs by their `ids`, or all jobs of a `function` in a `state`."""
+
+    ids: tuple[str, ...] = ()
+    function: str = ""
+    state: State = State.DEAD
+
+    async def _chosen(self, jobs: Jobs, call: Call) -> list[str]:
+        if self.ids:
+            return [job.id for job in await _named(jobs, self.ids, call.caller)]
+        if not self.function:
+            raise SpecError("ids", "no job is named", hint="Give `ids`, or a `function`.")
+        caller = None if await jobs.sees_all(call.caller) else call.caller
+        return await jobs.store_thread.run(
+            lambda store: store.ids(self.function, self.state, caller=caller)
+        )
+
+
+class Retry(_ManyJobs):
+    """Run finished jobs again.
+
+    A job that `ids` names and whose key no longer exists becomes the caller's. If there are such
+    jobs, `taken_over` has their number.
+    """
+
+    do = "retry"
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        # Not for a whole `function`: that would also run what a revoked key has submitted.
+        named = await _named(jobs, self.ids, call.caller)
+        owners = {job.caller for job in named} - {call.caller, ""}
+        gone = {owner for owner in owners if not await jobs.history.grants(owner)}
+        orphans = [job.id for job in named if job.caller in gone and job.state in FINAL]
+
+        def restart(store: Store, ids: Sequence[str]) -> int:
+            job_owners.transfer(store, [*{*ids}.intersection(orphans)], call.caller)
+            return store.restart(ids, time.time())
+
+        chosen = [job.id for job in named] or await self._chosen(jobs, call)
+        done = await _in_batches(jobs, chosen, restart)
+        jobs.runner.wake()
+        return {"retried": sum(done)} | ({"taken_over": len(orphans)} if orphans else {})
+
+
+class Transfer(JobsRequest):
+    """Give jobs to another key: those with these `ids`, or all of the key `from_key`.
+
+    The jobs then run with the rights of `to_key`, and only its owner sees them. The default is the
+    caller's key. Only for callers that see all jobs. Returns how many jobs were `transferred`.
+    """
+
+    do = "transfer"
+    ids: tuple[str, ...] = ()
+    from_key: str = ""
+    to_key: str = ""
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        if not await jobs.sees_all(call.caller):
+            hint = f"Use the command line, or a key with `--call funker.jobs,{FLEET}`."
+            raise FunkerError(f"the key {call.caller} may not transfer jobs", hint=hint)
+        ids = await self._chosen(jobs, call)
+        owner = self.to_key or call.caller
+        await self._check_rights(jobs, ids, owner, call)
+        done = await _in_batches(
+            jobs, ids, lambda store, batch: job_owners.transfer(store, batch, owner)
+        )
+        return {"transferred": sum(done)}
+
+    async def _chosen(self, jobs: Jobs, call: Call) -> list[str]:
+        if bool(self.ids) == bool(self.from_key):
+            raise SpecError("ids", "name either jobs or a key", hint="Give `ids`, or `from_key`.")
+        named = await _named(jobs, self.ids, call.caller)
+        if ANYBODY in (self.from_key, *(job.caller for job in named)):
+            raise SpecError("ids", "a job that was submitted without a token has no key to change")
+        return [job.id for job in named] or await jobs.store_thread.run(
+            lambda store: job_owners.ids_of(store, self.from_key)
+        )
+
+    async def _check_rights(self, jobs: Jobs, ids: list[str], owner: str, call: Call) -> None:
+        """Raise `SpecError` unless the new owner exists and may call the jobs' functions."""
+        if owner == call.caller and owner in ("", CONTROL):
+            return
+        grants = () if owner.startswith(CONTROL) else await jobs.history.grants(owner)
+        if not grants:
+            hint = "`funker keys ls` lists all keys."
+            raise SpecError("to_key", f"there is no key {owner} that may call functions", hint=hint)
+        functions = set().union(*await _in_batches(jobs, ids, job_owners.functions_to_call))
+        if refused := sorted(name for name in functions - {CALLBACK} if not covers(grants, name)):
+            raise SpecError(
+                "to_key",
+                f"the key {owner} may not call {', '.join(refused)}",
+                hint="Choose another key. No job was transferred.",
+            )
+
+
+class Dependents(JobsRequest):
+    """Return the `count` of the jobs that need a key to finish, and the oldest `jobs` of them.
+
+    Jobs that have just failed for lack of the key count, too.
+    """
+
+    do = "dependents"
+    key: str = Field(min_length=1)
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        if self.key != call.caller and not await jobs.sees_all(call.caller):
+            raise FunkerError(f"the key {call.caller} may not see the jobs of {self.key}")
+
+        def find(store: Store) -> dict[str, Any]:
+            ids = job_owners.dependents(store, self.key, refused_since=time.time() - REVOCATION_S)
+            oldest = filter(None, map(store.get, ids[:MAX_DEPENDENTS]))
+            return {"count": len(ids), "jobs": [serialize.describe(job) for job in oldest]}
+
+        return await jobs.store_thread.run(find)
+
+
+class Rm(_ManyJobs):
+    """Remove finished jobs."""
+
+    do = "rm"
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        return {
+            "removed": sum(await _in_batches(jobs, await self._chosen(jobs, call), Store.remove))
+        }
+
+
+class Publish(JobsRequest):
+    """Publish events: submit a job for each subscribed function. Returns the ids of the jobs.
+
+    The events are in the JSON format of CloudEvents. Either all are stored, or none.
+    """
+
+    do = "publish"
+    events: tuple[dict[str, Any], ...] = Field(max_length=1000)
+    #: The environment of the subscribers. Default: the caller's own.
+    environment: str = ""
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        return await jobs.triggers.publish(self.events, call, environment=self.environment)
+
+
+class Schedules(JobsRequest):
+    """List schedules, each with its last and next run, and whether the caller may run it."""
+
+    do = "schedules"
+    function: str = ""
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        grants = await jobs.history.grants(call.caller)
+        return [
+            each
+            | {"may_run": covers(grants, each["function"])}
+            | {"says": serialize.why_not(each["function"], jobs.runner.stopped)}
+            for each in await jobs.triggers.schedules()
+            if self.function in ("", each["function"])
+        ]
+
+
+class Count(JobsRequest):
+    """Return how many jobs there are in each state."""
+
+    do = "count"
+    function: str = ""
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        caller = None if await jobs.sees_all(call.caller) else call.caller
+        return await jobs.store_thread.run(
+            lambda store: store.count(function=self.function, caller=caller)
+        )
+
+
+class Failures(JobsRequest):
+    """List the last thousand failed jobs in groups with the same function and error.
+
+    Each group has the `ids` of its jobs, and the `latest` end of one.
+    """
+
+    do = "failures"
+    function: str = ""
+
+    async def answer(self, jobs: Jobs, call: Call) -> object:
+        caller = None if await jobs.sees_all(call.caller) else call.caller
+        found = await jobs.store_thread.run(
+            lambda store: [
+                job
+                for state in (State.DEAD, State.LOST)
+                for job in store.ls(
+                    function=self.function, state=state, caller=caller, limit=MAX_FAILURES
+                )
+            ]
+        )
+        return serialize.failures(found)

@@ -1,0 +1,97 @@
+"""The requests of `funker.page` that list and describe calls."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any
+
+from pydantic import Field
+
+from funker.jobs.dashboard.context import Asker, Page, PageRequest
+from funker.jobs.history.records import HistoryQuery
+from funker.protocol.call_record import CallRecord
+from funker.protocol.errors import (
+    FunkerError,
+)
+from funker.telemetry.payload_samples import CallContents
+
+#: Seconds until a call that has just ended is stored.
+STORED_S = 2.0
+#: Characters of an input or an error in a list of calls.
+BRIEF = 200
+
+
+class Calls(PageRequest):
+    """List ended calls, the latest or the slowest first. `after` is the last one before."""
+
+    do = "calls"
+    function: str = ""
+    failed: bool = False
+    slowest: bool = False
+    since: float = 0.0
+    until: float = 0.0
+    after: str = Field(default="", pattern="^([0-9a-f]{32})?$")
+    limit: int = Field(default=20, ge=1, le=200)
+
+    async def answer(self, page: Page, asker: Asker) -> object:
+        wanted = self.model_dump(exclude={"function"})
+        found = await page.history.find(
+            HistoryQuery(**wanted), function=self.function, grants=asker.grants
+        )
+        records = [CallRecord.from_json(each) for each in found["calls"]]
+        contents = await page.history.contents([each.id for each in records], grants=asker.grants)
+        return [_brief(each, contents.get(each.id)) for each in records]
+
+
+def _brief(record: CallRecord, contents: CallContents | None) -> dict[str, Any]:
+    given = (contents.input or contents.query) if contents else ""
+    return {
+        "id": record.id,
+        "function": record.function,
+        "outcome": record.outcome,
+        "message": (record.message or "").strip().partition("\n")[0][:BRIEF],
+        "parent": record.parent or "",
+        "began": round((record.at or 0.0) - record.took_ms / 1000, 3),
+        "took_ms": record.took_ms,
+        "queue_ms": record.queue_ms or 0,
+        "cold_ms": record.cold_ms or 0,
+        "input": given[:BRIEF],
+    }
+
+
+class OneCall(PageRequest):
+    """Describe a call and those that belong to it, with the beginnings of input and answer.
+
+    A call that has just ended is stored a moment later, so the answer waits for it.
+    """
+
+    do = "call"
+    id: str = Field(pattern="^[0-9a-f]{4,32}$")
+
+    async def answer(self, page: Page, asker: Asker) -> object:
+        give_up, found = time.monotonic() + STORED_S, None
+        while True:
+            if record := await page.history.find_one(self.id, grants=asker.grants):
+                contents = await page.history.contents([record.id], grants=asker.grants)
+                found = contents.get(record.id)
+            is_new = record is None or time.time() < (record.at or 0.0) + STORED_S
+            if found or not is_new or time.monotonic() > give_up:
+                break
+            await asyncio.sleep(STORED_S / 10)
+        if record is None:
+            raise NoSuchCall(
+                f"the call {self.id} isn't on record",
+                hint="Ended calls are kept for a week.",
+            )
+        tree = await page.history.tree(record.id, grants=asker.grants)
+        return {
+            **record.to_json(),
+            "took_ms": record.took_ms,
+            "contents": found and found._asdict(),
+            "tree": [_brief(each, None) for each in tree],
+        }
+
+
+class NoSuchCall(FunkerError):
+    """No such call is stored, or the caller may not see it."""

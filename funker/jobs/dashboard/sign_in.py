@@ -1,0 +1,64 @@
+"""Invitations, and `funker.sign-in`, which exchanges their codes for tokens."""
+
+from __future__ import annotations
+
+from pydantic import Field
+
+from funker.jobs.api.responses import json_answer
+from funker.jobs.dashboard import sign_in_codes
+from funker.jobs.dashboard.context import Asker, Page, PageRequest
+from funker.protocol.errors import (
+    Unauthorized,
+)
+from funker.protocol.http_tokens import FOR_APP
+from funker.protocol.key_permissions import CONTROL
+from funker.protocol.messages import Call
+from funker.service.builtin_request import Request, read_request
+
+
+class SignIn(Request):
+    """Return the token of a key for a code. The code works once."""
+
+    do = "sign_in"
+    code: str = Field(max_length=100)
+
+
+class Invite(PageRequest):
+    """Return a code with which the page gets a token, once and within a minute."""
+
+    do = "invite"
+    token: str = Field(min_length=1, max_length=200, repr=False)
+
+    async def answer(self, page: Page, asker: Asker) -> object:
+        if self.token.startswith(FOR_APP):
+            raise Unauthorized(f"the key {asker.name} may not invite people to apps")
+        code = await page.store_thread.run(lambda store: sign_in_codes.add(store, self.token))
+        return {"code": code}
+
+
+class InviteToApp(PageRequest):
+    """Return a code that signs a key's owner in to an app, once. Only for the command line."""
+
+    do = "invite_to_app"
+    #: The SHA-256 of the key's token.
+    credential: str = Field(pattern="^[0-9a-f]{64}$")
+    lasts: float = Field(gt=0, le=30 * 86_400)
+
+    async def answer(self, page: Page, asker: Asker) -> object:
+        if asker.name not in ("", CONTROL):
+            raise Unauthorized(f"the key {asker.name} may not invite people to apps")
+        text = FOR_APP + self.credential
+        code = await page.store_thread.run(lambda store: sign_in_codes.add(store, text, self.lasts))
+        return {"code": code}
+
+
+async def handle_sign_in(page: Page, call: Call) -> object:
+    """Answer `funker.sign-in`: `{"do": "sign_in", "code": …}`. Raises `FunkerError`."""
+    kind, fields = read_request(call, {SignIn.do: SignIn})
+    token = await page.store_thread.run(
+        lambda store: sign_in_codes.take(store, kind(**fields).code)
+    )
+    if token is not None:
+        return {"token": token}
+    refused = {"error": "refused", "message": "this address has been used, or is too old"}
+    return json_answer(403, refused | {"hint": "`funker open` makes a new one."})

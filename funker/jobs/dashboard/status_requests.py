@@ -1,0 +1,157 @@
+"""The requests of `funker.page` that describe functions and the caller's key."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Any
+
+from pydantic import Field
+
+from funker.admin import fleet_api
+from funker.jobs.api.responses import as_result
+from funker.jobs.dashboard.context import Asker, Page, PageRequest
+from funker.jobs.dashboard.overview import FRESH_S, Sees
+from funker.jobs.history.records import HistoryQuery
+from funker.protocol.errors import (
+    FunctionNotFound,
+)
+from funker.protocol.key_permissions import FLEET, JOBS
+from funker.spec.signature import read as read_signature
+from funker.telemetry.function_conditions import is_stopped
+from funker.telemetry.latency_regression import OWN, QUEUE, Counts
+from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, START, CallMinute, quantile_ms
+
+#: Points of a graph. Over a longer time, a point stands for several minutes.
+POINTS = 180
+#: Seconds that count for a function's slowest calls.
+SLOWEST_S = 3600.0
+
+
+class Me(PageRequest):
+    """Describe the caller's key: its name, and what the page may offer."""
+
+    do = "me"
+
+    async def answer(self, page: Page, asker: Asker) -> object:
+        may_fleet = asker.sees(FLEET)
+        info = await page.fleet(fleet_api.info())
+        return {
+            "name": asker.name,
+            "backend": info["backend"] if info else "",
+            "may": {
+                "all": "*" in asker.grants,
+                "jobs": asker.sees(JOBS),
+                "fleet": may_fleet,
+                "deploy": may_fleet and bool(info and info["remote_deploy"]),
+            },
+        }
+
+
+class Functions(PageRequest):
+    """List functions, each with its figures and its troubles, the worst first."""
+
+    do = "functions"
+    #: Whether the answer may not be a second old, which is good enough for pages.
+    new: bool = False
+
+    async def answer(self, page: Page, asker: Asker) -> object:
+        states, sees = await page.states.read(is_new=self.new), asker.sees
+        key = (states.at, asker.grants, asker.gzip)
+        if key not in page.lists:
+            found = [states.describe(name, sees) for name in sorted(states.functions) if sees(name)]
+            value = {"at": round(states.at, 1), "functions": found}
+            answer = as_result(value, compress=asker.gzip, good_for_s=round(FRESH_S))
+            recent = {each: list for each, list in page.lists.items() if each[0] == states.at}
+            page.lists = {**recent, key: answer}
+        return page.lists[key]
+
+
+class Function(PageRequest):
+    """Describe a function, with its figures over the last `minutes`.
+
+    Keys for `funker.fleet` also get its versions and settings.
+    """
+
+    do = "function"
+    name: str
+    minutes: int = Field(default=60, ge=1, le=7 * 24 * 60)
+
+    async def answer(self, page: Page, asker: Asker) -> object:
+        states, sees = await page.states.read(), asker.sees
+        name = self.name
+        if name not in states.functions:  # the function may be new
+            states = await page.states.read(is_new=True)
+        if name not in states.functions or not sees(name):
+            raise FunctionNotFound(f"there is no function {name}", function=name)
+        until = int(states.at // MINUTE_S) * MINUTE_S
+        kept = await page.history.read(
+            lambda: page.minutes.since(until - self.minutes * MINUTE_S, name)
+        )
+        now = [each for each in kept if each.at >= until - RECENT_MIN * MINUTE_S]
+        spent = {part: ms for part, ms in Counts.of(now).spent.items() if _is_shown(part, sees)}
+        scaling, version = states.functions[name].scaling or {}, states.functions[name].version
+        known = await page.fleet(fleet_api.inspect(name), version=version)
+        found = {
+            **states.describe(name, sees),
+            "minutes": _series(kept, until, self.minutes),
+            "spent": spent,
+            "callers": [*filter(sees, states.callers(name))],
+            "scaling": scaling.get("reason", ""),
+            "is_stopped": is_stopped(states.functions[name]),
+            "signature": read_signature(known["labels"] if known else {}).to_json(),
+            "failed": await self._first(page, asker, failed=True),
+            "slowest": await self._first(page, asker, slowest=True, since=states.at - SLOWEST_S),
+        }
+        if asker.sees(FLEET):
+            found["versions"] = await page.fleet(fleet_api.versions(name), version=version) or []
+            found["settings"] = _settings(known) if known else None
+        return found
+
+    async def _first(self, page: Page, asker: Asker, **wanted: Any) -> str | None:
+        query = HistoryQuery(limit=1, **wanted)
+        found = await page.history.find(query, function=self.name, grants=asker.grants)
+        return found["calls"][0]["id"] if found["calls"] else None
+
+
+def _is_shown(part: str, sees: Sees) -> bool:
+    return part in (OWN, QUEUE, START) or sees(part)
+
+
+def _series(kept: Sequence[CallMinute], until: int, minutes: int) -> dict[str, Any]:
+    """Return the figures of whole minutes as lists of points."""
+    step = math.ceil(minutes / POINTS) * MINUTE_S
+    first = until - minutes * MINUTE_S
+    points: list[list[CallMinute]] = [[] for _ in range(first, until, step)]
+    for each in kept:
+        if first <= each.at < until:
+            points[(each.at - first) // step].append(each)
+    counts = [Counts.of(each) for each in points]
+    return {
+        "first": first,
+        "step_s": step,
+        "calls": [each.calls for each in counts],
+        "errors": [each.errors for each in counts],
+        "median_ms": [quantile_ms(each.took, 0.5) for each in counts],
+        "p95_ms": [quantile_ms(each.took, 0.95) for each in counts],
+    }
+
+
+def _settings(known: fleet_api.FunctionConfigInfo) -> dict[str, Any]:
+    """Return what people ask for most, from an answer of `funker.fleet`."""
+    config = known["config"]
+    scale = config.get("scale") or {}
+    return {
+        "image": known["image"],
+        "min": scale.get("min", known["replicas"]),
+        "max": scale.get("max", known["replicas"]),
+        "pinned": bool(config.get("pinned")),
+        "timeout_s": (config.get("settings") or {}).get("timeout"),
+        "isolation": config.get("isolation"),
+        "public": known["public"],
+        "http": known.get("http") or {},
+        "schedule": (config.get("triggers") or {}).get("schedule") or "",
+        "subscribe": (config.get("triggers") or {}).get("subscribe") or [],
+        "variables": sorted(known["env"]),
+        "secrets": known["secrets"],
+    }

@@ -1,0 +1,35 @@
+"""The request of `funker.page` that lists functions as MCP tools."""
+
+from __future__ import annotations
+
+from funker.admin import fleet_api
+from funker.jobs.dashboard.context import Asker, Page, PageRequest
+from funker.protocol.errors import (
+    RouterUnavailable,
+)
+from funker.spec.canary import LABEL as CANARY
+from funker.spec.labels import read_policies
+from funker.spec.signature import LABEL as PARAMETERS
+from funker.spec.signature import read as read_signature
+
+
+class Tools(PageRequest):
+    """List the functions for language models, each with the label that describes it."""
+
+    do = "tools"
+    new: bool = False
+
+    async def answer(self, page: Page, asker: Asker) -> object:
+        if (known := await page.fleet(fleet_api.ls(), is_new=self.new)) is None:
+            raise RouterUnavailable("the reconciler doesn't answer", hint="`funker up` starts it.")
+        return [
+            {
+                "name": each["name"],
+                "label": labels[PARAMETERS],
+                "is_idempotent": read_policies(labels).calls.idempotent,
+            }
+            for each in known
+            if asker.sees(each["name"])
+            and read_signature(labels := each["labels"]).is_tool
+            and CANARY not in labels
+        ]

@@ -1,0 +1,214 @@
+"""Runs the deploys that `funker.fleet` has accepted."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import logging
+import threading
+import time
+from collections import OrderedDict
+from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
+
+from pydantic import Field
+
+from funker.backends.base import Backend
+from funker.backends.deployment import with_replicas
+from funker.backends.errors import Overtaken
+from funker.backends.models import DeployedFunction, Deployment
+from funker.progress_log import steps_of
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_permissions import FLEET
+from funker.reconciler.api.deploy_permissions import settings_said
+from funker.service.builtin_request import Request
+from funker.spec import FunctionConfig, FunctionSpec, Triggers
+from funker.spec.environments import LABEL as OWN_NAMES
+from funker.spec.environments import PROJECT_LABEL
+from funker.spec.labels import write_policies
+from funker.spec.versions import About
+
+if TYPE_CHECKING:
+    from funker.deploy.deployer import Deployer
+    from funker.project.reader import Wanted
+
+
+log = logging.getLogger(__name__)
+
+
+#: Maximum concurrent deploys. Each has a thread.
+DEPLOYS = 4
+#: How many failed deploys are remembered.
+FAILED = 256
+#: Seconds for which a deploy's answer waits for the image, so that callers hear of a misspelled
+#: name.
+IMAGE_S = 10.0
+
+
+class DeployOptions(Request):
+    """The fields of a `deploy` request."""
+
+    config: FunctionConfig
+    wait: bool = False
+    #: Whether to deploy a version after a rollback from the same version.
+    named: bool = True
+    #: The image's name for people.
+    image_name: str = ""
+    #: The label of the function's project, and what the project says of the function.
+    project: str = ""
+    said: dict[str, Any] = Field(default_factory=dict)
+    by: str = ""
+    message: str = ""
+    commit: str = ""
+
+    def about(self) -> About:
+        message = self.message or f"by a call of {FLEET}"
+        return About(by=self.by, message=message, commit=self.commit)
+
+    def wanted(self, config: FunctionConfig, runs: FunctionSpec | None, base: str | None) -> Wanted:
+        """Return the wanted function. `runs` is the present one, whose operator settings remain."""
+        from funker.project import last_applied
+        from funker.project.reader import Wanted
+
+        told = last_applied.read(runs.labels, runs.env) if runs else {}
+        said = settings_said(self.said, told, config)
+        labels = config.labels
+        if self.project or not self.named:
+            # A project's deploy states its own owner. Inheriting the running function's labels
+            # would make it pass for that function's owner.
+            inherited = {OWN_NAMES, PROJECT_LABEL} - self.config.labels.keys()
+            labels = {name: text for name, text in labels.items() if name not in inherited}
+        return Wanted(config.name, config.changed(base=base, labels=labels), said, self.project)
+
+
+@dataclass(frozen=True, eq=False)
+class BackgroundDeploy:
+    """An accepted deploy: under way, or failed."""
+
+    request: DeployOptions
+    #: The function's settings, as far as the deployer may set them.
+    config: FunctionConfig
+    at: float = field(default_factory=time.time)
+    #: Done when the image is ready.
+    image: Future[None] = field(default_factory=Future)
+    #: Done when the replicas are up.
+    replicas: Future[Deployment] = field(default_factory=Future)
+    _writing: threading.Lock = field(default_factory=threading.Lock)
+    _withdrawn: threading.Event = field(default_factory=threading.Event)
+
+    def withdraw(self) -> None:
+        """Let the deploy write nothing more: the function was removed, or deployed again."""
+        with self._writing:
+            self._withdrawn.set()
+
+    @contextlib.contextmanager
+    def permit(self) -> Iterator[None]:
+        """A `Permit`, until `withdraw`."""
+        with self._writing:
+            if self._withdrawn.is_set():
+                raise Overtaken(f"{self.config.name} was removed or deployed again meanwhile")
+            yield
+
+    @property
+    def is_under_way(self) -> bool:
+        return not self.replicas.done()
+
+    @property
+    def problem(self) -> str:
+        if self.is_under_way:
+            return "its deploy is under way"
+        return f"its last deploy has failed: {self.replicas.exception()}"
+
+    def function(self) -> DeployedFunction:
+        config = self.config
+        return DeployedFunction(
+            spec=config.changed(triggers=Triggers()),  # triggers start after the first replica
+            names=(config.name,),
+            image=config.image or "",
+            labels={**config.labels, **write_policies(config)},
+            constraints=config.constraints,
+            read_only=config.read_only,
+            created=self.at,
+            wanted=with_replicas(config, None).replicas,
+            running=0,
+        )
+
+
+class BackgroundDeploys:
+    """Runs deploys in threads, and remembers the failed ones. `base` is their base image."""
+
+    def __init__(self, backend: Backend, base: str | None) -> None:
+        self._backend = backend
+        self._base = base
+        #: The last deploy of each function, if under way or failed.
+        self.latest: OrderedDict[str, BackgroundDeploy] = OrderedDict()
+        self._deploying = ThreadPoolExecutor(DEPLOYS, thread_name_prefix="funker-fleet-deploy")
+
+    def coming(self) -> list[DeployedFunction]:
+        """Return the functions that are being deployed by a call, as they will be."""
+        return [each.function() for each in [*self.latest.values()] if each.is_under_way]
+
+    def begin(self, request: DeployOptions, config: FunctionConfig) -> BackgroundDeploy:
+        """Deploy a function in the background; `latest` shows the progress.
+
+        Return when the image is ready, or after `IMAGE_S` seconds. Raises `FunkerError` if the
+        image can't be had.
+        """
+        deploy = BackgroundDeploy(request, config)
+        self.withdraw(config.name)
+        self.latest[config.name] = deploy
+        self.latest.move_to_end(config.name)
+        failed = [name for name, each in [*self.latest.items()] if not each.is_under_way]
+        for name in failed[:-FAILED]:
+            self.latest.pop(name, None)
+        self._deploying.submit(self._deploy, deploy)
+        with contextlib.suppress(TimeoutError):
+            deploy.image.result(IMAGE_S)
+        return deploy
+
+    def withdraw(self, name: str) -> None:
+        if (deploy := self.latest.pop(name, None)) is not None:
+            deploy.withdraw()
+
+    def spec_for(
+        self, request: DeployOptions, config: FunctionConfig, deployer: Deployer
+    ) -> FunctionSpec:
+        """Prepare the image, and return the spec to deploy. Raises `FunkerError`."""
+        wanted = request.wanted(config, deployer.before.get(config.name), self._base)
+        spec = deployer.spec_for(wanted, None)
+        return spec.changed(image_name=request.image_name or config.image)
+
+    def _deploy(self, deploy: BackgroundDeploy) -> None:
+        # Imported here, so that a controller starts faster.
+        from funker.deploy.deployer import Deployer
+        from funker.deploy.smoke_tests import check, without_files
+
+        name = deploy.config.name
+        try:
+            with steps_of(name):
+                way = Deployer(
+                    self._backend,
+                    about=deploy.request.about(),
+                    is_named=deploy.request.named,
+                    is_guarded=False,
+                    permit=deploy.permit,
+                    check=functools.partial(check, read=without_files),
+                )
+                spec = self.spec_for(deploy.request, deploy.config, way)
+                deploy.image.set_result(None)
+                with deploy.permit():  # check before the trial of the new version
+                    pass
+                done = way.deploy_spec(spec, deploy.config.checks)
+        except Exception as error:
+            expected = isinstance(error, FunkerError)
+            log.warning("%s: its deploy has failed: %s", name, error, exc_info=not expected)
+            deploy.replicas.set_exception(error)
+            if not deploy.image.done():
+                deploy.image.set_exception(error)
+        else:
+            log.info("%s: %s by a call of %s", name, done.outcome, FLEET)
+            if self.latest.get(name) is deploy:
+                del self.latest[name]
+            deploy.replicas.set_result(done)

@@ -1,0 +1,70 @@
+"""What all requests to `funker.fleet` share."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from funker.backends.base import Backend
+from funker.backends.models import DeployedFunction
+from funker.protocol.errors import FunctionNotFound, Unauthorized
+from funker.protocol.key_permissions import CONTROL, PREVIEW, covers_previews
+from funker.reconciler.api.background_deploys import (
+    BackgroundDeploys,
+)
+from funker.service.builtin_request import Request
+
+
+class FleetContext:
+    """What requests work on: the backend, and the deploys that it may not show yet."""
+
+    def __init__(self, backend: Backend, *, remote_deploy: bool, base: str | None = None) -> None:
+        self.backend = backend
+        self.remote_deploy = remote_deploy
+        self.deploys = BackgroundDeploys(backend, base)
+
+    def functions(self) -> list[DeployedFunction]:
+        """Return all functions, including functions being deployed."""
+        # First, since a deploy may end meanwhile.
+        coming = {function.name: function for function in self.deploys.coming()}
+        there = {function.name: function for function in self.backend.functions()}
+        return [function for _, function in sorted((coming | there).items())]
+
+    def find(self, name: str) -> DeployedFunction:
+        """Return a function by its name. Raises `FunctionNotFound`, `AmbiguousFunction`."""
+        deploy = self.deploys.latest.get(name)
+        # Ask first, since the deploy may end meanwhile.
+        is_coming = deploy is not None and deploy.is_under_way
+        try:
+            return self.backend.find(name)
+        except FunctionNotFound as error:
+            if deploy is None:
+                raise
+            if is_coming:
+                return deploy.function()
+            error.hint = f"{deploy.problem[:1].upper()}{deploy.problem[1:]}"
+            raise
+
+    def require_previews(self, caller: str, whole_name: str) -> None:
+        """Raises `Unauthorized` unless the caller's key is for the previews of this project."""
+        project, keys = whole_name.partition("/")[0], self.backend.keys()
+        grants = [key.call for key in keys if key.name == caller]
+        grants += [
+            spec.may_call for name, spec in self.backend.deployed().items() if name == caller
+        ]
+        is_allowed = grants and all(covers_previews(each, project) for each in grants)
+        if not is_allowed and caller not in ("", CONTROL):
+            raise Unauthorized(
+                f"the key {caller} isn't for previews of {project}",
+                hint=f"`funker keys create NAME --call {PREVIEW}:{project}` makes one.",
+            )
+
+
+class FleetRequest(Request):
+    """A request, with its arguments as fields."""
+
+    #: Whether only deployers may send this request.
+    is_deployers: ClassVar[bool] = False
+
+    def answer(self, fleet: FleetContext) -> object:
+        """Do the work, in a thread. Raises `FunkerError`."""
+        raise NotImplementedError

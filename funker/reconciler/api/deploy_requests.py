@@ -1,0 +1,143 @@
+"""The requests of `funker.fleet` that deploy functions and previews."""
+
+from __future__ import annotations
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any, ClassVar
+
+from pydantic import Field
+
+from funker.backends.route_conflicts import require_free
+from funker.deploy import deployed_environment
+from funker.protocol.errors import FunkerError
+from funker.reconciler.api import preview_permissions
+from funker.reconciler.api.background_deploys import DEPLOYS, DeployOptions
+from funker.reconciler.api.context import FleetContext, FleetRequest
+from funker.reconciler.api.deploy_permissions import with_operators
+from funker.spec import FunctionConfig, FunctionSpec
+from funker.spec.environments import is_preview
+from funker.spec.reserved_names import check_function_name
+
+if TYPE_CHECKING:
+    pass
+
+
+class Deploy(DeployOptions, FleetRequest):
+    """Deploy a function. The operator's settings stay as they are.
+
+    The answer comes when the deploy is checked and begun. A slow image or build continues in the
+    background. With `wait` the answer comes when the replicas are up, and tells what was done.
+    """
+
+    do = "deploy"
+    is_deployers = True
+
+    def allowed(self, fleet: FleetContext) -> FunctionConfig:
+        """Return the function as the caller may deploy it. Raises `FunkerError`."""
+        runs = fleet.backend.deployed().get(self.config.name)
+        return with_operators(self.config, runs, fleet.backend.secrets(of_deployers=True))
+
+    def answer(self, fleet: FleetContext) -> object:
+        name, config, there = self.config.name, self.allowed(fleet), fleet.backend.functions()
+        require_free(config, there)  # now, since the deploy itself may fail after the answer
+        created = all(each.name != name for each in there)
+        check_function_name(name, exists=not created)
+        deploy = fleet.deploys.begin(self, config)
+        if self.wait:
+            return asdict(deploy.replicas.result())
+        return {"name": name, "created": created}
+
+
+class DeployPreview(Deploy):
+    """Deploy a function of the preview `project`, like `shop/preview/42`."""
+
+    def allowed(self, fleet: FleetContext) -> FunctionConfig:
+        fleet.require_previews(self.by, self.project)
+        return preview_permissions.with_rights(
+            self.config,
+            self.project,
+            there=fleet.functions(),
+            secrets=fleet.backend.secrets(),
+            domain=fleet.backend.preview_host(),
+            now=time.time(),
+        )
+
+
+class Begin(FleetRequest):
+    """Validate all functions of a project deploy, before the first `deploy`.
+
+    Returns `errors` by function. Without errors, the environment counts as incomplete until the
+    functions that change are deployed.
+    """
+
+    do = "begin"
+    is_deployers = True
+    #: The request that deploys each function.
+    kind: ClassVar[type[Deploy]] = Deploy
+    #: The fields of each function's `deploy`.
+    deploys: list[dict[str, Any]] = Field(min_length=1)
+    #: The project's functions that this deploy doesn't cover.
+    left_out: tuple[str, ...] = ()
+    by: str = ""
+
+    def answer(self, fleet: FleetContext) -> object:
+        from funker.deploy.deployer import Deployer
+
+        requests = [self.kind(**fields | {"by": self.by}) for fields in self.deploys]
+        deployer = Deployer(
+            fleet.backend,
+            is_named=all(request.named for request in requests),
+            is_guarded=False,
+        )
+
+        def validate(request: Deploy) -> tuple[FunctionSpec, bool]:
+            spec = fleet.deploys.spec_for(request, request.allowed(fleet), deployer)
+            return spec, deployer.validate(spec, request.config.checks)
+
+        with ThreadPoolExecutor(DEPLOYS, thread_name_prefix="funker-fleet-validate") as threads:
+            results = {each.config.name: threads.submit(validate, each) for each in requests}
+        specs, changing, errors = [], [], {}
+        for name, result in results.items():
+            try:
+                spec, is_change = result.result()
+            except FunkerError as error:
+                errors[name] = {"message": error.message, "hint": error.hint}
+                continue
+            specs.append(spec)
+            if is_change:
+                changing.append(name)
+        if not errors:
+            deployer.begin(specs, changing, self.left_out)
+        return {"errors": errors}
+
+
+class BeginPreview(Begin):
+    """Validate all functions of a preview."""
+
+    kind = DeployPreview
+
+
+class RmPreview(FleetRequest):
+    """Remove a preview's functions, except those in `keep`.
+
+    Returns the `removed` ones, `warnings`, and the `urls` of the others.
+    """
+
+    do = "rm"
+    is_deployers = True
+    environment: str = Field(pattern=r"^[^/]+/[^/]+/.+$")
+    keep: tuple[str, ...] = ()
+    by: str = ""
+
+    def answer(self, fleet: FleetContext) -> object:
+        fleet.require_previews(self.by, self.environment)
+        for name, deploy in [*fleet.deploys.latest.items()]:
+            if deploy.request.project == self.environment and name not in self.keep:
+                fleet.deploys.withdraw(name)
+        found = deployed_environment.functions_of(self.environment, fleet.backend.deployed())
+        found = {name: spec for name, spec in found.items() if is_preview(spec.labels)}
+        warnings = deployed_environment.remove(fleet.backend, found, keep=self.keep)
+        urls = deployed_environment.urls(fleet.backend, self.environment) if self.keep else []
+        return {"removed": sorted(found.keys() - {*self.keep}), "warnings": warnings, "urls": urls}

@@ -1,0 +1,232 @@
+"""The requests of `funker.fleet` that inspect and manage deployed functions."""
+
+from __future__ import annotations
+
+import contextlib
+import platform
+from collections.abc import Mapping
+from dataclasses import asdict
+from datetime import UTC, datetime, timedelta
+from typing import Annotated, Any
+
+from pydantic import AwareDatetime, BeforeValidator, Field
+
+from funker import __version__
+from funker.backends.errors import NoPolicy
+from funker.backends.models import DeployedFunction, LogLine
+from funker.backends.route_conflicts import require_free
+from funker.deploy import pending_deploys
+from funker.images.runtime import program_version
+from funker.names.canaries import canary_of
+from funker.protocol.errors import FunctionNotFound
+from funker.reconciler.api.background_deploys import (
+    BackgroundDeploy,
+)
+from funker.reconciler.api.context import FleetContext, FleetRequest
+from funker.spec.canary import LABEL as CANARY_LABEL
+from funker.spec.parse.values import rfc3339
+from funker.spec.versions import MAX_MESSAGE, About, Version, given_up, rollback_target
+
+#: Most lines and characters of a log in one answer.
+MAX_LINES, MAX_TEXT = 1000, 4 * 1024 * 1024
+
+
+class Info(FleetRequest):
+    """Describe this control plane."""
+
+    do = "info"
+
+    def answer(self, fleet: FleetContext) -> object:
+        return {
+            "version": __version__,
+            "program": program_version(),
+            "backend": fleet.backend.name,
+            "arch": platform.machine(),
+            "remote_deploy": fleet.remote_deploy,
+        }
+
+
+class Ls(FleetRequest):
+    """List all functions."""
+
+    do = "ls"
+
+    def answer(self, fleet: FleetContext) -> object:
+        return [described(each, fleet.deploys.latest) for each in fleet.functions()]
+
+
+class _OfOne(FleetRequest):
+    name: str
+
+
+class Inspect(_OfOne):
+    """Describe a function, with all that the backend knows as `config`."""
+
+    do = "inspect"
+
+    def answer(self, fleet: FleetContext) -> object:
+        function, config = fleet.find(self.name), {}
+        with contextlib.suppress(FunctionNotFound):  # the function may still be on its way
+            config = fleet.backend.inspect(function.name)
+        return {**described(function, fleet.deploys.latest), "config": config}
+
+
+class Logs(_OfOne):
+    """Return the last lines of a function's log. `until` is the next question's `since`."""
+
+    do = "logs"
+    tail: int = Field(default=MAX_LINES, ge=0, le=MAX_LINES)
+    since: Annotated[AwareDatetime | None, BeforeValidator(lambda text: text or None)] = None
+    #: Only lines of this replica.
+    instance: str = ""
+
+    def answer(self, fleet: FleetContext) -> object:
+        name, until = fleet.find(self.name).name, self.since or datetime.now(UTC)
+        since = None if self.since is None else self.since.timestamp()
+        lines = list(fleet.backend.logs(name, tail=MAX_LINES, since=since))
+        # The next question starts after the last line. The engine's own complaints have no time.
+        if times := [line.time for line in lines if line.time]:
+            until = datetime.fromisoformat(times[-1]) + timedelta(microseconds=1)
+        lines = [line for line in lines if self.instance in ("", line.replica, line.task)]
+        return {
+            "lines": [
+                {"at": line.time, "replica": line.replica, "call": line.call, "text": line.text}
+                for line in _last(lines, self.tail)
+            ],
+            "until": rfc3339(until, "microseconds"),
+        }
+
+
+class Nodes(FleetRequest):
+    """List the nodes, with what runs there and what they lack."""
+
+    do = "nodes"
+
+    def answer(self, fleet: FleetContext) -> object:
+        return [asdict(each) for each in fleet.backend.nodes()]
+
+
+class Scale(_OfOne):
+    """Change the number of replicas, within the function's policy.
+
+    With `auto`, the policy decides again from then on.
+    """
+
+    do = "scale"
+    replicas: int = Field(ge=0, le=10_000)
+    auto: bool = False
+
+    def answer(self, fleet: FleetContext) -> object:
+        function, replicas = fleet.find(self.name), self.replicas
+        if function.spec.scale is not None:
+            replicas = function.spec.scale.clamp(replicas)
+        elif not fleet.remote_deploy:
+            raise NoPolicy(function.name, stack=function.stack)
+        fleet.backend.scale(function.name, replicas, wait=False)
+        if function.spec.scale is not None and (not replicas or self.auto):
+            # A function pinned to zero would answer no calls. Without the pin, the next call starts
+            # a replica.
+            fleet.backend.unpin(function.name)
+        return {"replicas": replicas}
+
+
+class Versions(_OfOne):
+    """List the function's versions, the newest first."""
+
+    do = "versions"
+
+    def answer(self, fleet: FleetContext) -> object:
+        found = fleet.backend.versions(fleet.find(self.name).name)
+        bad = given_up(found)
+        return [_version(each, is_given_up=each.number in bad) for each in found]
+
+
+class Rollback(_OfOne):
+    """Go back to an earlier version at once, like `funker rollback`, and return its number."""
+
+    do = "rollback"
+    is_deployers = True
+    #: By default the newest earlier version that wasn't given up.
+    version: int | None = None
+    message: str = Field(default="", max_length=MAX_MESSAGE)
+    by: str = ""
+
+    def answer(self, fleet: FleetContext) -> object:
+        backend, name = fleet.backend, fleet.find(self.name).name
+        target = rollback_target(name, backend.versions(name), self.version)
+        assert target.spec is not None
+        require_free(target.spec, backend.functions())
+        fleet.deploys.withdraw(name)
+        about = About(by=self.by, message=self.message)
+        done = backend.roll_back(target, about=about)
+        return {"version": target.number, "replicas": done.replicas}
+
+
+class Rm(_OfOne):
+    """Remove a function after its running calls."""
+
+    do = "rm"
+    is_deployers = True
+
+    def answer(self, fleet: FleetContext) -> object:
+        name = fleet.find(self.name).name
+        fleet.deploys.withdraw(name)
+        there = {each.name: each.labels for each in fleet.backend.functions()}
+        # A canary would take the function's place.
+        tried = [canary_of(name)] if CANARY_LABEL in there.get(canary_of(name), {}) else []
+        for each in (*tried, name):
+            # The function may have been on its way only.
+            with contextlib.suppress(FunctionNotFound):
+                fleet.backend.remove(each, wait=False)
+        pending_deploys.forget(fleet.backend, {name: there.get(name, {})})
+        return {}
+
+
+def described(
+    function: DeployedFunction, deploys: Mapping[str, BackgroundDeploy]
+) -> dict[str, Any]:
+    """Return a function as JSON, with the progress of its deploy."""
+    spec, deploy = function.spec, deploys.get(function.name)
+    return {
+        "name": function.name,
+        "names": list(function.names),
+        "image": function.image,
+        "replicas": function.wanted,
+        "running": function.running,
+        "created_at": rfc3339(datetime.fromtimestamp(function.created, UTC), "microseconds"),
+        "labels": dict(function.labels),
+        "env": function.env,
+        "constraints": list(function.constraints),
+        "secrets": [secret.source for secret in spec.secrets],
+        "limits": {"memory": spec.limit_memory, "cpus": spec.limit_cpu},
+        "reservations": {"memory": spec.reserve_memory, "cpus": spec.reserve_cpu},
+        "read_only": function.read_only,
+        "public": spec.public,
+        "http": function.http,
+        "problem": function.problem or (deploy.problem if deploy else ""),
+    }
+
+
+def _version(version: Version, *, is_given_up: bool) -> dict[str, Any]:
+    about, spec = version.about, version.spec
+    return {
+        "number": version.number,
+        "at": version.at,
+        "by": about.by,
+        "message": about.message,
+        "commit": about.commit,
+        "repeats": version.repeats,
+        "given_up": is_given_up,
+        "image": (spec.image_name or spec.image) if spec else "",
+        #: Calls name this image.
+        "digest": spec.image if spec else "",
+    }
+
+
+def _last(lines: list[LogLine], most: int) -> list[LogLine]:
+    """Return the last lines, as many as fit into one answer."""
+    size, first = 0, len(lines)
+    while first > max(0, len(lines) - most) and size < MAX_TEXT:
+        first -= 1
+        size += len(lines[first].text)
+    return lines[first:]

@@ -1,0 +1,58 @@
+"""Turns the iterator or file that a handler returns into chunks."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import stat
+from collections.abc import AsyncIterator, Iterator
+from typing import Any
+
+#: Bytes to read at once.
+CHUNK = 64 * 1024
+
+
+def iterated(answer: object) -> Iterator[Any] | AsyncIterator[Any] | None:
+    """Return the parts of an iterator or a file; None for other results."""
+    if hasattr(answer, "__anext__"):
+        return answer  # type: ignore[return-value]
+    if not hasattr(answer, "__next__"):
+        return None
+    if hasattr(answer, "read"):  # lines can have any length
+        return FileChunks(answer)
+    return answer  # type: ignore[return-value]
+
+
+class FileChunks(Iterator[Any]):
+    """The rest of an open file, which another program may still be writing."""
+
+    def __init__(self, file: Any) -> None:
+        #: Bytes; None: unknown.
+        self.length = self._left = _length(file)
+        # `read` would wait for all parts of a pipe.
+        self._read = getattr(file, "read1", file.read)
+        self._has_begun = False
+
+    def __next__(self) -> Any:
+        part = self._read(CHUNK if self._left is None else min(CHUNK, self._left))
+        if not part and self._has_begun:
+            raise StopIteration
+        self._has_begun = (
+            True  # even if empty: an empty file is empty text or bytes, not an empty list
+        )
+        if self._left is not None:
+            self._left -= len(part)
+        return part
+
+
+def _length(file: Any) -> int | None:
+    if isinstance(file, io.BytesIO):
+        return file.getbuffer().nbytes - file.tell()
+    raw = getattr(file, "raw", file)
+    if isinstance(raw, io.FileIO):  # text, or compressed
+        with contextlib.suppress(OSError):
+            about = os.fstat(raw.fileno())
+            if stat.S_ISREG(about.st_mode) and about.st_size:  # files in /proc have size 0
+                return max(about.st_size - int(file.tell()), 0)
+    return None

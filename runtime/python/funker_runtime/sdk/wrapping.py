@@ -1,0 +1,28 @@
+"""Wraps a handler that takes a request or a file."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from funker_runtime.codec.parameters import parameters_of, unwrapped
+from funker_runtime.invocation.handler import FileHandler, Handler
+
+#: Code flags of generators, sync and async.
+_GENERATORS = 0x20 | 0x200
+
+
+def prepared(handler: Any) -> Handler:
+    """Return the handler for `invoke`, wrapped if a parameter is a request or a file."""
+    function, is_bound = unwrapped(handler)
+    code = getattr(function, "__code__", None)
+    if code and code.co_flags & _GENERATORS:
+        from funker_runtime.codec import result_stream  # noqa: F401 - before the call comes
+    if code and {"funker", "step"} <= {*code.co_names}:
+        from funker_runtime.sdk import steps  # noqa: F401 - before the call comes
+    if code and "request" in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]:
+        from funker_runtime.sdk.http import RequestHandler
+
+        return RequestHandler(handler, code, is_bound=is_bound)
+    if parameters_of(handler).file:
+        return FileHandler(handler)
+    return handler  # type: ignore[no-any-return]

@@ -1,0 +1,81 @@
+"""Every request that a typed client builds is valid for the built-in function that gets it."""
+
+import inspect
+
+import pytest
+
+from funker.admin import dashboard_api, fleet_api, jobs_admin_api
+from funker.client import jobs_api
+from funker.jobs.api import jobs_function
+from funker.jobs.dashboard import dashboard_function
+from funker.jobs.dashboard.sign_in import SignIn
+from funker.protocol.key_permissions import DEPLOY, FLEET, JOBS, PAGE, SIGN_IN
+from funker.reconciler.api import fleet_function
+from funker.service.builtin_request import read_request
+
+SERVERS = {
+    JOBS: jobs_function.REQUESTS,
+    PAGE: dashboard_function.REQUESTS,
+    SIGN_IN: {SignIn.do: SignIn},
+    FLEET: fleet_function.REQUESTS,
+    **fleet_function.PARTS,
+}
+DEPLOY_FIELDS = {
+    "config": {"name": "add", "image": "add:1"},
+    "image_name": "add:1",
+    "project": "shop",
+    "said": {"image": "add:1"},
+    "named": False,
+    "message": "a fix",
+    "commit": "1a2b3c",
+}
+#: Arguments by parameter name. Other parameters get a value of their type.
+ARGUMENTS = {
+    "after": "1d" * 16,
+    "at": "2026-01-01T00:00:00Z",
+    "credential": "1d" * 32,
+    "deploys": [DEPLOY_FIELDS],
+    "environment": "shop/preview/1",
+    "events": [{"type": "orders.created"}],
+    "failure": {"message": "boom"},
+    "fields": DEPLOY_FIELDS,
+    "id": "1d" * 16,
+    "kind": "sleep",
+    "scope": DEPLOY,
+    "state": "done",
+}
+BY_TYPE = {"bool": True, "bytes": b"{}", "float": 1.0, "int": 1, "str": "add"}
+BUILDERS = [
+    function
+    for module in (jobs_api, jobs_admin_api, dashboard_api, fleet_api)
+    for function in vars(module).values()
+    if inspect.isfunction(function) and function.__module__ == module.__name__
+]
+
+
+def argument(parameter):
+    if (parameter.name, parameter.annotation) == ("since", "str"):
+        return ARGUMENTS["at"]
+    by_type = BY_TYPE.get(parameter.annotation.split(" | ")[0], ["add"])
+    return ARGUMENTS.get(parameter.name, by_type)
+
+
+@pytest.mark.parametrize("with_options", [False, True], ids=["required", "all"])
+@pytest.mark.parametrize("build", BUILDERS, ids=lambda f: f"{f.__module__}.{f.__name__}")
+def test_the_server_accepts_the_request(build, with_options):
+    arguments = {
+        name: argument(parameter)
+        for name, parameter in inspect.signature(build).parameters.items()
+        if with_options or parameter.default is parameter.empty
+    }
+    call = build(**arguments).call()
+
+    kind, fields = read_request(call, SERVERS[call.function])
+
+    assert kind(**fields).model_fields_set == fields.keys()
+
+
+def test_a_wait_without_a_time_is_sent_as_it_is_for_the_controller_to_reject():
+    request = jobs_api.begin_step("1", "a", run="r", with_finished=False, kind="wait", until=None)
+
+    assert request["until"] is None
