@@ -12,6 +12,7 @@ import docker
 import docker.errors
 
 from funker.backends.errors import BackendError, EngineUnavailable, NotAManager, NotASwarm
+from funker.backends.swarm.engine.connection_pool import share_connections
 from funker.backends.swarm.engine.docker_context import Endpoint, endpoint
 from funker.backends.swarm.engine.ssh import Tunnel
 from funker.backends.swarm.engine.tls import EngineTLS
@@ -36,7 +37,7 @@ class Engine:
         self._version: str | None = None
         self._own = threading.local()
         self._lock = threading.Lock()
-        self._clients: list[docker.DockerClient] = []
+        self._clients: dict[threading.Thread, docker.DockerClient] = {}
         if where.host and where.host.startswith("ssh://"):
             self._tunnel = Tunnel(where.host)
 
@@ -47,7 +48,9 @@ class Engine:
             with self.errors():
                 client = self._make()
             with self._lock:
-                self._clients.append(client)
+                for thread in [thread for thread in self._clients if not thread.is_alive()]:
+                    self._clients.pop(thread).close()
+                self._clients[threading.current_thread()] = client
             self._own.client = client
         return client
 
@@ -90,7 +93,7 @@ class Engine:
     def close(self) -> None:
         """Close the clients of all threads. May be called again."""
         with self._lock:
-            for client in self._clients:
+            for client in self._clients.values():
                 client.close()
             self._clients.clear()
         self._own = threading.local()
@@ -108,6 +111,7 @@ class Engine:
         self._version = client.api.api_version
         if client.api.base_url.startswith("http+docker:"):  # a local socket needs no proxy
             client.api.trust_env = False  # looking for proxies costs 1 ms for each request
+            share_connections(client.api)
         return client
 
     def _refused(self, exc: docker.errors.APIError) -> BackendError:
