@@ -16,7 +16,9 @@ from benchmarks.rig.floors import SLEEP, WHAT
 from benchmarks.rig.load import offer
 from funker.spec import ScalePolicy
 
-CALLS, WARM, BURSTS = 60, 2, 3
+CALLS = 60
+WARM = 2
+BURSTS = 3
 #: Seconds until a burst gives up, and seconds of each measurement of the floor.
 PATIENCE_S, FLOOR_S = 180.0, 30.0
 #: Replicas for measuring the floor: more than the engine can start at once.
@@ -26,7 +28,8 @@ SHARE = 1.35
 
 
 def measure(report: Report, *, bursts: int, calls: int) -> None:
-    times, right = [], 0
+    times = []
+    right = 0
     with Rig(controlled=True) as rig:
         floors.create(rig, router=rig.controller)
         paces = [floors.starts_per_second(rig, SLEEP, replicas=REPLICAS, seconds=FLOOR_S)]

@@ -23,7 +23,8 @@ POLICY = ScalePolicy(min=0, max=4)
 
 
 def measure(report: Report, *, turns: int) -> None:
-    calls, starts = [], []
+    calls = []
+    starts = []
     with Rig(controlled=True) as rig:
         rig.function("warm", replicas=1, router=rig.controller)
         until(lambda: rig.known("warm").free == 1, "a warm replica")

@@ -12,10 +12,14 @@ from benchmarks.report import Report, at_least, main, percentile
 from benchmarks.rig import Rig
 from benchmarks.rig.load import Load, offer, offer_to_original
 
-FUNCTION, ECHO, POOL = "add", "echo", "adds"
+FUNCTION = "add"
+ECHO = "echo"
+POOL = "adds"
 #: Samples of each kind, and the seconds before each for the machine to calm down.
 SAMPLES, SETTLE_S = 40, 0.25
-CALLERS, REPLICAS, LOAD_S = 16, 4, 15.0
+CALLERS = 16
+REPLICAS = 4
+LOAD_S = 15.0
 #: Seconds between a replica's end and the next start, for the original: the engine's default, and
 #: none.
 DELAYS = (5, 0)

@@ -31,7 +31,8 @@ SLOTS, REPLICAS = 8, 64
 #: Targets: milliseconds more than over ZeroMQ, and requests per second on two cores.
 MORE_MS, WANTED = 0.5, 3000
 
-GATEWAY, ALONE = "funker.gateway", "benchmarks.echo.gateway"
+GATEWAY = "funker.gateway"
+ALONE = "benchmarks.echo.gateway"
 
 
 def measure(report: Report, *, seconds: float) -> None:
@@ -69,7 +70,8 @@ def latency(report: Report, rig: LocalRig, gateway: Serving, alone: Serving) -> 
 
 
 def rate(report: Report, rig: LocalRig, gateway: Serving, seconds: float) -> None:
-    ours, zeromq = [], []
+    ours = []
+    zeromq = []
     for _ in range(ROUNDS):
         ours.append(requests(gateway, seconds).rate)
         load = rig.run("load.py", "add", CALLERS, seconds, env=rig.environment)

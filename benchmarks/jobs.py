@@ -44,7 +44,8 @@ def measure(report: Report, *, seconds: float, jobs: float) -> None:
 
 
 def submits(report: Report, place: Path, seconds: float) -> None:
-    ours, bare = [], []
+    ours = []
+    bare = []
     with LocalRig() as rig:
         rig.function("add", replicas=1, isolation="process")
         for turn in range(TURNS):
@@ -63,7 +64,8 @@ def submits(report: Report, place: Path, seconds: float) -> None:
 
 def done(report: Report, place: Path, jobs: int) -> None:
     cpus = os.cpu_count() or 1
-    ours, rq = [], []
+    ours = []
+    rq = []
     with LocalRig() as rig, others(place) as (python, environment):
         rig.function("add", replicas=1, isolation="process")
 
@@ -85,7 +87,8 @@ def done(report: Report, place: Path, jobs: int) -> None:
         with running(worker, environment):
             run("celery", cpus)
             celery = run("celery", FEW)
-    floor, value = percentile(rq, 50), percentile(ours, 50)
+    floor = percentile(rq, 50)
+    value = percentile(ours, 50)
     report.add(
         "jobs from being submitted to a stored result",
         value,

@@ -95,7 +95,8 @@ def beside(
     report: Report, rig: LocalRig, language: str, command: tuple[str, ...], directory: Path
 ) -> None:
     """Measure calls and runs by hand in turns."""
-    calls, programs = [], []
+    calls = []
+    programs = []
     for _ in range(TURNS):
         time.sleep(SETTLE_S)
         began = time.perf_counter()

@@ -26,7 +26,8 @@ from benchmarks.rig.load import Load, offer, offer_to_original
 from benchmarks.rig.local import LocalRig
 from benchmarks.warm_call import Times
 
-PROCESS, CONTAINER = "add-process", "add-container"
+PROCESS = "add-process"
+CONTAINER = "add-container"
 CALLERS = 16
 #: Replicas with a container for each call. With `process`, one replica is enough, because it has a
 #: slot for each CPU.
@@ -142,7 +143,9 @@ def by_turns(
 ) -> float:
     """Measure the loop and the function in turns. Returns the function's answers per second."""
     cpus = os.cpu_count() or 1
-    ours, loop, loops = [], [], []
+    ours = []
+    loop = []
+    loops = []
     costs: list[Costs] = []
     errors = 0
     load(WARM_S)
@@ -165,7 +168,8 @@ def by_turns(
         ours.append(pace(answered.between(answered.began + WARM_S, answered.ended)))
         each = run("forks.py", seconds, cpus)
         loops.append(each["calls"] / each["seconds"])
-    floor, rate = percentile(loop, 50), percentile(ours, 50)
+    floor = percentile(loop, 50)
+    rate = percentile(ours, 50)
     report.add("calls without an answer", errors, "calls", target=at_most(0, "none"))
     report.add(
         f"{CALLERS} callers of one replica with process, answers",

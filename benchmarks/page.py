@@ -23,12 +23,16 @@ from benchmarks.report import Report, at_most, main, percentile
 from benchmarks.rig.local import LocalRig
 from benchmarks.router import Address, Process, cpu_s, peers
 
-FUNCTIONS, FEW, CALLS_PER_S = 1000, 10, 500
+FUNCTIONS = 1000
+FEW = 10
+CALLS_PER_S = 500
 #: Visits for the first picture, and updates with new figures.
 VISITS, UPDATES = 15, 20
 #: Seconds for which open pages are watched, their number, and rounds. The median round counts.
 WATCHED_S, PAGES, ROUNDS = 10.0, 10, 5
-FIRST_MS, SIZE_KB, UPDATE_MS = 300, 100, 16
+FIRST_MS = 300
+SIZE_KB = 100
+UPDATE_MS = 16
 #: When the first row of the list is on the screen, in ms since the navigation began.
 SEEN = """
 window.seen = new Promise((done) =>
@@ -157,7 +161,8 @@ def updates(report: Report, visitor: Visitor, there: Process) -> None:
         session = page.context.new_cdp_session(page)
         # Processor time. By default, waiting for other processes on this machine counts, too.
         session.send("Performance.enable", {"timeDomain": "threadTicks"})
-        took, before = [], worked(session)
+        took = []
+        before = worked(session)
         for _ in range(UPDATES):
             with page.expect_response("**/function/funker.page") as answer:
                 pass

@@ -16,7 +16,8 @@ from pathlib import Path
 
 from benchmarks.report import Report, at_most, main, percentile
 
-FUNCTIONS, TURNS = 20, 5
+FUNCTIONS = 20
+TURNS = 5
 #: The target for an unchanged project, as a multiple of the time of Docker's own command.
 SHARE = 1.5
 STACK = "bench-project"

@@ -34,7 +34,8 @@ FUNCTION = "add"
 
 #: Turns of the floor and the function, and the seconds of each turn.
 RECYCLE_TURNS, RECYCLE_S = 3, 8.0
-CHURN_TURNS, CHURN_S = 3, 9.0
+CHURN_TURNS = 3
+CHURN_S = 9.0
 #: In a busy pool, nearly all replicas are starting, so a few callers are enough to use up each new
 #: replica. More callers would take CPU time from the engine.
 POOL, CALLERS = 8, 4
@@ -48,7 +49,10 @@ PSS_MB = 30
 #: For the local backend: replicas to use up, with the seconds before each; then turns of a pool,
 #: seconds per turn, seconds that don't count, and replicas.
 LOCAL_RECYCLES, LOCAL_PAUSE_S = 60, 0.2
-LOCAL_TURNS, LOCAL_S, LOCAL_RAMP_S, LOCAL_POOL = 3, 8.0, 1.0, 4
+LOCAL_TURNS = 3
+LOCAL_S = 8.0
+LOCAL_RAMP_S = 1.0
+LOCAL_POOL = 4
 
 PYTHON_IS = "Python that imports zmq"
 
@@ -95,7 +99,9 @@ done
 
 
 def recycle(report: Report, rig: Rig) -> None:
-    ends, recycles, starts = [], [], []
+    ends = []
+    recycles = []
+    starts = []
     for _ in range(RECYCLE_TURNS):
         began = time.time()
         rig.scale(SLEEP, 1)
@@ -182,7 +188,8 @@ def locally(report: Report) -> None:
 
 
 def local_recycle(report: Report, rig: LocalRig) -> None:
-    recycles, starts = [], []
+    recycles = []
+    starts = []
     replica = rig.idle(FUNCTION)
     for _ in range(LOCAL_RECYCLES):
         # Let the previous process finish its cleanup.
@@ -203,7 +210,8 @@ def local_recycle(report: Report, rig: LocalRig) -> None:
 
 
 def local_churn(report: Report, rig: LocalRig) -> None:
-    ours, floor = [], []
+    ours = []
+    floor = []
     lasting = LOCAL_RAMP_S + LOCAL_S
     for _ in range(LOCAL_TURNS):
         rig.scale(FUNCTION, LOCAL_POOL)

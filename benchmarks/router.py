@@ -202,7 +202,8 @@ class Server(Process):
         self, url: str, *command: str, key_file: str = "", env: dict[str, str] | None = None
     ) -> None:
         super().__init__(*command, says_on="stderr", env=env)
-        self.url, self.key_file = url, key_file
+        self.url = url
+        self.key_file = key_file
 
     def settle(self, **wanted: int) -> None:
         """Wait until the router reports at least these numbers, such as queued=10 or free=100."""
@@ -258,7 +259,8 @@ def peers(there: Server | Address, replicas: dict[str, int], **options: Any) -> 
 
 
 def key_files(place: Path) -> tuple[str, str]:
-    (public, secret), (client, client_secret) = zmq.curve_keypair(), zmq.curve_keypair()
+    (public, secret) = zmq.curve_keypair()
+    (client, client_secret) = zmq.curve_keypair()
     keys = {"ROUTER_PUBLIC": public, "ROUTER_SECRET": secret}
     clients = {"CLIENT_PUBLIC": client, "CLIENT_SECRET": client_secret}
     for name in ("router", "client"):

@@ -26,7 +26,9 @@ def handle(steps=0, sleep=0):
     if sleep:
         funker.sleep(sleep)
 """
-TURNS, JOBS, STEPS = 5, 100, 10
+TURNS = 5
+JOBS = 100
+STEPS = 10
 #: Seconds for which sleeping jobs are watched in a turn.
 IDLE_S = 10
 

@@ -20,7 +20,8 @@ from funker.jobs.db.schema import jobs
 from funker.jobs.queue.store import Ended, NewJob, State, Store
 from tests.postgres import programs, server
 
-FEW, MANY = 1_000, 1_000_000
+FEW = 1_000
+MANY = 1_000_000
 #: Repetitions of each operation.
 TIMES = 100
 #: Targets for many jobs: a multiple of the time with few jobs, and milliseconds that don't matter.
@@ -36,7 +37,8 @@ Medians = dict[str, float]
 
 
 def measure(report: Report, *, store: str, jobs: int) -> None:
-    few, many = _fill_and_measure(store, FEW), _fill_and_measure(store, jobs)
+    few = _fill_and_measure(store, FEW)
+    many = _fill_and_measure(store, jobs)
     for what, value in many.items():
         floor = few[what]
         report.add(
@@ -134,7 +136,8 @@ def _cache(store: Store, kib: int) -> None:
 
 
 def _row(n: int, number: int, now: float) -> dict[str, Any]:
-    kind, is_dead = n % 20, n % 10 == 7
+    kind = n % 20
+    is_dead = n % 10 == 7
     function = "busy" if kind == 0 else "f7" if is_dead else f"f{n % 50}"
     state = State.WAITING if kind < 2 else State.DEAD if is_dead else State.DONE
     ended_at = _ended_at(n, number, now)

@@ -18,10 +18,13 @@ from benchmarks.rig.events import pace
 from benchmarks.rig.floors import IMPORTS, RAMP_S, SLEEP
 from benchmarks.rig.load import Load, offer, offer_to_original
 
-FUNCTION, FEW = "add", "few"
+FUNCTION = "add"
+FEW = "few"
 #: For `answers`: calls, calls at a time, replicas, and seconds until the load gives up.
 CALLS, AT_A_TIME, FEW_REPLICAS, CALLS_S = 200, 8, 4, 300.0
-CALLERS, REPLICAS, SUSTAINED_S = 16, 8, 300.0
+CALLERS = 16
+REPLICAS = 8
+SUSTAINED_S = 300.0
 #: Seconds at most for each measurement of a floor, and for the original.
 FLOOR_S, ORIGINAL_S = 45.0, 30.0
 #: Seconds between a replica's end and the next start, for the original: the engine's default, and
@@ -112,7 +115,8 @@ def steadiness(report: Report, rates: dict[str, list[float]], load: Load, second
             floor=before,
             floor_is="before it",
         )
-    first, fifth = load.began + RAMP_S, seconds / 5
+    first = load.began + RAMP_S
+    fifth = seconds / 5
     report.add(
         "answers in the last fifth of the time",
         len(load.between(load.ended - fifth, load.ended)) / fifth,

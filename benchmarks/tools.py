@@ -29,7 +29,8 @@ MORE_MS, SANDBOX_MS = 1.0, 100.0
 def measure(report: Report, *, calls: int) -> None:
     own = {name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")}
     with tempfile.TemporaryDirectory(prefix="fk-", dir="/tmp") as place:
-        backend, port = Local({**own, "FUNKER_STATE_DIR": place}), free_port()
+        backend = Local({**own, "FUNKER_STATE_DIR": place})
+        port = free_port()
         backend.up({"FUNKER_HTTP": str(port)})
         try:
             for name in ("add", "sandbox"):
@@ -57,7 +58,8 @@ def compare(report: Report, gateway: http.client.HTTPConnection, token: str, cal
 
     numbers = {"x": 1, "y": 2}
     message = {"id": 1, "method": "tools/call", "params": {"name": "add", "arguments": numbers}}
-    plain, tool = way("/function/add", numbers, b"3"), way("/mcp", message, b'"text": "3"')
+    plain = way("/function/add", numbers, b"3")
+    tool = way("/mcp", message, b'"text": "3"')
     over_http, over_mcp = zip(*[(plain(), tool()) for _ in range(calls)], strict=True)
     floor = percentile(over_http, 50)
     report.add(

@@ -40,8 +40,12 @@ from benchmarks.streams import peak, tree
 CONNECTIONS = (16, 64)
 #: Seconds of each load. Short turns, because other work on the machine comes and goes.
 SECONDS = 1
-ALONE, HAPROXY, WATCHDOG, OURS = "the app alone", "HAProxy", "OpenFaaS's watchdog", "Funker"
-CADDY, TRAEFIK = "Caddy", "Traefik"
+ALONE = "the app alone"
+HAPROXY = "HAProxy"
+WATCHDOG = "OpenFaaS's watchdog"
+OURS = "Funker"
+CADDY = "Caddy"
+TRAEFIK = "Traefik"
 #: Target: a share of Traefik's processor time for a request.
 OF_TRAEFIK = 0.7
 #: Targets: shares of other proxies' requests per second, by backend.
@@ -209,7 +213,8 @@ def website(port: int) -> Iterator[Way]:
 @contextlib.contextmanager
 def other_proxy(settings: str, command: str, app: int) -> Iterator[Way]:
     with tempfile.TemporaryDirectory() as home:
-        file, at = Path(home, "settings.yaml"), f"127.0.0.1:{free_port()}"
+        file = Path(home, "settings.yaml")
+        at = f"127.0.0.1:{free_port()}"
         file.write_text(settings.format(at=at, app=f"127.0.0.1:{app}"))
         words = command.format(at=at, file=file).split()
         with started(f"http://{at}/", *words, env={"HOME": home}) as pid:
@@ -219,7 +224,8 @@ def other_proxy(settings: str, command: str, app: int) -> Iterator[Way]:
 @contextlib.contextmanager
 def watchdog(program: str) -> Iterator[Way]:
     """Run the watchdog with an app of its own, as in an image for OpenFaaS."""
-    port, app = free_port(), free_port()
+    port = free_port()
+    app = free_port()
     settings = watchdog_settings(port, f"{sys.executable} {PROGRAMS / 'website.py'} {app}", app)
     url = f"http://127.0.0.1:{port}/"
     with started(url, program, env=settings) as pid:

@@ -78,7 +78,8 @@ def functions(handlers: Mapping[str, Handler] | None = None, /, **more: Handler)
     the `events`, the `signals` to jobs, and the ids of `cancelled` jobs.
     """
     double = Functions({**(handlers or {}), **more})
-    begin_call, running_job = call_context.begin, call_context.job
+    begin_call = call_context.begin
+    running_job = call_context.job
 
     async def run(call: Call, *_: str, body: Iterable[bytes] | None = None) -> Result | Error:
         return await asyncio.to_thread(double.begin, call, body=body)

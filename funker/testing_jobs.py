@@ -111,7 +111,8 @@ class RecordedJobs:
     def _submit(self, call: Call, fields: dict[str, Any], content_type: str, body: bytes) -> str:
         from funker.jobs.api.job_requests import OPTION_NAMES
 
-        function, key = fields["function"], fields.get("idempotency_key", "")
+        function = fields["function"]
+        key = fields.get("idempotency_key", "")
         for job in self._jobs.values() if key else ():
             if (job.call.function, job.idempotency_key) == (function, key):
                 if job.call.body != body:

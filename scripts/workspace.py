@@ -238,7 +238,8 @@ def disposable_engines(most: int, named: str = "") -> Iterator[tuple[dict[str, s
     with disposable_engine(named) as env, ExitStack() as others:
         addresses = [env["DOCKER_HOST"]]
         if not named:
-            lab, numbers = Lab.load(), range(2, most + 1)
+            lab = Lab.load()
+            numbers = range(2, most + 1)
             addresses += [others.enter_context(_lab_beside(lab, number)) for number in numbers]
         yield env, addresses
 
@@ -303,7 +304,8 @@ def _lab_beside(lab: Lab, number: int) -> Iterator[str]:
     # too.
     beside = Lab(lab.directory.with_name(f"{lab.directory.name}-{os.getpid()}-{number}"))
     own = {"FUNKER_LAB_DIR": str(beside.directory), "FUNKER_LAB_DEBIAN": lab.release.name}
-    command, env = str(SCRIPTS / "lab"), {**os.environ, **own}
+    command = str(SCRIPTS / "lab")
+    env = {**os.environ, **own}
     try:
         run(command, "up", "--private-engine", env=env)
         yield beside.node(1).host

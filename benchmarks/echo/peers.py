@@ -60,7 +60,9 @@ class Peers:
         self._wire = Wire(context)
         self._say = self._wire.send
         self._keys = client_keys({"FUNKER_KEY_FILE": key_file}) if key_file else None
-        self._url, self._pings, self._delay_s = url, pings, delay_s
+        self._url = url
+        self._pings = pings
+        self._delay_s = delay_s
         self._body = b"x" * body_bytes
         self._adds = answer
         self._slots = slots
@@ -110,7 +112,8 @@ class Peers:
     def call(self, calls: int, *, window: int = 1, pause_s: float = 0.0) -> dict[str, Any]:
         """Make calls, `window` at a time, to all functions in turn."""
         self.latencies_ms = []
-        started, sent = time.monotonic(), 0
+        started = time.monotonic()
+        sent = 0
         while len(self.latencies_ms) < calls:
             while sent < calls and len(self._open) < window:
                 if pause_s:
@@ -130,7 +133,8 @@ class Peers:
 
     def serve(self, seconds: float) -> None:
         """Keep as many calls open as now, for so many seconds."""
-        until, wanted = time.monotonic() + seconds, len(self._open)
+        until = time.monotonic() + seconds
+        wanted = len(self._open)
         while time.monotonic() < until:
             self._hear_all(5)
             while len(self._open) < wanted:

@@ -14,7 +14,8 @@ from funker.gateway.http.cycle import Conversation
 
 async def answer(_app: App, target: Any, conversation: Conversation) -> None:
     given = {name: each[0] for name, each in parse_qs(conversation.head.query.decode()).items()}
-    read, more = 0, True
+    read = 0
+    more = True
     while more:
         data, more = await conversation.read()
         read += len(data)

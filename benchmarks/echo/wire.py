@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import zmq
 
-_NOBLOCK, _MORE = int(zmq.NOBLOCK), int(zmq.SNDMORE)
+_NOBLOCK = int(zmq.NOBLOCK)
+_MORE = int(zmq.SNDMORE)
 
 
 class Wire:
@@ -23,7 +24,8 @@ class Wire:
         Raises `zmq.Again` if no message has arrived.
         """
         recv = self._recv
-        frames, more = [recv(_NOBLOCK)], True
+        frames = [recv(_NOBLOCK)]
+        more = True
         while more:
             frame = recv(_NOBLOCK, False, False)
             frames.append(frame.bytes)

@@ -15,10 +15,12 @@ HEADERS = [(b"content-type", b"application/json")]
 
 async def add(scope: dict[str, Any], receive: Any, send: Any) -> None:
     assert scope["type"] == "http"
-    body, more = b"", True
+    body = b""
+    more = True
     while more:
         message = await receive()
-        body, more = body + message["body"], message.get("more_body", False)
+        body = body + message["body"]
+        more = message.get("more_body", False)
     given = json.loads(body or b'{"x":0,"y":0}')
     answer = json.dumps(given["x"] + given["y"]).encode()
     headers = [*HEADERS, (b"content-length", b"%d" % len(answer))]

@@ -32,7 +32,8 @@ def rate(shape: str, share: float) -> float:
 
 def arrivals(shape: str, highest: float, seconds: float) -> list[float]:
     chance = random.Random(SEED)
-    at, found = 0.0, []
+    at = 0.0
+    found = []
     while (at := at + chance.expovariate(highest)) < seconds:
         if chance.random() < rate(shape, at / seconds):
             found.append(at)

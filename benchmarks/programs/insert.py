@@ -19,7 +19,8 @@ def main(file: str, seconds: float) -> None:
     connection.execute("PRAGMA journal_mode=WAL")
     connection.execute("PRAGMA synchronous=FULL")
     connection.execute("CREATE TABLE jobs (id TEXT PRIMARY KEY, function TEXT, body BLOB)")
-    jobs, began = 0, time.monotonic()
+    jobs = 0
+    began = time.monotonic()
     while time.monotonic() < began + seconds:
         row = (os.urandom(16).hex(), "add", b'{"x": 1, "y": 1}')
         connection.execute("INSERT INTO jobs VALUES (?, ?, ?)", row)

@@ -37,7 +37,8 @@ def main(function: str, echo: str, samples: int, settle: float) -> None:
         until(lambda: listens(echo))
         time.sleep(settle)
 
-    calls, round_trips = [], []
+    calls = []
+    round_trips = []
     for _ in range(WARM + samples):
         wait_until_warm()
         began = time.perf_counter()

@@ -46,6 +46,7 @@ def celery(jobs: int) -> None:
 
 
 if __name__ == "__main__":
-    began, number = time.monotonic(), int(sys.argv[2])
+    began = time.monotonic()
+    number = int(sys.argv[2])
     {"rq": rq, "celery": celery}[sys.argv[1]](number)
     print(json.dumps({"jobs": number, "seconds": time.monotonic() - began}))

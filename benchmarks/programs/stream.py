@@ -39,7 +39,8 @@ def main(what: str, address: str, *given: str) -> None:
 
 
 def ticks(response: http.client.HTTPResponse) -> dict[str, object]:
-    late, rest = [], b""
+    late = []
+    rest = b""
     while data := response.read1(1 << 16):
         now = time.time_ns()
         *lines, rest = (rest + data).split(b"\n")

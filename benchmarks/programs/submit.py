@@ -31,7 +31,9 @@ async def submit(
     at_once: int, *, jobs: float = float("inf"), seconds: float, **options: Any
 ) -> int:
     """Submit jobs until the time or the jobs run out. Returns the number of stored jobs."""
-    numbers, until, stored = itertools.count(1), time.monotonic() + seconds, 0
+    numbers = itertools.count(1)
+    until = time.monotonic() + seconds
+    stored = 0
 
     async def go_on() -> None:
         nonlocal stored

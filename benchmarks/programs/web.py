@@ -50,7 +50,9 @@ def main(address: str, function: str, connections: int, seconds: float) -> None:
         connection = Connection(address, function)
         selector.register(connection.socket, selectors.EVENT_READ, connection)
         connection.ask()
-    began, answers, used = time.monotonic(), 0, time.process_time()
+    began = time.monotonic()
+    answers = 0
+    used = time.process_time()
     while (now := time.monotonic()) < began + seconds:
         for key, _ in selector.select(1.0):
             if key.data.hear():

@@ -23,10 +23,12 @@ async def app(scope: dict[str, Any], receive: Any, send: Any) -> None:
     if scope["type"] == "websocket":
         await repeat(receive, send)
     elif scope["method"] == "PUT":
-        length, more = 0, True
+        length = 0
+        more = True
         while more:
             message = await receive()
-            length, more = length + len(message["body"]), message["more_body"]
+            length = length + len(message["body"])
+            more = message["more_body"]
         await answer(send, str(length).encode())
     elif query := scope["query_string"]:
         await answer(send, PART, times=int(parse_qs(query)[b"bytes"][0]) // len(PART))
@@ -50,5 +52,6 @@ async def repeat(receive: Any, send: Any) -> None:
 
 
 if __name__ == "__main__":
-    port, host = int(sys.argv[1]), (*sys.argv, "127.0.0.1")[2]
+    port = int(sys.argv[1])
+    host = (*sys.argv, "127.0.0.1")[2]
     uvicorn.run(app, host=host, port=port, log_level="error", access_log=False, lifespan="off")

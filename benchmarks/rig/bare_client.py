@@ -44,7 +44,8 @@ def upload(url: str, length: int) -> float:
     with requested("PUT", url, f"Content-Length: {length}") as connection:
         for _ in range(length // len(PART)):
             connection.sendall(PART)
-        answer, expected = _head(connection, b"200"), str(length).encode()
+        answer = _head(connection, b"200")
+        expected = str(length).encode()
         while len(answer) < len(expected) and (data := connection.recv(len(PART))):
             answer += data
         if answer != expected:

@@ -107,6 +107,9 @@ def archive(files: Mapping[str, bytes]) -> bytes:
     with tarfile.open(fileobj=packed, mode="w") as tar:
         for name, content in files.items():
             info = tarfile.TarInfo(name.lstrip("/"))
-            info.size, info.mode, info.uid, info.gid = len(content), 0o400, UID, UID
+            info.size = len(content)
+            info.mode = 0o400
+            info.uid = UID
+            info.gid = UID
             tar.addfile(info, io.BytesIO(content))
     return packed.getvalue()

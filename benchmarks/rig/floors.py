@@ -12,7 +12,8 @@ from benchmarks.rig.controller import Router
 from benchmarks.rig.events import pace
 from benchmarks.rig.swarm import Rig
 
-SLEEP, IMPORTS = "sleep", "imports"
+SLEEP = "sleep"
+IMPORTS = "imports"
 #: Seconds that the sleeping service lives.
 LIFE = 0.2
 ONE_SHOTS = {

@@ -148,7 +148,8 @@ def deploy(
     _require_unchanged(spec.name, rollout, seen)
     with _with_remedies(spec):
         written = rollout.write()
-    warnings, is_verified = [*written.warnings], written.is_verified
+    warnings = [*written.warnings]
+    is_verified = written.is_verified
     if written.replicas:
         try:
             with _with_remedies(spec):
@@ -167,7 +168,8 @@ def deploy(
         warnings.append(
             f"{spec.name} was pinned to a number of replicas, and is scaled by load again"
         )
-    outcome, is_kept = written.outcome, not (written.restarted or written.was_pinned)
+    outcome = written.outcome
+    is_kept = not (written.restarted or written.was_pinned)
     if is_kept and is_same(rollout.old_spec(), rollout.new_spec()):
         outcome = "unchanged"  # only labels of Funker's own have changed
     try:
@@ -266,7 +268,8 @@ def _undo(
     versions: VersionStore,
 ) -> str:
     """Put the old version back, and return a sentence about the result."""
-    name, is_canary = spec.name, CANARY_LABEL in spec.labels
+    name = spec.name
+    is_canary = CANARY_LABEL in spec.labels
     if written.outcome == "unchanged":
         return "Nothing was changed."
     has_traceback = isinstance(error, DeployFailed) and error.traceback

@@ -28,7 +28,8 @@ VERSION_LABEL = "funker.version-of"
 #: On a secret or config of a project: the project's name for it, the number of the content (see
 #: `spec.content`), and a digest.
 CONTENT_LABEL = "funker.content-of"
-NUMBER_LABEL, DIGEST_LABEL = "funker.content-number", "funker.content-digest"
+NUMBER_LABEL = "funker.content-number"
+DIGEST_LABEL = "funker.content-digest"
 #: On the marker of an unfinished project deploy: the name of the function.
 PENDING_LABEL = "funker.pending-deploy"
 #: The version of a key's JSON, raised if this release would allow the key too much.
@@ -151,7 +152,8 @@ class KeyStore:
 
     def add(self, key: Key) -> None:
         """Raises `NameTaken`."""
-        name, labels = item_name(key.name, "-funker-key"), {KEY_LABEL: key.name}
+        name = item_name(key.name, "-funker-key")
+        labels = {KEY_LABEL: key.name}
         # The item of a replaced key has another name.
         if self._store.items("config", KEY_LABEL, key.name) or not self._store.put(
             "config", name, _encoded(key), labels
@@ -218,7 +220,8 @@ class StoreBackend:
         return {item.labels[PENDING_LABEL]: item.content.decode() for item in items}
 
     def mark_pending_deploy(self, function: str, note: str) -> None:
-        name, labels = item_name(function, ".funker-pending"), {PENDING_LABEL: function}
+        name = item_name(function, ".funker-pending")
+        labels = {PENDING_LABEL: function}
         if not self._store.put("config", name, note.encode(), labels):
             self.clear_pending_deploy(function)
             self._store.put("config", name, note.encode(), labels)
@@ -243,6 +246,7 @@ class StoreBackend:
         found = {}
         for item in self._store.items(kind, CONTENT_LABEL):
             with contextlib.suppress(KeyError, ValueError):  # edited by hand
-                number, digest = int(item.labels[NUMBER_LABEL]), item.labels[DIGEST_LABEL]
+                number = int(item.labels[NUMBER_LABEL])
+                digest = item.labels[DIGEST_LABEL]
                 found[StoredContent(item.labels[CONTENT_LABEL], number, digest)] = item
         return found

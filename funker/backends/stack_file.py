@@ -27,8 +27,11 @@ _EXTERNAL = {"external": True}
 
 def stack_file(functions: Iterable[FunctionConfig]) -> str:
     """Return a stack file with a service for each function."""
-    services, secrets, configs = {}, {CLIENT_SECRET}, set()
-    networks, volumes = {NETWORK}, dict[str, Any]()
+    services = {}
+    secrets = {CLIENT_SECRET}
+    configs = set()
+    networks = {NETWORK}
+    volumes = dict[str, Any]()
     for function in functions:
         services[function.name] = _service(function)
         secrets |= {secret.source for secret in function.secrets}

@@ -165,7 +165,8 @@ class History:
         The call may still be running. Raises `Forgotten`, or `UsageError` if the text isn't an id,
         fits several calls, or belongs to another function.
         """
-        wanted, name = id.lower(), self.function
+        wanted = id.lower()
+        name = self.function
         listing = f"`funker calls {name}`".replace(" `", "`")
         if not re.fullmatch(r"[0-9a-f]{1,32}", wanted):
             raise UsageError(f"{id!r} isn't the id of a call", hint=f"{listing} lists them.")

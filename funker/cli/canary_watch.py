@@ -29,7 +29,9 @@ def watch(backend: Backend, before: Mapping[str, int], share: float) -> int:
     """
     from funker.spec.canary import CALLS, PATIENCE_S
 
-    left, code, seen_at = dict.fromkeys(before, ""), exit_codes.OK, time.monotonic()
+    left = dict.fromkeys(before, "")
+    code = exit_codes.OK
+    seen_at = time.monotonic()
     output.note(
         f"{share:.0%} of the calls go to the new version. The controller decides after "
         f"{CALLS} calls or {PATIENCE_S / 60:.0f} minutes, or earlier if it fails more often. "
@@ -53,7 +55,8 @@ def watch(backend: Backend, before: Mapping[str, int], share: float) -> int:
                         del left[name]
                         code = _told(backend, name, before[name]) or code
                         continue
-                    new, old = _line(known, canary_of(name)), _line(known, name)
+                    new = _line(known, canary_of(name))
+                    old = _line(known, name)
                     line = f"{name}: new version {new}; present version {old}"
                     if line != said:
                         show(line)

@@ -189,7 +189,8 @@ def shown(value: Any) -> str:
 
 def done(deployment: Deployment, function: FunctionSettings) -> str:
     """Describe the result of a deploy in one line."""
-    count, scale = deployment.replicas, function.scale
+    count = deployment.replicas
+    scale = function.scale
     scaled = f" (scales from {scale.min} to {scale.max})" if scale else ""
     return (
         f"{deployment.name} {deployment.outcome}: {count} replica{'' if count == 1 else 's'}"

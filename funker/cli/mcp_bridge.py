@@ -19,7 +19,8 @@ _writing = threading.Lock()
 
 def pass_on(environ: Mapping[str, str]) -> None:
     """Work until stdin ends. Each message has a thread, so that a slow call holds up no other."""
-    url, token = environ.get("FUNKER_MCP_URL"), environ.get("FUNKER_TOKEN")
+    url = environ.get("FUNKER_MCP_URL")
+    token = environ.get("FUNKER_TOKEN")
     if not (url and token):
         hint = "`funker mcp NAME --for claude-desktop` prints the settings."
         raise UsageError("--stdio needs FUNKER_MCP_URL and FUNKER_TOKEN", hint=hint)

@@ -130,10 +130,12 @@ def size(value: int | None) -> str:
         return "-"
     if value < 1024:
         return f"{value}B"
-    number, unit = value / 1024, "KiB"
+    number = value / 1024
+    unit = "KiB"
     for larger in ("MiB", "GiB"):
         if number >= 1024:
-            number, unit = number / 1024, larger
+            number = number / 1024
+            unit = larger
     return f"{number:.1f}{unit}"
 
 

@@ -76,7 +76,8 @@ class Session:
     def prefer(self, context: str) -> None:
         """Use this docker context, unless the user has chosen a backend or a context."""
         if context and self._context is None and self._backend_name is None:
-            self._context, self._backend_name = context, BackendName.SWARM
+            self._context = context
+            self._backend_name = BackendName.SWARM
 
     def backend_name(self) -> BackendName:
         """Decided only once, because a local controller may start meanwhile."""

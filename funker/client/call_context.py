@@ -52,7 +52,8 @@ class RunningJob:
     """The call of a job. `run` is for `durable_steps`."""
 
     def __init__(self, call: Mapping[str, Any]) -> None:
-        self.call, self.began = call, time.monotonic()
+        self.call = call
+        self.began = time.monotonic()
         self.run: object = None
         #: Once the job is suspended: a line for each step that it waits for. Never reset.
         self.suspended_on: str | None = None

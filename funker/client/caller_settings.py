@@ -55,7 +55,8 @@ def router_address(environ: Mapping[str, str]) -> str:
 def way(environ: Mapping[str, str]) -> tuple[object, ...]:
     """Return what decides the way of a call. Compared for each call: only if it changes are the
     settings and the key file read again."""
-    router, wait = environ.get("FUNKER_ROUTER"), environ.get("FUNKER_ROUTER_WAIT")
+    router = environ.get("FUNKER_ROUTER")
+    wait = environ.get("FUNKER_ROUTER_WAIT")
     return router, wait, find_client_file(environ)
 
 

@@ -241,7 +241,8 @@ class Function(NamedTuple):
         if is_read(value):
             call, body = await asyncio.to_thread(self.upload, value, kwargs)
         else:
-            call, body = self.request(value, kwargs), None
+            call = self.request(value, kwargs)
+            body = None
         call = admission.without_wait(call, waited_s)
         if room:
             call = self._in_parts(call, stream=room)

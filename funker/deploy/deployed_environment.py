@@ -31,7 +31,8 @@ def functions_of(whole_name: str, deployed: Functions) -> dict[str, FunctionSpec
 
 def urls(backend: Backend, whole_name: str) -> list[str]:
     """Return where a browser finds the environment's functions with a host name."""
-    gateway, https = backend.gateway(), backend.https()
+    gateway = backend.gateway()
+    https = backend.https()
     found = [
         urls_of(name, spec.address, gateway, https=https)
         for name, spec in functions_of(whole_name, backend.deployed()).items()

@@ -121,7 +121,8 @@ class Deployer:
         """Deploy a function, from `opened` if its source is open already. Raises `TakenBack`, or as
         a deploy."""
         with self._open(wanted.config, opened) as source:
-            spec, about = self.spec_for(wanted, source), about_of(source, self.about)
+            spec = self.spec_for(wanted, source)
+            about = about_of(source, self.about)
             done = self.deploy_spec(spec, wanted.config.checks, about)
             return replace(done, warnings=(*done.warnings, *warnings_of(wanted.config, source)))
 
@@ -132,7 +133,8 @@ class Deployer:
         """
         with self._open(wanted.config) as source:
             spec, new_contents = self._spec(wanted, source, make=False)
-            about, warnings = about_of(source, self.about), warnings_of(wanted.config, source)
+            about = about_of(source, self.about)
+            warnings = warnings_of(wanted.config, source)
             with located(wanted):
                 is_change = self.validate(spec, wanted.config.checks, new_contents)
         return Plan(wanted, spec, about, warnings, is_change)

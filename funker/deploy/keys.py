@@ -96,7 +96,8 @@ def replace_key(
         raise SpecError("expires", f"the key {name} has expired", hint=hint)
     else:
         expires = old.expires
-    call, serve = old.call if call is None else call, old.serve if serve is None else serve
+    call = old.call if call is None else call
+    serve = old.serve if serve is None else serve
     made = _new_key(backend, name, call, serve, expires=expires)
     with backend.controller():  # raises before anything changes
         pass
@@ -122,7 +123,8 @@ def _new_key(
 ) -> NewKey:
     """Generate a key without storing it. Raises `SpecError`, `NoController`."""
     _check_ours(name)
-    may_call, may_serve = parse_patterns(call, field="call"), parse_patterns(serve, field="serve")
+    may_call = parse_patterns(call, field="call")
+    may_serve = parse_patterns(serve, field="serve")
     if not may_call and not may_serve:
         raise SpecError(
             "call",

@@ -58,7 +58,8 @@ def require_replaceable(
     """Raise `NameTaken` unless `new` may replace `current`. Return warnings about a takeover."""
     if current is None:
         return ()
-    owner, claimant = owner_of(current.labels), owner_of(new.labels)
+    owner = owner_of(current.labels)
+    claimant = owner_of(new.labels)
     is_same_owner = owner != NOBODY and owner.is_continued_by(claimant)
     if environments.is_preview(new.labels) and not (is_same_owner and owner.project):
         whose = current.labels.get(environments.PROJECT_LABEL, "no project")

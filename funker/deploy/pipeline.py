@@ -75,7 +75,8 @@ def warnings_of(config: FunctionConfig, source: Source | None) -> tuple[str, ...
         return ()
     if not (missing := missing_without_a_body(source)):
         return ()
-    name, arguments = config.name or source.name, " and ".join(missing)
+    name = config.name or source.name
+    arguments = " and ".join(missing)
     problem = f"{name} needs {arguments}, and its schedule calls it without arguments"
     return (f"{problem}: each run will fail. Give {arguments} a default",)
 

@@ -111,7 +111,9 @@ class App:
         self._patience = patience
         self._tracebacks = tracebacks
         self._max_body = max_body()
-        self._functions, self._clients, self._sessions = functions, clients, sessions
+        self._functions = functions
+        self._clients = clients
+        self._sessions = sessions
         self._directory = functions.directory
         # Bytes of the bodies of all current requests and answers.
         self._held, self._max_held = 0, max_held
@@ -145,7 +147,8 @@ class App:
             await run_asgi(self._others, conversation)
 
     async def _call(self, target: Target, conversation: Conversation) -> None:
-        known, now = self._directory.known(target), time.time_ns()
+        known = self._directory.known(target)
+        now = time.time_ns()
         request = Request(
             conversation.head,
             target,
@@ -163,7 +166,8 @@ class App:
         if request.is_reconnect:
             await conversation.answer(204, [], b"")
             return
-        held, span = 0, None
+        held = 0
+        span = None
 
         def hold(size: int) -> None:
             nonlocal held
@@ -233,7 +237,8 @@ class App:
 
     def _is_own(self, headers: Headers, path: str) -> bool:
         """Whether the gateway itself answers, so that the host name can't be a function's."""
-        first, host = path[1:].partition("/")[0], host_of(headers)
+        first = path[1:].partition("/")[0]
+        host = host_of(headers)
         # A new gateway doesn't know yet which domains are apps, and these may have any path.
         may_be_app = not self._functions.is_read and _is_domain(host)
         if first in ("", "page") or (may_be_app and first not in _WITHOUT_ROUTER):
@@ -249,7 +254,8 @@ class App:
         always accepted, so that long bodies can't block short ones.
         """
         parts: list[bytes] = []
-        size, has_more = request.length, True
+        size = request.length
+        has_more = True
         while has_more and size <= self._max_body:
             data, has_more = await conversation.read()
             parts.append(data)
@@ -274,7 +280,8 @@ def _separate(conversation: Conversation) -> None:
     """
     head = conversation.head
     kept = [(name, value) for name, value in head.headers if not _is_automatic(name, value)]
-    conversation.head, conversation.dropped = head._replace(headers=kept), _OF_THE_HOST
+    conversation.head = head._replace(headers=kept)
+    conversation.dropped = _OF_THE_HOST
 
 
 def _is_automatic(name: bytes, value: bytes) -> bool:

@@ -81,7 +81,8 @@ async def serve(
         caddy_secret(environ.get("FUNKER_CADDY_KEY_FILE", "")),
         log.warning,
     )
-    tracer, keys = open_tracer(environ), client_keys(environ)
+    tracer = open_tracer(environ)
+    keys = client_keys(environ)
     sessions = Sessions(keys.secret if keys else b"")
     async with PatientTransport() as router, contextlib.AsyncExitStack() as stack:
         functions = FunctionList(router, host_name(environ.get("FUNKER_PAGE_HOST", "")))

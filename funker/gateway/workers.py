@@ -32,7 +32,8 @@ class Crew:
         for _ in range(size - 1):
             if not (pid := os.fork()):
                 os.close(self._end)
-                self._end, self._others = -1, []
+                self._end = -1
+                self._others = []
                 return
             self._others.append(pid)
 

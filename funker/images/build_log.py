@@ -52,7 +52,8 @@ class BuildLog:
             if match is None:
                 self._keep(line)
                 continue
-            self.step, self.command = match[1], match[2].strip()
+            self.step = match[1]
+            self.command = match[2].strip()
             self._output.clear()
             yield f"  step {self.step}: {_shorten(self.command)}"
 

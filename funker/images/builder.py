@@ -83,7 +83,8 @@ def planned(source: Source, *, docker: DockerClient, base: str | None = None) ->
         found = base_image(docker, base)
         if not has_newer_python(found["Config"].get("Env") or []):
             check_syntax(source)
-        platform, files = platform_of(found), runtime_files()
+        platform = platform_of(found)
+        files = runtime_files()
         runtime = plan_runtime(
             base_id=found["Id"],
             platform=platform,
@@ -116,7 +117,8 @@ def build(
 
 
 def build_planned(planned: Planned, *, docker: DockerClient) -> Image:
-    source, plan = planned.source, planned.plan
+    source = planned.source
+    plan = planned.plan
     with engine_errors(f"can't build {source.name}"):
         image = find_planned(docker, plan)
         if image is None:
@@ -198,7 +200,9 @@ def build_dockerfile(planned: Planned, *, docker: DockerClient) -> str:
 
 
 def _build_own(planned: Planned, docker: DockerClient) -> str:
-    source, plan, runtime = planned.source, planned.plan, planned.runtime
+    source = planned.source
+    plan = planned.plan
+    runtime = planned.runtime
     image = build_dockerfile(planned, docker=docker)
     found = inspect_image(docker, image)
     assert found is not None
@@ -292,7 +296,8 @@ def _tag(docker: DockerClient, image: str, tag: str) -> None:
     # The last colon precedes a version, unless it precedes a registry's port.
     repository, colon, version = tag.rpartition(":")
     if not colon or "/" in version:
-        repository, version = tag, "latest"
+        repository = tag
+        version = "latest"
     docker.api.tag(image, repository, version)
 
 

@@ -101,7 +101,8 @@ def pull(reference: str, *, docker: DockerClient, silence_s: float) -> None:
             return
         if problem := error_of(message):
             raise PullError(f"can't pull {reference}: {problem}")
-        status, layer = str(message.get("status")), str(message.get("id"))
+        status = str(message.get("status"))
+        layer = str(message.get("id"))
         if status in _ON_ITS_WAY:
             on_their_way.add(layer)
             on_their_way.discard("manifest")

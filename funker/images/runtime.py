@@ -37,7 +37,8 @@ def runtime_files() -> Mapping[str, bytes]:
 
 def runtime_paths() -> dict[str, Path]:
     """Return where this installation has each of the runtime's files."""
-    package, replica = Path(funker.__file__).parent, directory()
+    package = Path(funker.__file__).parent
+    replica = directory()
     paths = {f"funker/{name}": package / name for name in ("__init__.py", "aio.py")}
     for name in SHARED_PACKAGES:
         paths |= code(package / name, f"funker/{name}")

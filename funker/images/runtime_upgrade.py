@@ -98,7 +98,8 @@ def _origin(docker: DockerClient, name: str, image: Mapping[str, Any]) -> Mappin
 
 
 def _present(docker: DockerClient, reference: str, name: str) -> Mapping[str, Any]:
-    found, why = inspect_image(docker, reference), "another node may have it"
+    found = inspect_image(docker, reference)
+    why = "another node may have it"
     if found is None and "@" in reference:
         announce(f"pulling {reference}")
         try:

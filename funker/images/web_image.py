@@ -187,7 +187,8 @@ def plan_image(name: str, image: Mapping[str, Any], directory: Plan, added: Sequ
     `image` is the engine's description of the original, and `added` has lines of its Dockerfile.
     """
     config = image["Config"]
-    user, signal = config.get("User") or "", config.get("StopSignal") or "SIGTERM"
+    user = config.get("User") or ""
+    signal = config.get("StopSignal") or "SIGTERM"
     lines = [
         f"FROM {image['Id']}",
         f"COPY --from={directory.tag} {APART} {APART}",

@@ -36,7 +36,9 @@ class Retention(NamedTuple):
     @classmethod
     def read(cls, environ: Mapping[str, str]) -> Self:
         """Raises `SpecError`."""
-        keep, size, dead = "FUNKER_JOBS_KEEP", "FUNKER_JOBS_KEEP_SIZE", "FUNKER_JOBS_KEEP_DEAD"
+        keep = "FUNKER_JOBS_KEEP"
+        size = "FUNKER_JOBS_KEEP_SIZE"
+        dead = "FUNKER_JOBS_KEEP_DEAD"
         return cls(
             parse_duration(environ.get(keep) or "7d", field=keep),
             parse_size(environ.get(size) or "4g", field=size),
@@ -69,10 +71,12 @@ async def sweep(store_thread: StoreThread, retention: Retention, now: float) -> 
 
 async def _size_cutoff(store_thread: StoreThread, most: int) -> float:
     """Return since which time finished jobs fit into `most` bytes. The last job always stays."""
-    since, total = math.inf, 0
+    since = math.inf
+    total = 0
     while some := await store_thread.run(lambda store, before=since: store.done_sizes(before)):  # type: ignore[misc]
         for ended_at, size in some:
             if total and total + size > most:
                 return since
-            since, total = ended_at, total + size
+            since = ended_at
+            total = total + size
     return 0.0

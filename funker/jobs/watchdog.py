@@ -37,7 +37,8 @@ class StoreErrors:
         self._last: tuple[str, float, float] | None = None
 
     def add(self, error: FunkerError) -> None:
-        now, last = self._clock(), self._last
+        now = self._clock()
+        last = self._last
         self._last = (error.message, last[1] if last else now, now)
 
     def worked(self) -> None:

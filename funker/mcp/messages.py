@@ -17,7 +17,8 @@ from funker import __version__
 MODERN, LEGACY = ("2026-07-28",), ("2025-11-25", "2025-06-18", "2025-03-26")
 #: Codes of errors.
 NO_JSON, INVALID, NO_METHOD, WRONG_PARAMS, INTERNAL = -32700, -32600, -32601, -32602, -32603
-_MISMATCH, _UNSUPPORTED = -32020, -32022
+_MISMATCH = -32020
+_UNSUPPORTED = -32022
 #: For lists of tools, which depend on the token.
 CACHED = {"ttlMs": 10_000, "cacheScope": "private"}
 _META = "io.modelcontextprotocol/"

@@ -52,7 +52,8 @@ def body_for(arguments: Mapping[str, Any], signature: Signature) -> tuple[str, b
         return _bytes_of(value) if files else (JSON, json.dumps(value).encode())
     if not files:
         return JSON, json.dumps(arguments).encode()
-    boundary, body = secrets.token_hex(16), b""
+    boundary = secrets.token_hex(16)
+    body = b""
     for name, value in arguments.items():
         quoted = json.dumps(name, ensure_ascii=False)  # forms have names in UTF-8
         head = f"--{boundary}\r\ncontent-disposition: form-data; name={quoted}"
@@ -82,7 +83,8 @@ def tool_result(outcome: Result | Error) -> dict[str, Any]:
 
 
 def _answer(result: Result) -> dict[str, Any]:
-    body, kind = result.body or b"", media_type(result.content_type)
+    body = result.body or b""
+    kind = media_type(result.content_type)
     kind = next((name for name, start in _PICTURES.items() if re.match(start, body)), kind)
     if kind in _PICTURES or kind.startswith("audio/"):
         data = base64.b64encode(body).decode()

@@ -63,7 +63,8 @@ def described(function: str, signature: Signature, *, is_idempotent: bool) -> di
 
 def _input_schema(signature: Signature) -> Schema:
     parameters = signature.parameters or ()
-    docs, properties = _docs(signature.doc, [each.name for each in parameters]), {}
+    docs = _docs(signature.doc, [each.name for each in parameters])
+    properties = {}
     for each in parameters:
         schema = of_annotation(each.type, signature.types) if each.type else of_value(each.default)
         if not each.required:
@@ -119,7 +120,8 @@ def mistakes(value: Any, schema: Schema, path: str = "") -> Iterator[str]:
 
 
 def _of_object(value: Mapping[str, Any], schema: Schema, prefix: str) -> Iterator[str]:
-    known, required = schema.get("properties", {}), schema.get("required", ())
+    known = schema.get("properties", {})
+    required = schema.get("required", ())
     yield from (f"{prefix}{name} is missing" for name in required if name not in value)
     for name, each in value.items():
         if (its := known.get(name, schema.get("additionalProperties", True))) is False:

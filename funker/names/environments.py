@@ -33,11 +33,14 @@ class Environment(NamedTuple):
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
         """Raises `KeyError` or `TypeError` for other fields."""
-        name, suffix, project = fields["name"], fields["suffix"], fields.get("project", "")
+        name = fields["name"]
+        suffix = fields["suffix"]
+        project = fields.get("project", "")
         names, functions = (frozenset(fields[each]) for each in ("names", "functions"))
         if not all(type(each) is str for each in (name, suffix, project, *names, *functions)):
             raise TypeError("expected only texts")
-        is_preview, expires = bool(fields.get("is_preview")), int(fields.get("expires", 0))
+        is_preview = bool(fields.get("is_preview"))
+        expires = int(fields.get("expires", 0))
         return cls(name, suffix, names, functions, project, is_preview, expires)
 
     def to_json(self) -> dict[str, Any]:

@@ -43,7 +43,8 @@ class Content(NamedTuple):
         limit = LIMITS[self.kind]
         if variable := self.origin.get("environment"):
             if variable not in self.environ:
-                where, hint = (*self.path, "environment"), "Set the variable, or use a `file`."
+                where = (*self.path, "environment")
+                hint = "Set the variable, or use a `file`."
                 raise self.document.mistake(where, f"{variable} isn't set", hint=hint)
             content = self.environ[variable].encode()
         else:

@@ -285,7 +285,8 @@ def read_project(
         fields = merged(*settings, flags or {})
         if branch:
             at = len(settings) - (2 if place else 0)
-            production, own_settings = merged(*settings[:at]), [*settings[at:], flags or {}]
+            production = merged(*settings[:at])
+            own_settings = [*settings[at:], flags or {}]
             warnings += _of_production(key, production, own_settings, layers[:at])
             _checked(key, merged(production, *own_settings), layers)
             base = preview_settings.in_preview(production, (*names.names, *names.shared))
@@ -322,7 +323,8 @@ def whole_name(environment: str, path: Path | None) -> str:
 
     The branch and its file may be gone, so at most the project's name is read. Raises `FileError`.
     """
-    first, content = environment.partition("/")[0], _top_of(path)
+    first = environment.partition("/")[0]
+    content = _top_of(path)
     entries = content.get("environments") or ()
     if first == environment or environment in entries:
         return ""
@@ -379,7 +381,8 @@ def _environment(document: Document, file: _File, entry: str) -> _Environment:
     around = _model(document, _Environment, place)
     for key in around.functions:
         if key not in file.functions:
-            where, hint = (*place, "functions", key), _near(key, file.functions)
+            where = (*place, "functions", key)
+            hint = _near(key, file.functions)
             raise document.mistake(where, "the project has no such function", hint=hint)
     for name, key in [*(("shared", key) for key in around.shared), ("cleanup", around.cleanup)]:
         if key and key not in file.functions:

@@ -142,10 +142,12 @@ class Document:
                 continue
             if not isinstance(key, ScalarNode):
                 raise self.mistake(path, "keys must be texts")
-            name, inner = key.value, (*path, key.value)
+            name = key.value
+            inner = (*path, key.value)
             self._keys[inner] = _place(key)
             if name in found:
-                problem, hint = "given twice", "Leave one out."
+                problem = "given twice"
+                hint = "Leave one out."
                 raise self.mistake(inner, problem, hint=hint, of_key=True)
             found[name] = self._read(value, inner)
             if found[name] is None or isinstance(value, MappingNode):

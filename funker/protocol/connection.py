@@ -144,7 +144,9 @@ class Connection:
                 continue
             self._is_up = event == zmq.EVENT_HANDSHAKE_SUCCEEDED
             if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
-                self.hang_ups, self.refusals, self.refusal = 0, 0, ""
+                self.hang_ups = 0
+                self.refusals = 0
+                self.refusal = ""
                 changes.append(Connected())
             elif event == zmq.EVENT_DISCONNECTED:
                 changes.append(Disconnected())
@@ -195,8 +197,10 @@ class Connection:
         self._context.term()
 
     def _dial(self) -> None:
-        self._is_up, self.dial_at = False, float("inf")
-        endpoint, self._dialled_at = self._endpoint(), time.monotonic()
+        self._is_up = False
+        self.dial_at = float("inf")
+        endpoint = self._endpoint()
+        self._dialled_at = time.monotonic()
         unwelcome = self.hang_ups >= UNWELCOME
         self.dealer = dealer = self._context.socket(zmq.DEALER)
         try:

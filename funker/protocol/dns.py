@@ -22,7 +22,9 @@ KNOWN_S = 0.1
 #: task only after its container has started and is healthy.
 NAMED_S, AGAIN_S = 10.0, 0.02
 
-_A, _PTR, _IN = 1, 12, 1
+_A = 1
+_PTR = 12
+_IN = 1
 #: The exceptions of parsing an incomplete answer.
 _MALFORMED = (IndexError, ValueError, struct.error)
 _RECURSION_DESIRED = 0x0100

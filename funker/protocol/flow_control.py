@@ -46,7 +46,8 @@ class Outflow:
             if first.at + len(first.body or b"") > seen:
                 break
             self._kept.popleft()
-        has_grown, self.room = room > self.room, max(room, self.room)
+        has_grown = room > self.room
+        self.room = max(room, self.room)
         return has_grown
 
     def again(self) -> list[Part]:
@@ -66,12 +67,14 @@ class Inflow:
         self._gap_at = -1
 
     def is_new_gap(self) -> bool:
-        is_new, self._gap_at = self._gap_at != self.seen, self.seen
+        is_new = self._gap_at != self.seen
+        self._gap_at = self.seen
         return is_new
 
     def take(self, part: Part) -> bytes | None:
         """Return the new bytes of a PART, or None if bytes before it are missing."""
-        known, body = self.seen - part.at, part.body or b""
+        known = self.seen - part.at
+        body = part.body or b""
         if known < 0:
             return None
         new = body[known:] if known else body

@@ -28,8 +28,10 @@ class PartReader:
     def pieces(self, data: bytes) -> list[tuple[bytes, bool]]:
         """Return the new bytes, in pieces of one part each, and whether a piece ends its part."""
         found: list[tuple[bytes, bool]] = []
-        data, self._head = self._head + data, b""
-        at, size = 0, len(data)
+        data = self._head + data
+        self._head = b""
+        at = 0
+        size = len(data)
         while at < size:
             if not self._left:
                 if size - at < _LENGTH.size:

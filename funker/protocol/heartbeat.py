@@ -84,7 +84,8 @@ class RouterPresence:
 
     def connected(self, now: float) -> None:
         """Note a new connection. Any router may be at the other end."""
-        self.is_up, self._heard_at = True, now
+        self.is_up = True
+        self._heard_at = now
         self.link += 1
         if self._epoch:  # the next PONG says whether the router is another one
             self._asked_until = NEVER
@@ -120,10 +121,12 @@ class RouterPresence:
         router has forgotten the replica."""
         self._patience.note_pong()
         if is_another := self._epoch not in ("", pong.epoch):
-            self.has_ready, self._asked_until = True, now + ASKED_S
+            self.has_ready = True
+            self._asked_until = now + ASKED_S
         elif self._asked_until == NEVER:
             self._asked_until = 0.0
-        self._epoch, self._stamp = pong.epoch, pong.stamp
+        self._epoch = pong.epoch
+        self._stamp = pong.stamp
         return is_another or not pong.known
 
     def ping(self, now: float) -> Ping:

@@ -162,7 +162,8 @@ class Message:
     def __init__(self, **values: Any) -> None:
         merged = self._defaults | values
         if len(merged) != len(self._names) or merged.keys() != self._names:
-            wanted, got = sorted(self._names), sorted(values)
+            wanted = sorted(self._names)
+            got = sorted(values)
             raise TypeError(f"{type(self).__name__} takes {wanted}, got {got}")
         self.__dict__.update(merged)
 

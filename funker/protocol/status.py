@@ -80,7 +80,8 @@ class RecentCalls(_Part):
 
     def with_figures(self, counted: Mapping[str, Any]) -> Self:
         """Take over `calls`, `errors`, `median_ms` and `p95_ms`."""
-        median, p95 = counted["median_ms"], counted["p95_ms"]
+        median = counted["median_ms"]
+        p95 = counted["p95_ms"]
         return replace(
             self,
             calls=counted["calls"],

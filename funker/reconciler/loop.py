@@ -146,11 +146,14 @@ class Reconciler:
 
     async def _work(self) -> None:
         look_at = 0.0
-        ask_at, look_at_least, delay = math.inf, 0.0, RETRY
+        ask_at = math.inf
+        look_at_least = 0.0
+        delay = RETRY
         while True:
             now = time.monotonic()
             if self._demand:
-                demand, self._demand = self._demand, {}
+                demand = self._demand
+                self._demand = {}
                 if await self._carry_out(self._planner.on_demand(demand, now)):
                     ask_at = 0.0
             elif now >= look_at_least and (self._changed or now >= look_at):
@@ -158,10 +161,12 @@ class Reconciler:
                 look_at_least = now + GAP
                 try:
                     await self._look()
-                    look_at, delay = math.inf, RETRY
+                    look_at = math.inf
+                    delay = RETRY
                 except BackendError as error:
                     self._engine.lost(error)
-                    look_at, delay = time.monotonic() + delay, min(delay * 2, RETRY_MAX)
+                    look_at = time.monotonic() + delay
+                    delay = min(delay * 2, RETRY_MAX)
                 ask_at = time.monotonic() + self._pause()
                 self._looked.set()
             elif now >= ask_at:
@@ -203,7 +208,8 @@ class Reconciler:
 
     async def _explain_jobs(self, age_s: float | None) -> bool:
         """Find out why the jobs' process is silent. Return whether the router must hear of that."""
-        before, problem = self._planner.jobs_problem, None
+        before = self._planner.jobs_problem
+        problem = None
         if age_s is None or age_s > JOBS_SILENT_S:
             with contextlib.suppress(BackendError):  # the next look reports trouble with the engine
                 problem = await self._run_in(self._fleet_thread, self._jobs_problem)
@@ -212,7 +218,8 @@ class Reconciler:
 
     async def _report(self) -> dict[str, Any] | None:
         try:
-            now, unix = time.monotonic(), time.time()
+            now = time.monotonic()
+            unix = time.time()
             status = await self._link.report(self._planner.snapshot(now, unix, self._coming()))
         except RouterSilent as error:
             self._router.lost(error)

@@ -66,7 +66,8 @@ class Planner:
     def see(self, observed: Sequence[DeployedFunction], now: float) -> list[Command]:
         """Take in all functions. `now` is a monotonic clock."""
         commands: list[Command] = []
-        observed, known = with_owners(observed), self._functions
+        observed = with_owners(observed)
+        known = self._functions
         names = {function.name for function in observed}
         if not self._started:
             commands.append(TellOperator(f"sees {_listed(sorted(names))}"))
@@ -202,7 +203,8 @@ class Planner:
         return [TellOperator(f"{name}: {text}", name)]
 
     def _router(self, epoch: str, now: float) -> list[Command]:
-        before, self._epoch = self._epoch, epoch or self._epoch
+        before = self._epoch
+        self._epoch = epoch or self._epoch
         if before and epoch and epoch != before:
             self._autoscaler.on_new_router(now)
             self._former_keys.on_new_router(now)
@@ -231,14 +233,17 @@ class _Revival:
             self._wrong_since = self._last_try = None
             return False
         if self._wrong_since is None or too_many != self._too_many:
-            self._wrong_since, self._last_try, self._too_many = now, None, too_many
+            self._wrong_since = now
+            self._last_try = None
+            self._too_many = too_many
         if now - self._wrong_since < PATIENCE:
             return False
         helped = self._last_try is None or wrong < self._wrong_then
         if self._last_try is not None and now < self._last_try + (RETRY if helped else self._delay):
             return False
         self._delay = RETRY if helped else min(self._delay * 2, RETRY_MAX)
-        self._last_try, self._wrong_then = now, wrong
+        self._last_try = now
+        self._wrong_then = wrong
         return True
 
 
@@ -260,12 +265,14 @@ class _KnownFunction:
 
     def changed(self, function: DeployedFunction, *, silently: bool) -> list[Command]:
         """Describe what has changed. `silently`: leave out the number of replicas."""
-        before, self.seen = self.seen, function
+        before = self.seen
+        self.seen = function
         if function.running or function.image != before.image:
             self.no_start = ""
         elif function.wanted:
             self.no_start = "" if function.has_only_warnings else function.problem
-        changes, spec = [], function.spec
+        changes = []
+        spec = function.spec
         if (spec.scale, function.pinned) != (before.spec.scale, before.pinned):
             changes.append(_scaled(function))
         if spec.calls != before.spec.calls:
@@ -302,7 +309,8 @@ class _KnownFunction:
 
     def check_versions(self, known: FunctionStatus, now: float) -> list[Command]:
         """Roll a stack's function back if its present version is broken."""
-        name, answered = self.seen.name, known.calls - known.errors
+        name = self.seen.name
+        answered = known.calls - known.errors
         self.regression.hear(f"{self.seen.image} {self.seen.version}", known.calls, known.faults)
         # A single one-shot replica is hardly ever seen.
         serves = known.free or known.busy or answered > self.answered
@@ -340,13 +348,16 @@ class _KnownFunction:
         """Describe a regression of the new version, if any."""
         if not (problem := self.regression.problem):
             return ""
-        stack, name = self.seen.stack, self.seen.name
+        stack = self.seen.stack
+        name = self.seen.name
         back = f"deploy the stack {stack} as it was" if stack else f"`funker rollback {name}`"
         return f"{problem}. To go back: {back}"
 
 
 def _described(function: DeployedFunction) -> dict[str, Any]:
-    limit, share, scale = function.spec.max_body, share_of(function.labels), function.spec.scale
+    limit = function.spec.max_body
+    share = share_of(function.labels)
+    scale = function.spec.scale
     return {
         "names": list(function.names),
         "running": function.running,

@@ -71,7 +71,8 @@ class Link:
         """Wait for functions that need replicas at once, and return their status."""
         await self._demanded.wait()
         self._demanded.clear()
-        demand, self._demand = self._demand, {}
+        demand = self._demand
+        self._demand = {}
         return demand
 
     def close(self) -> None:

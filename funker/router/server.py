@@ -319,8 +319,10 @@ class RouterServer:
         router may have read the notes too early, so the calls must not be sent any more.
         """
         while self._outbox or self._notes:
-            outbox, self._outbox = self._outbox, []
-            notes, self._notes = self._notes, []
+            outbox = self._outbox
+            self._outbox = []
+            notes = self._notes
+            self._notes = []
             if self._ring is not None:
                 for id, peer, answered in notes:
                     self._ring.note(id, peer, self._core.stamp, answered=answered)
@@ -415,7 +417,8 @@ class RouterServer:
                     if may_see(name) and name in recycles
                 }
             case "function":
-                now, service = time.monotonic(), query.id
+                now = time.monotonic()
+                service = query.id
                 meant = self._core.meant_by(
                     query.function, peer, query.credential, now, service=service
                 )
@@ -448,7 +451,9 @@ class RouterServer:
             if not for_reconciler:
                 self._reports.add_to(functions)
             self._log.add_to(functions, time.time())
-        reported_at, asked_at, auth = self._reports.at, self._gateway_at, self._authenticator
+        reported_at = self._reports.at
+        asked_at = self._gateway_at
+        auth = self._authenticator
         return RouterStatus(
             epoch=self.epoch,
             uptime_s=round(now - self._started_at, 1),

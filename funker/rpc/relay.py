@@ -104,7 +104,8 @@ class Unpacker:
             # Docker also writes here if it can't start the relay.
             text = bytes(data[:MAX_TEXT]).decode(errors="backslashreplace").strip()
             raise ProtocolError(f"this isn't a relay's stream: {text}")
-        frames, at = [], _COUNT.size
+        frames = []
+        at = _COUNT.size
         for _ in range(count):
             if len(data) < at + _LENGTH.size:
                 return None
@@ -239,7 +240,9 @@ class Relay:
             yield data
 
     def _pass_on(self, reader: AnswerReader, call: Call) -> Result | Error:
-        id, at, head = call.id, 0, reader.head
+        id = call.id
+        at = 0
+        head = reader.head
 
         def may_go_on() -> bool:
             return at < self._rooms[id] or cancel.is_set()
@@ -254,7 +257,8 @@ class Relay:
                 with self._has_room:
                     self._has_room.wait_for(may_go_on)
                 self._write(head.replace(at=at, body=data))
-                at, head = at + len(data), Part(id=id)
+                at = at + len(data)
+                head = Part(id=id)
         finally:
             del self._readers[id], self._rooms[id]
         assert reader.result is not None

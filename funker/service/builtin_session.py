@@ -129,7 +129,8 @@ class PlatformFunctionSession:
 
     def close(self, now: float) -> list[Action]:
         """Take no more calls. Running calls go on, and outcomes are still delivered."""
-        self._closed, self._bye_until = True, now + BYE_S
+        self._closed = True
+        self._bye_until = now + BYE_S
         return [self._identity.bye(self._calls)]
 
     @property

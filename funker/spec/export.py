@@ -66,7 +66,8 @@ def written(function: FunctionSettings) -> dict[str, Any]:
 
 def differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[Difference]:
     """Compare two functions, as returned by `written`. Mappings are compared by entry."""
-    old, new = dict(_leaves(before)), dict(_leaves(after))
+    old = dict(_leaves(before))
+    new = dict(_leaves(after))
     paths = [*old, *(path for path in new if path not in old)]
     return [
         Difference(path, old.get(path), new.get(path))

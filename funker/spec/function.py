@@ -267,7 +267,8 @@ class FunctionSettings(Value):
                 raise SpecError("writable", f'"{path}" isn\'t an absolute path without colons')
 
     def _check_memory(self) -> None:
-        limit, reserve = self.limit_memory, self.reserve_memory
+        limit = self.limit_memory
+        reserve = self.reserve_memory
         for field, size in {"limit-memory": limit, "max-memory": self.max_memory}.items():
             if size is not None and size < _MIN_MEMORY:
                 raise SpecError(field, f"{size} bytes are too few", hint="Give at least 6m.")

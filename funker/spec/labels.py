@@ -122,7 +122,8 @@ def read_policies(labels: Mapping[str, str]) -> Policies:
         for label in labels
         if label.startswith(_SCALE) and label != PINNED_LABEL
     }
-    calls, triggers = _fields("calls.", labels), _fields("triggers.", labels)
+    calls = _fields("calls.", labels)
+    triggers = _fields("triggers.", labels)
     if "funker.schedule" not in labels and labels.get(f"{_CRONJOB}enable", "").lower() == "true":
         triggers |= {f"{_CRONJOB}schedule": "schedule"} if f"{_CRONJOB}schedule" in labels else {}
     problems: list[str] = []

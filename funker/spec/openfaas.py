@@ -104,7 +104,8 @@ def settings_of(wish: FunctionDeployment) -> dict[str, Any]:
     for timeout in (env.get("exec_timeout"), env.get("write_timeout")):  # of the watchdog
         if timeout not in (None, "", "0", "0s"):  # no time-out
             config.setdefault("timeout", timeout)
-    limits, requests = wish.limits or Resources(), wish.requests or Resources()
+    limits = wish.limits or Resources()
+    requests = wish.requests or Resources()
     found = {
         "limit_memory": _with_runtime(limits.memory) if limits.memory else None,
         "limit_cpu": _cpus(limits.cpu) if limits.cpu else None,

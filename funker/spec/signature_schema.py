@@ -116,7 +116,8 @@ def _of(node: ast.expr, types: Types) -> Schema:
 def _of_generic(name: str, items: Sequence[ast.expr], types: Types) -> Schema:
     if name == "Literal":
         return _one_of(items)
-    inner, schema = [_of(each, types) for each in items], dict(_PLAIN.get(name, {}))
+    inner = [_of(each, types) for each in items]
+    schema = dict(_PLAIN.get(name, {}))
     if name in ("Optional", "Union"):
         return _any_of(inner + [_NULL] * (name == "Optional"))
     if name in ("Annotated", "Required", "NotRequired"):

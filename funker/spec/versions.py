@@ -173,7 +173,8 @@ def with_running(
 
     `changed` is the Unix time of the function's last change.
     """
-    newest, number = (versions[0] if versions else None), number_in(runs.labels)
+    newest = versions[0] if versions else None
+    number = number_in(runs.labels)
     if newest is None or number > newest.number:  # its deploy was killed, or goes on
         return [version_in(runs, changed), *versions]
     if newest.spec is None or _is_same_but_scaled(newest.spec, runs):
@@ -254,7 +255,8 @@ def _before(versions: Sequence[Version]) -> Version | None:
     """
     if not versions:
         return None
-    present, bad = versions[0], given_up(versions)
+    present = versions[0]
+    bad = given_up(versions)
     place = present.repeats or present.number
     stored = {version.number: version for version in versions}
     for version in versions[1:]:

@@ -149,7 +149,8 @@ def _about_circle(name: str, state: FunctionStatus) -> Iterator[Trouble]:
 def _about_errors(
     name: str, state: FunctionStatus, its_pace: Pace, failing: Mapping[str, FunctionStatus]
 ) -> Iterator[Trouble]:
-    errors, calls = state.recent.errors, state.recent.calls
+    errors = state.recent.errors
+    calls = state.recent.calls
     if not errors or broken(state):
         return
     error = one_line(state.recent.error)
@@ -244,7 +245,8 @@ def about_quiet(state: FunctionStatus, last_at: float, now: float) -> Iterator[T
 
 def _about_pace(name: str, its_pace: Pace, slow: set[str]) -> Iterator[Trouble]:
     part = its_pace.main_part
-    now_ms, was_ms = its_pace.median_ms, its_pace.was_ms
+    now_ms = its_pace.median_ms
+    was_ms = its_pace.was_ms
     if part in slow and part != name and its_pace.is_slower is not False:
         yield Trouble("slow", "slow", f"Slow, because {part} is", part, 0, now_ms, was_ms)
     elif its_pace.is_slower:

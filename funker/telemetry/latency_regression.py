@@ -44,11 +44,13 @@ class Counts(NamedTuple):
 
     @classmethod
     def of(cls, minutes: Iterable[CallMinute]) -> Self:
-        calls, errors = 0, 0
+        calls = 0
+        errors = 0
         took: Counter[int] = Counter()
         spent: Counter[str] = Counter()
         for minute in minutes:
-            calls, errors = calls + minute.calls, errors + minute.errors
+            calls = calls + minute.calls
+            errors = errors + minute.errors
             took.update(minute.took)
             start_ms = minute.others.get(START, 0)
             spent[QUEUE] += minute.queue_ms - start_ms
@@ -97,9 +99,13 @@ def pace(
     `last`: the result of the last comparison of this version.
     """
     share = STAYS if last.is_slower else 1.0
-    slower, since, was = _is_slower(now, before, share), version, before
+    slower = _is_slower(now, before, share)
+    since = version
+    was = before
     if not slower and (own := _is_slower(now, earlier, share)) is not None:
-        slower, since, was = own, 0, earlier
+        slower = own
+        since = 0
+        was = earlier
     return Pace(
         slower,
         since if slower else 0,
@@ -136,7 +142,8 @@ def is_over(errors: int, calls: int, good: int) -> bool:
 
 
 def _is_slower(now: Counts, before: Counts, share: float) -> bool | None:
-    calls, usual = sum(now.took.values()), quantile_ms(before.took, 0.5)
+    calls = sum(now.took.values())
+    usual = quantile_ms(before.took, 0.5)
     if usual is None or calls < FEWEST or sum(before.took.values()) < FEWEST:
         return None
     limit = usual + max(usual * (TIMES - 1), MORE_MS) * share

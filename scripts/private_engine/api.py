@@ -44,7 +44,8 @@ def request(
         data: Any = json.dumps(body).encode()
         headers = {"Content-Type": "application/json"}
     else:
-        data, headers = body, {"Content-Type": "application/x-tar"}
+        data = body
+        headers = {"Content-Type": "application/x-tar"}
     connection = _Connection(engine, TIMEOUT)
     try:
         streamed = data is not None and not isinstance(data, bytes)

@@ -142,7 +142,9 @@ def _take_down(lab: Lab) -> None:
     lab.file.unlink(missing_ok=True)
     if lab.directory.exists() and not any(lab.directory.iterdir()):
         lab.directory.rmdir()
-    lab.slot, lab.engines, lab.registry = None, {}, None
+    lab.slot = None
+    lab.engines = {}
+    lab.registry = None
 
 
 def _start_registry(lab: Lab) -> None:

@@ -31,7 +31,8 @@ def identify(pid: int) -> Process | None:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except (FileNotFoundError, ProcessLookupError):
         return None
-    state, started = fields[0], int(fields[19])
+    state = fields[0]
+    started = int(fields[19])
     return None if state in "ZX" else Process(pid, started)
 
 

@@ -38,7 +38,8 @@ def defaults(module: ModuleType) -> dict[str, str]:
                 case _:
                     continue
             try:
-                variable, value = _value(name, names), _value(default, names)
+                variable = _value(name, names)
+                value = _value(default, names)
             except Unknown:
                 continue
             if str(variable).startswith("FUNKER_") and value not in ("", None):

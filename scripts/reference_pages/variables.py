@@ -105,7 +105,8 @@ def lines(row: Row, known: dict[str, str], place: str) -> Iterator[Line]:
     Raises `ValueError` if the row states another default.
     """
     for name in row.names:
-        meaning, stated = row.meaning, row.default
+        meaning = row.meaning
+        stated = row.default
         default = known.get(name, "")
         if default and f" ({default})" in meaning:  # within the text
             meaning = meaning.replace(f" ({default})", "")

@@ -158,7 +158,8 @@ class Agent:
 
     def _begin_trial(self, request: Request) -> None:
         with contextlib.suppress(SpecError):  # from a later release: the status lacks the trial
-            spec, variables = FunctionSpec(**request["spec"]), dict(request["variables"])
+            spec = FunctionSpec(**request["spec"])
+            variables = dict(request["variables"])
             self._supervisor.begin_trial(str(request["id"]), spec, variables, int(request["pid"]))
 
     def _listen(self, address: str) -> None:

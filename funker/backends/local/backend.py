@@ -146,7 +146,8 @@ class Local(StoreBackend):
         """Stop all replicas of the current version at once. Raises as `deploy`."""
         assert version.spec is not None
         function_secrets.require(self._state, version.spec)
-        seen, running = Seen(version.spec, is_exact=False), self._running(version.spec.name)
+        seen = Seen(version.spec, is_exact=False)
+        running = self._running(version.spec.name)
         spec = deployment.begin(
             version.spec, running, self._versions, about=about, back_to=version.number
         )

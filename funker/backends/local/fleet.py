@@ -39,7 +39,8 @@ class LocalFleet:
     def observe(self) -> list[DeployedFunction]:
         status = agent_api.ask(self._state, "status")
         self._edition = status["edition"]
-        stored, before = self._state.stored(), self._observed
+        stored = self._state.stored()
+        before = self._observed
         # Most of the time only a few of hundreds of functions have changed.
         self._observed = {
             name: before[name]

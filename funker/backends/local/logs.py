@@ -40,7 +40,8 @@ class Lines:
     def feed(self, data: bytes) -> list[bytes]:
         """Return the lines that `data` completes. Empty data completes the last line."""
         if not data:
-            rest, self._rest = self._rest, b""
+            rest = self._rest
+            self._rest = b""
             return [rest] if rest else []
         *lines, rest = (self._rest + data).split(b"\n")
         *complete, self._rest = _pieces(rest)

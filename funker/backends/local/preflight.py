@@ -32,7 +32,8 @@ def try_out(
 
     `variables` override the replica's own. Raises `DeployFailed` or `Unverified`.
     """
-    id, started = secrets.token_hex(6), time.time()
+    id = secrets.token_hex(6)
+    started = time.time()
     trial = {"id": id, "pid": os.getpid(), "variables": dict(variables or {})}
     announce(f"{spec.name}: trying the change in a replica that gets no calls")
     try:

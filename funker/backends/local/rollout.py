@@ -108,7 +108,8 @@ class LocalRollout:
 
     def _verify_without_replicas(self) -> bool:
         """Run a trial if no replica will start to verify the update. Return whether one has run."""
-        before, spec = self._state.record(self._spec.name), self._spec
+        before = self._state.record(self._spec.name)
+        spec = self._spec
         if before is None or with_replicas(spec, None).replicas:
             return False
         if replace(before, spec=spec).revision == before.revision:
@@ -159,7 +160,8 @@ class LocalRestart:
         with self._state.changing():
             if (record := self._state.record(self.name)) is None:
                 raise Removed(self.name)
-            self._before, self.after = record, replace(record, rotated=time.time())
+            self._before = record
+            self.after = replace(record, rotated=time.time())
             self._state.put(self.after)
         notify_agent(self._state, retry=self.name)
 
@@ -181,7 +183,9 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
 
     Raises `DeployFailed` with the replicas' output, `Unverified`, `Overtaken` or `NoController`.
     """
-    name, said, was_ready = record.spec.name, -1, False
+    name = record.spec.name
+    said = -1
+    was_ready = False
     for status in _news(state):
         now = _still(state, record)
         seen = status["functions"].get(name)

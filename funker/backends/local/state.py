@@ -71,7 +71,8 @@ class NotUnderstood(BackendError):
     def __init__(self, what: str, release: str, why: str) -> None:
         hint = "Use that release, or a later one."
         if release in ("", __version__):  # edited by hand
-            needs, hint = "can't be used as it is stored", "Remove it, or put back what was there."
+            needs = "can't be used as it is stored"
+            hint = "Remove it, or put back what was there."
         else:
             needs = f"needs funker {release}, and this is {__version__}"
         super().__init__(f"{what} {needs}: {why}", hint=hint)

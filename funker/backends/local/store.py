@@ -44,7 +44,8 @@ class FileStore:
                     return ""
                 self._write_versions(function, {name: json.loads(content), **versions})
                 return name
-            file, digest = self._file(kind, name, labels), labels.get(DIGEST_LABEL, "")
+            file = self._file(kind, name, labels)
+            digest = labels.get(DIGEST_LABEL, "")
             if file.exists() and (not digest or _digest_file(file).exists()):
                 return ""
             self._state.write(file, content)
@@ -105,7 +106,8 @@ class FileStore:
     def _contents(self, kind: Kind, of: str) -> Iterator[Item]:
         for file in self._state.contents(kind).glob(f"{of}.*"):
             with contextlib.suppress(FileNotFoundError):  # no digest: not a project's file
-                digest, created = _digest_file(file).read_text(), file.stat().st_mtime
+                digest = _digest_file(file).read_text()
+                created = file.stat().st_mtime
                 owner, _, number = file.name.rpartition(".")
                 labels = {CONTENT_LABEL: owner, NUMBER_LABEL: number, DIGEST_LABEL: digest}
                 yield Item(kind, file.name, labels, created=created)

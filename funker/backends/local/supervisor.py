@@ -163,7 +163,8 @@ class Supervisor:
                 function.pool.want("", 0)
         used = {r.snapshot for f in self._all() for r in f.records.values()}
         if used != self._used or time.monotonic() >= self._next_pruning:
-            self._used, self._next_pruning = used, time.monotonic() + snapshot.KEEP_S
+            self._used = used
+            self._next_pruning = time.monotonic() + snapshot.KEEP_S
             self._cleaner.do(lambda: snapshot.prune(self._state, used))
         self._generation += 1
 
@@ -198,7 +199,8 @@ class Supervisor:
         if self._leaving:
             return
         record = Record(spec=spec, created=0.0, updated=0.0)
-        records, variables = {record.revision: record}, {**variables, "FUNKER_TRIAL": "1"}
+        records = {record.revision: record}
+        variables = {**variables, "FUNKER_TRIAL": "1"}
         trial = Trial(spec.name, records=records, variables=variables, owner=owner)
         trial.pool.want(record.revision, 1)
         self._trials[id] = trial
@@ -242,7 +244,8 @@ class Supervisor:
             image = snapshot.load(self._state, record.snapshot)
             if image.is_complete:
                 function.dependencies = image.dependencies
-                command, given = image.command, self._environment(function.pool, record, image)
+                command = image.command
+                given = self._environment(function.pool, record, image)
                 given |= function.variables if isinstance(function, Trial) else {}
             else:
                 command = restore.command(record.snapshot)

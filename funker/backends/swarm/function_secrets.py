@@ -110,7 +110,8 @@ def _remove(engine: Engine, items: Sequence[Item]) -> None:
 
 def _edits(engine: Engine, old: Sequence[Item], new: Item) -> list[ServiceEdit]:
     """Return an edit for each service that holds an old secret, which gives it the new one."""
-    replaced, edits = {item.id for item in old}, []
+    replaced = {item.id for item in old}
+    edits = []
     for service in engine.api.services() if old else ():
         edit = ServiceEdit(engine, service)
         references = container_of({"Spec": edit.wanted}).get("Secrets") or []

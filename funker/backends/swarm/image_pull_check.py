@@ -36,7 +36,8 @@ def lacking(engine: Engine, wanted: Mapping[str, Any], *, here: str, label: str)
 
     `here` is the ID of the node with the image. The job's service gets the label `label`.
     """
-    template, name = wanted["TaskTemplate"], str(wanted["Name"])
+    template = wanted["TaskTemplate"]
+    name = str(wanted["Name"])
     if "@" not in template["ContainerSpec"]["Image"]:
         return ""
     nodes = engine.api.nodes()

@@ -23,7 +23,8 @@ from funker.spec.labels import KEY_LABEL
 
 def rotate(engine: Engine, service: Service) -> str:
     """See `Backend.rotate_key`. Completes an interrupted rotation."""
-    services, name = Services(engine), service["Spec"]["Name"]
+    services = Services(engine)
+    name = service["Spec"]["Name"]
     edit = ServiceEdit(engine, service)
     spec = edit.wanted
     valid = [key.public for key in function_keys.in_service(spec)]

@@ -342,7 +342,8 @@ def _with_last_deploy(deployer: Deployer, wanted: Wanted, *, keep: bool) -> Want
 def _introduce_environment(project: Project, urls: Sequence[str]) -> None:
     """Print on stderr how long an environment stays, and where to look at it."""
     assert project.own_names is not None
-    name, end = project.own_names.environment, time.localtime(project.own_names.expires)
+    name = project.own_names.environment
+    end = time.localtime(project.own_names.expires)
     goes = f", and goes on {end.tm_mday} {time.strftime('%B', end)} unless it is deployed again"
     output.note(f"{name} is up{goes if project.own_names.expires else ''}.")
     for url in urls:

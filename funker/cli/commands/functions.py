@@ -159,7 +159,8 @@ def remove(
     if key:
         _remove_by_key(key, "" if names else whole_name(environment or "", file), session)
         return
-    leaving, is_whole = {}, not names
+    leaving = {}
+    is_whole = not names
     if environment is not None:
         leaving = deployed_in(environment, file, session, names or ())
         names = [*leaving]
@@ -326,7 +327,8 @@ def _urls(functions: Sequence[DeployedFunction], backend: Backend) -> dict[str, 
 
     addresses = {function.name: Address.read(function.http) for function in functions}
     hosts = {address.host for address in addresses.values() if address}
-    gateway, https = backend.gateway(), backend.https()
+    gateway = backend.gateway()
+    https = backend.https()
     return {
         name: urls_of(name, address, gateway, hosts=hosts, https=https)
         for name, address in addresses.items()
@@ -334,7 +336,8 @@ def _urls(functions: Sequence[DeployedFunction], backend: Backend) -> dict[str, 
 
 
 def _row(state: Live, *, now: float) -> dict[str, object]:
-    function, recent = state.function, state.recent
+    function = state.function
+    recent = state.recent
     return {
         "name": function.name,
         "replicas": f"{function.running}/{function.wanted}",

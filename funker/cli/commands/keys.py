@@ -183,7 +183,8 @@ def remove(
     """
     from funker.deploy.keys import remove_key
 
-    backend, removed = backend_of(ctx), []
+    backend = backend_of(ctx)
+    removed = []
     try:
         for name in names:
             remove_key(backend, name)

@@ -81,7 +81,8 @@ def mcp(
     url = f"{page_address(backend)}/mcp".replace("//localhost:", "//127.0.0.1:")
     lasts = parse_duration(expires, field="expires", most=MAX_LIFE_S)
     made = new_key(backend, "model-", call, lasts)
-    name, lines = made.key.name, _lines(url, made.token)
+    name = made.key.name
+    lines = _lines(url, made.token)
     everything = "".join(f"# {_CLIENTS[each]}\n{line}\n\n" for each, line in lines.items())
     fields = {"name": name, "url": url, "token": made.token, "clients": lines}
     output.data(as_data(fields, form) or (f"{lines[client]}\n" if client else everything))

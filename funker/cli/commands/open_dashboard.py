@@ -67,7 +67,8 @@ def _of_app(name: str, backend: Backend) -> str:
     if not app.spec.port:
         hint = f"Call it with `funker call {name}`, or deploy it with `--public`."
         raise UsageError(f"{app.name} is no web app, so nobody can sign in there", hint=hint)
-    door, host = invite.door_of(app, backend), app.http.get("host")
+    door = invite.door_of(app, backend)
+    host = app.http.get("host")
     # The app's pages call their neighbours by paths.
     beside = [each.name for each in backend.functions() if host and each.http.get("host") == host]
     (code,) = invite.codes(
@@ -92,7 +93,9 @@ def page_address(backend: Backend) -> str:
     """Return the page's address without a path. Raises `UsageError`."""
     from funker.spec.route import Address
 
-    gateway, host, https = backend.gateway(), backend.page_host(), backend.https()
+    gateway = backend.gateway()
+    host = backend.page_host()
+    https = backend.https()
     if not gateway and not (host and https):
         raise UsageError(
             "the dashboard needs the gateway, which isn't up",

@@ -68,7 +68,8 @@ def config_of(
     from funker.spec import FunctionConfig, parse_env
     from funker.spec.web_defaults import with_server_defaults
 
-    name, image = job["function"], job["image"]
+    name = job["function"]
+    image = job["image"]
     settings: dict[str, Any] = {"timeout": timeout}
     try:
         present = backend.find(name)

@@ -38,7 +38,8 @@ def versions(
     found = backend_of(ctx).versions(name)
     from funker.spec.versions import given_up
 
-    bad, now = given_up(found), time.time()
+    bad = given_up(found)
+    now = time.time()
     if form is Format.TABLE:
         rows = [_row(each, now=now, is_given_up=each.number in bad) for each in found]
         output.data(render(rows, form, columns=_COLUMNS, width=_WIDTH))

@@ -18,7 +18,9 @@ def connected(records: Sequence[CallRecord], id: str) -> list[CallRecord]:
     below: defaultdict[str, list[str]] = defaultdict(list)
     for record in records:
         below[record.parent or ""].append(record.id)
-    found, top, known = [], id, set()
+    found = []
+    top = id
+    known = set()
     while (parent := by_id[top].parent) in by_id and parent not in known:
         known.add(top)
         top = parent or ""

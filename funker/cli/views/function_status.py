@@ -97,7 +97,9 @@ def look(backend: Backend, functions: Sequence[DeployedFunction]) -> Seen:
     """Ask the controller how it is, and how the functions are. Warns about problems."""
     from funker.backends.errors import NoController
 
-    status, said, found = None, None, []
+    status = None
+    said = None
+    found = []
     try:
         with backend.controller() as controller:
             status = RouterStatus.from_json(controller.query("status"))

@@ -18,7 +18,8 @@ def rows(found: Sequence[Live], now: float) -> list[dict[str, object]]:
     for own, states in _environments(found):
         if own.branch:
             functions = [each.function for each in states]
-            running, wanted = sum(f.running for f in functions), sum(f.wanted for f in functions)
+            running = sum(f.running for f in functions)
+            wanted = sum(f.wanted for f in functions)
             marks = [
                 f"{state.function.name}: {each.says}"
                 for state in states

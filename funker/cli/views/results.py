@@ -57,7 +57,8 @@ def print_parts(
         for data in begun:
             output.data_bytes(b"".join([piece for piece, _ in pieces.pieces(data)]))
         return begun.head.replica
-    decoder, last = PartDecoder(begun.head), None
+    decoder = PartDecoder(begun.head)
+    last = None
     try:
         for data in begun:
             for last in decoder.feed(data):

@@ -108,7 +108,8 @@ class BlockingTransport(RouterQueries, Transport):
         waits: bool = False,
     ) -> Result | Error | AnswerReader:
         """As `Transport.begin`. With `waits`, the call waits for a router until its deadline."""
-        id, pump = call.id, None
+        id = call.id
+        pump = None
         if body is not None:
             pump = BodyPump(
                 body,
@@ -168,7 +169,8 @@ class BlockingTransport(RouterQueries, Transport):
                     cancel = None
                     assert isinstance(key, str)
                     self._tell(CancelAsked(key))
-                    overdue_at, overdue = time.monotonic() + CANCELLED_S, "cancelled"
+                    overdue_at = time.monotonic() + CANCELLED_S
+                    overdue = "cancelled"
                 if time.monotonic() >= overdue_at:
                     return Error(code=overdue, message="no answer came over the connection in time")
         finally:

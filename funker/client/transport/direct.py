@@ -68,11 +68,13 @@ class Direct:
         Setting `cancel` or Ctrl-C cancels the call.
         """
         call = call.replace(max_answer=call.max_answer or self.max_body, stream=0)
-        now, name = time.monotonic(), call.function
+        now = time.monotonic()
+        name = call.function
         own = () if self.address else direct_call.names_in_stack(name, call.service)
         meant, until = self._meant.get(name, ("", now))
         if own and now < until:
-            call, own = call.replace(function=meant, service=""), ()
+            call = call.replace(function=meant, service="")
+            own = ()
         machine = direct_call.DirectCall(
             call, now=now, jitter=random.random, fixed=bool(self.address)
         )

@@ -165,7 +165,8 @@ class _Peer:
     `said`."""
 
     def __init__(self, now: float) -> None:
-        self.state, self.said = "connecting", ""
+        self.state = "connecting"
+        self.said = ""
         self.since = now
         self.pong: Pong | None = None
 
@@ -271,7 +272,8 @@ class DirectCall:
             self._probe(address, peer, now)
 
     def _probe(self, address: str, peer: _Peer, now: float) -> None:
-        peer.state, peer.since = "asked", now
+        peer.state = "asked"
+        peer.since = now
         self._probes += 1
         self._actions.append(
             SendTo(address, Ping(number=self._probes, function=self._call.function))
@@ -324,8 +326,11 @@ class DirectCall:
                     message = f"the body has {size} bytes, the limit is {pong.max_body}"
                     self._fail("payload_too_large", message, safe=True)
                     return
-                self._address, self._session, self.function = address, pong.session, pong.function
-                self._accepted, self._ask_until = False, NEVER
+                self._address = address
+                self._session = pong.session
+                self.function = pong.function
+                self._accepted = False
+                self._ask_until = NEVER
                 self._heard_at = now
                 self.state = DirectCallState.SENT
                 self._send_call(now, resend=False)
@@ -354,7 +359,8 @@ class DirectCall:
     def _on_heard(self, address: str, message: Message, now: float) -> None:
         ours = address == self._address and self.state in _WITH_REPLICA
         if ours:
-            self._heard_at, self._ask_until = now, NEVER
+            self._heard_at = now
+            self._ask_until = NEVER
         match message:
             case Pong():
                 self._on_pong(address, message, now)
@@ -369,7 +375,8 @@ class DirectCall:
                 elif self.state is DirectCallState.SEEKING:
                     self._choose(now)
             case Accept(id=id) if ours and id == self._call.id:
-                self.state, self._accepted = DirectCallState.RUNNING, True
+                self.state = DirectCallState.RUNNING
+                self._accepted = True
                 for other in [a for a in self._peers if a != address]:
                     self._drop(other, now)
             case Busy(id=id, session=session) if ours and id == self._call.id:

@@ -135,7 +135,8 @@ class LoopTransport:
         self, call: Call, *, body: Chunks | None = None, waits: bool = False
     ) -> Result | Error | LoopAnswerReader:
         """As `begin`, but only through the router. An exception from `body` is raised here."""
-        id, pump = call.id, None
+        id = call.id
+        pump = None
         if body is not None:
             pump = _LoopBodyPump(
                 body,
@@ -264,7 +265,8 @@ class LoopTransport:
         """Handle an event, or everything that arrived on a socket."""
         if self._room.closed is not None:
             return
-        session, connection = self._session, self._session.connection
+        session = self._session
+        connection = self._session.connection
         try:
             session.on(session.read(source) if isinstance(source, zmq.Socket) else [source])
             while connection.is_readable():
@@ -280,7 +282,8 @@ class LoopTransport:
             self._due, self._timer = due, self._loop.call_at(due, self._on_time)
 
     def _on_time(self) -> None:
-        self._due, self._timer = math.inf, None
+        self._due = math.inf
+        self._timer = None
         self._on(Tick())
 
     def _end(self, why: str) -> None:
@@ -339,7 +342,8 @@ class _LoopBodyPump:
     ) -> None:
         self.error: Exception | None = None
         self._chunks = chunks
-        self._give, self._give_up = give, give_up
+        self._give = give
+        self._give_up = give_up
         self._rooms: asyncio.Queue[int] = asyncio.Queue()
         self._task = asyncio.get_running_loop().create_task(self._run())
 
@@ -350,7 +354,8 @@ class _LoopBodyPump:
         self._task.cancel()
 
     async def _run(self) -> None:
-        room, at = await self._rooms.get(), 0
+        room = await self._rooms.get()
+        at = 0
         chunks = self._chunks
         try:
             async for chunk in chunks if isinstance(chunks, AsyncIterable) else _read(chunks):

@@ -344,8 +344,10 @@ class RouterSession:
             case Connected():
                 self._heard_at = now
                 self._detach(now)
-                self._hang_ups, self._refused = 0, ""
-                self._stamp, self._echoed_at = 0, float("-inf")
+                self._hang_ups = 0
+                self._refused = ""
+                self._stamp = 0
+                self._echoed_at = float("-inf")
                 self._ping(now)
             case Disconnected():
                 self._detach(now)
@@ -453,7 +455,8 @@ class RouterSession:
 
     def _detach(self, since: float) -> None:
         if self._attached:
-            self._attached, self._detached_since = False, since
+            self._attached = False
+            self._detached_since = since
             self._late_acks = []  # repeated by `_attach`
             for pending in self._open.values():
                 if pending.is_under_way and not pending.cancelled:
@@ -499,7 +502,8 @@ class RouterSession:
                 self._acknowledge(id, now)
             case Accept(id=id, replica=replica) if id in self._open:
                 pending = self._open[id]
-                pending.accepted_by, pending.missing_since = replica, None
+                pending.accepted_by = replica
+                pending.missing_since = None
                 if pending.answer.seen:  # an earlier MORE may have been lost
                     self._ask_for_more(pending)
             case More(id=id) if id in self._open:
@@ -554,7 +558,8 @@ class RouterSession:
         self._fail(id, "replica_lost", "the replica left before the visit began", safe=True)
 
     def _on_part(self, pending: _PendingCall, part: Part, now: float) -> None:
-        was_under_way, at = pending.is_under_way, pending.answer.seen
+        was_under_way = pending.is_under_way
+        at = pending.answer.seen
         if (new := pending.answer.take(part)) is None:
             self._ask_for_lost(pending)
         elif new:
@@ -597,7 +602,8 @@ class RouterSession:
             self._actions.append(SendToRouter(more))
 
     def _within_limit(self, result: Result, call: Call) -> Result | Error:
-        size, limit = len(result.body or b""), call.max_answer or self._max_answer
+        size = len(result.body or b"")
+        limit = call.max_answer or self._max_answer
         if size <= limit:
             return result
         return Error(
@@ -640,7 +646,8 @@ class RouterSession:
             self._acked.popitem(last=False)
 
     def _on_pong(self, pong: Pong, now: float) -> None:
-        before, self._pong_at = self._pong_at, now
+        before = self._pong_at
+        self._pong_at = now
         if pong.number < self._first_ping:
             return  # from an earlier connection
         self._patience.note_pong()
@@ -727,7 +734,8 @@ class RouterSession:
                 )
             )
         )
-        pending.sent, pending.number = True, self._last_ping
+        pending.sent = True
+        pending.number = self._last_ping
         pending.routers.setdefault(self._epoch, self._stamp)
 
     def _resend(self, now: float) -> None:

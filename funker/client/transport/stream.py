@@ -64,7 +64,8 @@ class Stream:
         begin_in_loop: Callable[[], Awaitable[Result | Error | LoopAnswerReader]],
     ) -> None:
         """Both functions make the call, and return when the answer begins."""
-        self._begin, self._begin_in_loop = begin, begin_in_loop
+        self._begin = begin
+        self._begin_in_loop = begin_in_loop
 
     def __iter__(self) -> Iterator[Any]:
         outcome = self._begin()

@@ -38,7 +38,8 @@ class AnswerReader:
         #: The RESULT, at the end of the answer.
         self.result: Result | None = None
         self._tell = tell
-        self._read, self._room = 0, WINDOW
+        self._read = 0
+        self._room = WINDOW
         self._is_over = False
         self._queue: queue.SimpleQueue[Part | Outcome] = queue.SimpleQueue()
 

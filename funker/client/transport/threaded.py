@@ -200,7 +200,8 @@ class Routed(BlockingTransport):
             self._session.close()
 
     def _serve(self) -> None:
-        session, connection = self._session, self._session.connection
+        session = self._session
+        connection = self._session.connection
         poller = zmq.Poller()
         poller.register(self._wake, zmq.POLLIN)
         connection.watch(poller)

@@ -27,7 +27,8 @@ class BodyPump:
         #: The exception that reading the body raised.
         self.error: Exception | None = None
         self._chunks = chunks
-        self._give, self._give_up = give, give_up
+        self._give = give
+        self._give_up = give_up
         self._room = 0
         self._changed = threading.Condition()
         self._is_over = False

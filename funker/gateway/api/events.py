@@ -76,7 +76,8 @@ async def publish(request: Request) -> Response:
     if why := refusal_of(request):
         return _refused(403, "unauthorized", why)
     try:
-        body, type = await body_of(request), request.path_params.get("type", "")
+        body = await body_of(request)
+        type = request.path_params.get("type", "")
         events = read_events(request.headers, body, type=type)
         if key := request.headers.get("idempotency-key"):
             events = [{"id": _id_for(key, each, at), **each} for at, each in enumerate(events)]

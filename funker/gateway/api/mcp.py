@@ -46,12 +46,16 @@ class Mcp:
     """`patience` is how long a call may wait for its answer to begin, in seconds."""
 
     def __init__(self, router: LoopTransport, directory: Directory, patience: float) -> None:
-        self._router, self._directory, self._patience = router, directory, patience
+        self._router = router
+        self._directory = directory
+        self._patience = patience
         self.tools = ToolList(router)
 
     async def __call__(self, conversation: Conversation) -> None:
         """Answer one message of a client."""
-        sent, message, status = dict(conversation.head.headers), Message(), 200
+        sent = dict(conversation.head.headers)
+        message = Message()
+        status = 200
         headers: list[Header] = []
         try:
             self._check(conversation.head.method, sent)
@@ -70,12 +74,15 @@ class Mcp:
             if message.method == "initialize":  # only says whose request a client cancels later
                 headers.append((_SESSION, secrets.token_hex(16).encode()))
         except Refused as refused:
-            status, said = refused.status, message.answer(error=refused.error)
+            status = refused.status
+            said = message.answer(error=refused.error)
             headers += [(b"allow", b"POST")] * (status == 405)
         except CallError as error:
-            status, words = error.status, f"{error.message}. {error.hint}"
+            status = error.status
+            words = f"{error.message}. {error.hint}"
             if isinstance(error, Unauthorized):  # without `resource_metadata`: there is no OAuth
-                status, words = 401, _NO_TOKEN
+                status = 401
+                words = _NO_TOKEN
                 headers.append((b"www-authenticate", b'Bearer realm="funker"'))
             said = message.answer(error={"code": messages.INTERNAL, "message": words})
         await conversation.answer(*text(status, json.dumps(said), headers, kind=JSON))
@@ -97,7 +104,8 @@ class Mcp:
             return {"tools": [each.described for each in tools.values()], **messages.CACHED}
         if message.method != "tools/call":
             return messages.about(message)
-        name, arguments = str(message.params.get("name")), message.params.get("arguments") or {}
+        name = str(message.params.get("name"))
+        arguments = message.params.get("arguments") or {}
         tool = tools.get(name)
         if tool is None or any(mistakes(arguments, tool.described["inputSchema"])):
             tool = (await self.tools.of(credential, is_new=True)).get(name)  # after a deploy
@@ -125,7 +133,8 @@ class _Running:
     """A call of a tool. If the call has progress to show or takes long, its answer is a stream."""
 
     def __init__(self, message: Message, conversation: Conversation) -> None:
-        self._message, self._conversation = message, conversation
+        self._message = message
+        self._conversation = conversation
         self._token = message.meta.get("progressToken")
         self._signs = 0
 
@@ -147,7 +156,9 @@ class _Running:
 
     async def _whole(self, reader: LoopAnswerReader) -> Result:
         """Return a streamed answer as one. Its parts are the progress."""
-        frames, parts, size = PartReader(), [], 0
+        frames = PartReader()
+        parts = []
+        size = 0
         try:
             async for data in reader:
                 if (size := size + len(data)) > max_body():
@@ -187,7 +198,8 @@ def _call_id(credential: str, sent: Mapping[bytes, bytes], request_id: object) -
 
 
 async def _body(conversation: Conversation) -> bytes:
-    body, has_more = bytearray(), True
+    body = bytearray()
+    has_more = True
     while has_more:
         data, has_more = await conversation.read()
         body += data

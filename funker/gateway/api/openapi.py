@@ -167,7 +167,8 @@ def _schema(kind: Any, schemas: dict[str, Any], *, mode: Any) -> dict[str, Any]:
 
 def _function(tool: Tool) -> dict[str, Any]:
     summary, _, more = tool.described["description"].partition("\n")
-    kind, schema = JSON, tool.described["inputSchema"]
+    kind = JSON
+    schema = tool.described["inputSchema"]
     if any(each.type in BODIES for each in tool.signature.parameters or ()):
         kind, schema = (BYTES, {}) if tool.signature.takes_body else ("multipart/form-data", schema)
     elif tool.signature.takes_body:

@@ -147,7 +147,8 @@ def config_of(deployment: FunctionDeployment, *, public: bool) -> dict[str, Any]
 
 
 def status_of(function: fleet_api.FunctionInfo, calls: int) -> FunctionStatus:
-    labels, env = function["labels"], dict(function["env"])
+    labels = function["labels"]
+    env = dict(function["env"])
     process = env.pop("fprocess", "")
     # A function with no replicas still answers calls, and `faas-cli ready` waits for this number.
     available = function["running"] or (0 if function["replicas"] else 1)
@@ -182,7 +183,8 @@ def _with_prefix(labels: Mapping[str, str], prefix: str) -> dict[str, str]:
 
 
 def _resources(amounts: Mapping[str, Any]) -> Resources | None:
-    memory, cpus = amounts.get("memory"), amounts.get("cpus")
+    memory = amounts.get("memory")
+    cpus = amounts.get("cpus")
     if not memory and not cpus:
         return None
     return Resources(memory=str(memory) if memory else "", cpu=f"{cpus * 1000:g}m" if cpus else "")

@@ -102,7 +102,8 @@ class Received:
     )
 
     def __init__(self, head: Head, connection: ClientConnection) -> None:
-        self.head, self.connection = head, connection
+        self.head = head
+        self.connection = connection
         self.framing = AnswerFraming(head)
         self.is_whole = self.is_answered = False
         #: The bytes of the body that have come, and those that nobody has taken.
@@ -168,7 +169,8 @@ class ClientConnection(asyncio.Protocol):
         # The latest request. Its client may still be sending the body.
         self._latest: Received | None = None
         self._refusal: Refusal | None = None
-        self._is_reading, self._is_half_closed = True, False
+        self._is_reading = True
+        self._is_half_closed = False
         self._lingers_until = math.inf
         # Whether a request has come since the last look, and when an unused connection ends.
         self._is_used, self._unused_by = False, math.inf
@@ -215,7 +217,8 @@ class ClientConnection(asyncio.Protocol):
             self._answerer.pause_answer()
 
     def resume_writing(self) -> None:
-        self.is_slow, self._send_by = False, math.inf
+        self.is_slow = False
+        self._send_by = math.inf
         if self._answerer is not None:
             self._answerer.resume_answer()
 
@@ -269,7 +272,8 @@ class ClientConnection(asyncio.Protocol):
     def on_answered(self, received: Received) -> None:
         """The answer to the oldest request is complete."""
         self._requests.popleft()
-        received.is_answered, self._answerer = True, None
+        received.is_answered = True
+        self._answerer = None
         received.take()
         if self.transport.is_closing():
             return
@@ -315,7 +319,8 @@ class ClientConnection(asyncio.Protocol):
         self._end()
 
     def _stop_answerer(self) -> None:
-        answerer, self._answerer = self._answerer, None
+        answerer = self._answerer
+        self._answerer = None
         if answerer is not None:
             answerer.on_disconnect()
 
@@ -372,7 +377,8 @@ class ClientConnection(asyncio.Protocol):
 
     def _look_at_use(self, now: float) -> None:
         if self._requests or self._is_used or not self._reader.is_idle:
-            self._is_used, self._unused_by = False, now + KEEP_ALIVE_S
+            self._is_used = False
+            self._unused_by = now + KEEP_ALIVE_S
         elif now > self._unused_by:
             self.transport.close()
 

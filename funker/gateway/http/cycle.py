@@ -34,10 +34,12 @@ class Conversation(Answerer):
         self.dropped: frozenset[bytes] = frozenset()
         #: Whether nobody waits for the answer any more.
         self.is_over = False
-        self._received, self._framing = received, received.framing
+        self._received = received
+        self._framing = received.framing
         self._handle = handle
         self._reroute = reroute
-        self._news, self._is_writable = asyncio.Event(), asyncio.Event()
+        self._news = asyncio.Event()
+        self._is_writable = asyncio.Event()
         if not received.connection.is_slow:
             self._is_writable.set()
         self._task: asyncio.Task[None] | None = None
@@ -138,7 +140,8 @@ Handle = Callable[[Conversation], Awaitable[None]]
 
 async def run_asgi(application: ASGIApp, conversation: Conversation) -> None:
     """Let an ASGI application answer."""
-    head, has_more = conversation.head, True
+    head = conversation.head
+    has_more = True
     path = head.path.decode("latin-1")
 
     async def receive() -> Message:

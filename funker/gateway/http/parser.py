@@ -66,7 +66,8 @@ class RequestReader:
     """Reads the requests of one connection. Times are in seconds."""
 
     def __init__(self, taker: Taker, client: str, now: float) -> None:
-        self._taker, self._client = taker, client
+        self._taker = taker
+        self._client = client
         self._parser = httptools.HttpRequestParser(self)
         #: Whether the client can't send another request.
         self.is_over = False
@@ -162,7 +163,9 @@ class RequestReader:
 
     def on_message_begin(self) -> None:
         self._has_begun = True
-        self._url, self._headers, self._decisive = b"", [], []
+        self._url = b""
+        self._headers = []
+        self._decisive = []
 
     def on_url(self, url: bytes) -> None:
         self._url += url
@@ -171,14 +174,17 @@ class RequestReader:
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """Note a header. Trailers of a body come here, too, and nobody reads them."""
-        name, value = name.lower(), value.rstrip(b" \t")
+        name = name.lower()
+        value = value.rstrip(b" \t")
         self._headers.append((name, value))
         if name in (b"host", b"transfer-encoding", b"upgrade"):
             self._decisive.append((name, value))
 
     def on_headers_complete(self) -> None:
-        method, version = self._parser.get_method(), self._parser.get_http_version()
-        path, headers = self._url, self._headers
+        method = self._parser.get_method()
+        version = self._parser.get_http_version()
+        path = self._url
+        headers = self._headers
         if self._head_size > MAX_HEAD and sum([len(n) + len(v) for n, v in headers]) > MAX_HEAD:
             raise self._too_large()
         self._check(version)
@@ -192,14 +198,17 @@ class RequestReader:
             if method != b"GET" or wanted.lower() != b"websocket":
                 self._is_offer = True
                 return
-            upgrade, self._is_raw = wanted, True
+            upgrade = wanted
+            self._is_raw = True
         if not path.startswith(b"/") and path != b"*":
             if not ((found := _absolute(path)) and _is_host(found[1])):
                 raise Refusal(400, "The URL is neither a path, nor http:// with a host name.")
             headers = [(b"host", found[1]), *(pair for pair in headers if pair[0] != b"host")]
             path = found[2]
         path, _, query = path.partition(b"#")[0].partition(b"?")
-        self._headers, self._head_size, self._body_size = [], 0, 0
+        self._headers = []
+        self._head_size = 0
+        self._body_size = 0
         self._due = self._now + REQUEST_S
         self._keeps_alive = version != "1.0" and self._parser.should_keep_alive() and not upgrade
         self._taker.on_head(
@@ -219,7 +228,9 @@ class RequestReader:
     def on_message_complete(self) -> None:
         if self._is_offer:
             return
-        self._head_size, self._due, self._has_begun = 0, math.inf, False
+        self._head_size = 0
+        self._due = math.inf
+        self._has_begun = False
         self.is_over = not self._keeps_alive
         self._taker.on_whole()
 

@@ -29,7 +29,8 @@ class AnswerFraming:
         self.keeps_alive = head.keeps_alive
         #: Whether nothing but the end of the connection ends the answer.
         self.ends_with_connection = self.is_begun = self._is_chunked = False
-        self._has_body, self._begins_with = True, VERSION
+        self._has_body = True
+        self._begins_with = VERSION
 
     def interim(self, status: int, reason: bytes, headers: list[Header]) -> bytes:
         """Return an answer before the answer, such as 103 Early Hints."""
@@ -73,12 +74,14 @@ class AnswerFraming:
         They show whether the client still listens. A chunk's size may begin with zeros.
         """
         if not self.is_begun:
-            probe, self._begins_with = self._begins_with, b""
+            probe = self._begins_with
+            self._begins_with = b""
             return probe
         return b"0" if self._is_chunked else b""
 
     def _first(self, status: int, reason: bytes, headers: list[Header]) -> bytes:
-        begin, self._begins_with = self._begins_with, VERSION
+        begin = self._begins_with
+        self._begins_with = VERSION
         lines = [b"%b%d %b" % (begin, status, reason or _reason(status))]
         lines += [name + b": " + value for name, value in headers]
         return b"\r\n".join(lines) + b"\r\n"

@@ -31,7 +31,9 @@ class WakingPage(Answerer):
     ) -> None:
         """`start_s` is how long the app's last start took."""
         self.is_waiting = True
-        self._received, self._request, self._visits = received, request, visits
+        self._received = received
+        self._request = request
+        self._visits = visits
         self._start_s = start_s
 
     def start(self) -> None:

@@ -112,7 +112,8 @@ class Visit:
             raise outcome.exception()
         if not isinstance(outcome, LoopAnswerReader):
             raise ProtocolError("the replica gave no address of its web server")
-        self._answer, parts = outcome, PartReader()
+        self._answer = outcome
+        parts = PartReader()
         async for data in outcome:
             for terms in parts.parts(data):
                 self._begin(**json.loads(terms))
@@ -122,7 +123,8 @@ class Visit:
     ) -> None:
         self.caller = str(more.get("caller") or "").encode()
         self.address = ServerAddress(host, port, key.encode())
-        self.begin_s, self.pause_s = timeout, max_stream
+        self.begin_s = timeout
+        self.pause_s = max_stream
         self.begun_at = time.monotonic()
         self._function.on_begun(self)
 
@@ -184,7 +186,8 @@ class FunctionVisits:
 
     def __init__(self, visits: Visits, name: str, credential: str) -> None:
         self.visits = visits
-        self._name, self._credential = name, credential
+        self._name = name
+        self._credential = credential
         self._free: list[Visit] = []
         self._waiting: deque[Visitor] = deque()
         #: The visits that haven't begun, in order.

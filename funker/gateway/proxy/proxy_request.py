@@ -67,8 +67,12 @@ class Exchange(Answerer):
         """`as_call` returns the handler for a replica that takes calls, but no proxied requests."""
         self._as_call = as_call
         self.is_waiting = True
-        self._received, self._framing, self._request = received, received.framing, request
-        self._connection, self._directory, self._trace = received.connection, directory, trace
+        self._received = received
+        self._framing = received.framing
+        self._request = request
+        self._connection = received.connection
+        self._directory = directory
+        self._trace = trace
         self._began = self._admitted = time.monotonic()
         # When the server must have answered, or sent more of the answer.
         timeout = request.client_timeout()
@@ -94,7 +98,8 @@ class Exchange(Answerer):
 
     def admit(self, visit: Visit) -> None:
         """Use this visit for the request."""
-        self.is_waiting, self._admitted = False, time.monotonic()
+        self.is_waiting = False
+        self._admitted = time.monotonic()
         self._visit = visit
         connection = visit.connection
         if connection is not None and connection.is_reusable and not connection.has_news():
@@ -162,7 +167,8 @@ class Exchange(Answerer):
             self.pause_answer()
 
     def _head(self) -> bytes:
-        request, upgrade = self._request, self._received.head.upgrade
+        request = self._request
+        upgrade = self._received.head.upgrade
         path = request.target.path.encode("latin-1") or b"/"
         if request.query:
             path += b"?" + request.query
@@ -193,7 +199,8 @@ class Exchange(Answerer):
         return data
 
     def on_body(self) -> None:
-        server, received = self._server, self._received
+        server = self._server
+        received = self._received
         if server is None or server.is_slow or not (received.held or not self._is_sent):
             return
         # A server may refuse a large body and close the connection. Then writing would fail, and
@@ -284,7 +291,8 @@ class Exchange(Answerer):
             self._stop_waiting()
             self.refuse(Error(code=DeadlineExceeded.code, message=waited))
             return
-        visit, is_deadline = self._visit, self._due == self._latest
+        visit = self._visit
+        is_deadline = self._due == self._latest
         code = DeadlineExceeded.code if is_deadline else FunctionTimeout.code
         visit.cancel()
         if self._framing.is_begun:
@@ -302,7 +310,8 @@ class Exchange(Answerer):
             self._return_visit(CANCELLED, "the client disconnected")
 
     def stop(self) -> None:
-        code, why = RouterUnavailable.code, "the gateway is shutting down"
+        code = RouterUnavailable.code
+        why = "the gateway is shutting down"
         if self.is_waiting:
             self._stop_waiting()
             self._answer_error(Error(code=code, message=why))
@@ -347,7 +356,9 @@ class Exchange(Answerer):
 
     def _return_visit(self, code: str = "", message: str = "") -> None:
         """Note the request, and let the next one have the visit."""
-        visit, server, now = self._visit, self._server, time.monotonic()
+        visit = self._visit
+        server = self._server
+        now = time.monotonic()
         assert visit is not None
         self._visit = self._server = None
         visit.server.unanswered.pop(visit, None)

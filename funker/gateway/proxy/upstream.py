@@ -71,7 +71,9 @@ class ServerConnection(asyncio.Protocol):
 
     def begin(self, owner: Answered, data: bytes, *, may_switch: bool) -> None:
         """Send a request, or its beginning. `may_switch`: the request asks for a WebSocket."""
-        self.owner, self._is_whole, self._may_switch = owner, False, may_switch
+        self.owner = owner
+        self._is_whole = False
+        self._may_switch = may_switch
         self.transport.write(data)
 
     def has_news(self) -> bool:
@@ -141,7 +143,8 @@ class ServerConnection(asyncio.Protocol):
 
     def on_message_begin(self) -> None:
         self._has_more = self._has_more or self._is_whole
-        self._headers, self._reason = [], b""
+        self._headers = []
+        self._reason = b""
 
     def on_status(self, status: bytes) -> None:
         self._reason += status

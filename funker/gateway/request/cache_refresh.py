@@ -21,7 +21,8 @@ class FunctionList:
     """The router's list of functions. The `directory` may be up to a second behind."""
 
     def __init__(self, router: LoopTransport, page_host: str = "") -> None:
-        self._router, self.directory = router, Directory(page_host)
+        self._router = router
+        self.directory = Directory(page_host)
         #: Whether the directory has ever been filled.
         self.is_read = False
         self._reading = asyncio.Lock()

@@ -85,7 +85,8 @@ class ClientAddresses:
         secret: bytes,
         warn: Callable[[str], object] = str,
     ) -> None:
-        self._warn, self._warned_of = warn, set[bytes]()
+        self._warn = warn
+        self._warned_of = set[bytes]()
         self._trusted = tuple(trusted)
         self._secret = secret
         self._address = functools.lru_cache(4096)(self._read_address)
@@ -195,7 +196,8 @@ def _read_standard(text: bytes) -> list[tuple[bytes, bytes]]:
 
     Otherwise a client's open quote could turn a proxy's text inside out.
     """
-    pairs, start = [], 0
+    pairs = []
+    start = 0
     while start < len(text):
         found = _pair(text, start)
         if not found:

@@ -48,7 +48,8 @@ class KnownFunctions:
 
 
 def _known(status: FunctionStatus) -> Known:
-    http, policy = status.http or {}, status.policy
+    http = status.http or {}
+    policy = status.policy
     # Only the router can run a call again.
     is_retried = policy is not None and bool(policy.retries or policy.idempotent)
     # Only replicas know for certain whether they take visits.

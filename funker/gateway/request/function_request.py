@@ -65,12 +65,16 @@ class Request:
         known: Known = UNKNOWN,
         sessions: Sessions = _NOBODYS,
     ) -> None:
-        self.target, self.known = target, known
+        self.target = target
+        self.known = known
         self.started = started
-        self.method, self.path, self.query = head.method, head.path, head.query
+        self.method = head.method
+        self.path = head.path
+        self.query = head.query
         #: All headers of the request. Of several with one name, the last.
         self.sent: dict[bytes, bytes] = dict(head.headers)
-        headers, session = head.headers, ""
+        headers = head.headers
+        session = ""
         if b"cookie" in self.sent:
             headers, session = sessions.taken_out(headers, started / 1e9)
             session = session if target.own_host and not known.is_public else ""

@@ -51,7 +51,8 @@ def passed_headers(
     """Return what a function gets, except the headers in `RENEWED`. `sent` has the last value of
     each header, `peer` is the address of the connection, `prefix` the beginning
     of the URL's path that the function doesn't see. Names are in lower case."""
-    dropped, whose = _not_passed(sent.get(b"connection", b"")), ""
+    dropped = _not_passed(sent.get(b"connection", b""))
+    whose = ""
     if authorization := sent.get(b"authorization"):
         whose = _credential(authorization.decode("latin-1"), is_public=is_public)
         if whose or not is_public:

@@ -18,7 +18,8 @@ from funker.spec.route import Address, host_name
 
 Headers = Iterable[tuple[bytes, bytes]]
 
-_FUNCTION, _ASYNC = "/function/", "/async-function/"
+_FUNCTION = "/function/"
+_ASYNC = "/async-function/"
 _LOCAL = ".localhost"
 #: The first part of all other paths that the gateway answers itself.
 OWN_PATHS = frozenset({"events", "healthz", "mcp", "metrics", "openapi.json", "page", "system"})

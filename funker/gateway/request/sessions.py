@@ -61,7 +61,8 @@ def _is_from_app(sent: Mapping[bytes, bytes]) -> bool:
 
     Browsers also add the cookie to requests from other apps below the same domain.
     """
-    site, origin = sent.get(b"sec-fetch-site", b""), sent.get(b"origin")
+    site = sent.get(b"sec-fetch-site", b"")
+    origin = sent.get(b"origin")
     if site in (b"same-origin", b"none"):
         return True
     if origin is not None:  # a form, a script, or a WebSocket, which has no `Sec-Fetch-Site`

@@ -105,7 +105,8 @@ class RequestTrace:
     def __init__(self, tracer: Tracer, request: Request) -> None:
         call = encoded(request.target.function, b"").replace(traceparent=request.traceparent)
         call, self._span = tracer.begin(call, request)
-        self._tracer, self._id = tracer, call.id
+        self._tracer = tracer
+        self._id = call.id
         request.traceparent = call.traceparent
 
     def end(self, status: int, took_ms: int, code: str, message: str) -> None:

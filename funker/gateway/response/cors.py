@@ -37,5 +37,6 @@ def readable(headers: list[Header], request: Request) -> list[Header]:
 
 
 def _allowed(request: Request) -> bytes:
-    origin, origins = request.sent.get(b"origin", b""), request.known.origins
+    origin = request.sent.get(b"origin", b"")
+    origins = request.known.origins
     return b"*" if "*" in origins else origin if origin.decode("latin-1") in origins else b""

@@ -109,7 +109,8 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
             return html_pages.refused(request)
         # With `Basic`, a browser would ask for a password, even for a script's request.
         challenge = b"Bearer" if mode or request.has_session else b"Basic"
-        status, hint = 401, _NO_TOKEN
+        status = 401
+        hint = _NO_TOKEN
         headers.append((b"www-authenticate", challenge + b' realm="funker"'))
     if status in (429, 503):
         headers.append((b"retry-after", b"1"))
@@ -127,7 +128,8 @@ def _answer_response(result: Result | Part, *, is_head: bool) -> Response:
 
     For HEAD and for streams, the function's own content length is used.
     """
-    body, http = result.body or b"", result.http or {"status": 200, "headers": ()}
+    body = result.body or b""
+    http = result.http or {"status": 200, "headers": ()}
     status: int = http["status"]
     if not 200 <= status <= 599:
         raise ProtocolError(f"the function answered with the invalid status {status}")

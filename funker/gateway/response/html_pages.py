@@ -40,10 +40,13 @@ _LONG_S, _LEAST_S = 30.0, 5.0
 def starting(name: str, *, waited_s: float, start_s: float | None) -> str:
     """Return the beginning of a page. `start_s` is how long the last start took."""
     if start_s is None:
-        bar, words, long_s = "unknown", "This may take a moment.", _LONG_S
+        bar = "unknown"
+        words = "This may take a moment."
+        long_s = _LONG_S
     else:
         about = f"{max(round(start_s), 1)} s" if start_s < 90 else f"{round(start_s / 60)} minutes"
-        bar, words = "known", f"This takes about {about}."
+        bar = "known"
+        words = f"This takes about {about}."
         long_s = max(1.5 * start_s - waited_s, _LEAST_S)
     times = f"--takes: {start_s or 0:.1f}s; --waited: -{waited_s:.1f}s; --long: {long_s:.0f}s"
     return beginning(f"{name} is starting") + (
@@ -83,7 +86,8 @@ def refused(request: Request) -> Response:
 
 
 def sign_in(request: Request, status: int, words: str) -> Response:
-    name, script = escape(request.target.function), _file("visitor-sign-in.js")
+    name = escape(request.target.function)
+    script = _file("visitor-sign-in.js")
     facts = {
         "app": request.prefix.decode("latin-1") + "/",
         "method": request.method,

@@ -56,7 +56,8 @@ def _preflight(request: Request) -> Response | None:
 
 def _state(request: Request) -> Response:
     """Tell an uptime monitor of an app that may sleep. Its questions would keep the app awake."""
-    name, status = request.target.function, request.known.status
+    name = request.target.function
+    status = request.known.status
     if not status.replicas and (status.failing or (status.problem and not status.warned)):
         # Not the reason, which may quote the app's output.
         return text(503, f"{name} can't start", [_NO_STORE])

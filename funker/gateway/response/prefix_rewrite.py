@@ -31,7 +31,9 @@ def kept_below_prefix(headers: list[Header], request: Request) -> list[Header]:
 
 def redirected(location: bytes, request: Request) -> bytes:
     """Return a `Location` that leads back to the app, unless it leads to a function already."""
-    url, prefix, seen = _url(location), request.prefix, request.target.path.encode("latin-1")
+    url = _url(location)
+    prefix = request.prefix
+    seen = request.target.path.encode("latin-1")
     if url is None or url[2] not in (None, dict(request.headers).get(b"x-forwarded-host")):
         return location
     outer = prefix[: len(prefix) - len(request.path) + len(seen)]  # of a proxy in front
@@ -51,7 +53,8 @@ def with_own_cookies(headers: list[Header], request: Request) -> list[Header]:
         return headers
     if request.target.function == ASYNC:  # a job's result, whose URL is no function's
         return [pair for pair in headers if pair[0] != b"set-cookie"]
-    prefix, path = request.prefix, request.target.path.encode("latin-1")
+    prefix = request.prefix
+    path = request.target.path.encode("latin-1")
     return [
         (name, narrowed(value, prefix, path) if name == b"set-cookie" else value)
         for name, value in headers
@@ -65,7 +68,8 @@ def narrowed(set_cookie: bytes, prefix: bytes, path: bytes) -> bytes:
     function may have chosen a path with or without the prefix.
     """
     pair, *attributes = set_cookie.split(b";")
-    kept, chosen = [pair], b""
+    kept = [pair]
+    chosen = b""
     for attribute in attributes:
         name, _, value = attribute.partition(b"=")
         if (known := name.strip().lower()) == b"path":

@@ -139,7 +139,8 @@ class _Events(_Body):
     def more(self, data: bytes) -> bytes:
         events = b"".join(map(_event, self._reader.parts(data)))
         if events:
-            events, self._before = self._before + events, b""
+            events = self._before + events
+            self._before = b""
         return events
 
     def failed(self, error: CallError) -> bytes | None:

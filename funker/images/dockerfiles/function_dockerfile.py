@@ -112,7 +112,9 @@ def _dockerfile(source: Source, runtime_tag: str) -> str:
     lines = [f"FROM {runtime_tag}", *packages]
     if needed := INTERPRETERS.get(interpreter_of(source.command)):
         lines.append(f"RUN {_install_missing(needed)}")
-    build, python, top = source.build, source.python, _source_directory(source)
+    build = source.build
+    python = source.python
+    top = _source_directory(source)
     if build is not None:
         stage = _separate_stage(source, build, _TOOL_FILES)
         lines = [f"FROM {runtime_tag} AS {_TOOL_FILES}", *packages, *stage, *lines]

@@ -164,7 +164,8 @@ def _command(manager: _Manager, *, lock: str, member: str) -> str:
     check = f"yarn install {'--immutable' if lock else '--no-immutable'} {unbuilt}"
     there = f"cd {shlex.quote(member)} && " if member else ""
     focus = f"{there}yarn workspaces focus --production"
-    settings, berry = "export YARN_NODE_LINKER=node-modules", "@yarnpkg/cli-dist"
+    settings = "export YARN_NODE_LINKER=node-modules"
+    berry = "@yarnpkg/cli-dist"
     if major >= int(_FIRST_WITH_FOCUS):
         both = f"sh -c {shlex.quote(f'{check} && {focus}')}"
         return f"{settings} && {_run_with(berry, version, both)}"

@@ -204,7 +204,8 @@ def _build(tree: Tree, target: str) -> Step | None:
         command = f"rustc -O -o {to} {shlex.quote(single)}"
         return _step(tree, command, {"rustc": "rustc"}, by_hand="rustc")
     if what := _package(tree):
-        command, by_hand = _GO.format(to, what), f"go build -o /dev/null {what}"
+        command = _GO.format(to, what)
+        by_hand = f"go build -o /dev/null {what}"
         return _step(tree, command, {"go": "golang-go ca-certificates"}, by_hand=by_hand)
     return None
 

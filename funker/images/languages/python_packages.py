@@ -39,7 +39,8 @@ _BLOCK = re.compile(r"(?m)^# /// script$\n(?P<content>(?:^#(?:| .*)$\n)+)^# ///$
 
 REQUIREMENTS = "requirements.txt"
 _EXPORTED = "pylock.funker.toml"
-_PROJECT, _UV_SETTINGS = "pyproject.toml", "uv.toml"
+_PROJECT = "pyproject.toml"
+_UV_SETTINGS = "uv.toml"
 # Two commands, because a pipe would hide the failure of the first. The list lacks the index of each
 # package, so uv has to search all indexes.
 _LISTED = (
@@ -170,7 +171,8 @@ def _normalised(text: str) -> str:
 
 
 def _not_installed(tree: Tree, project: dict[str, Any]) -> Iterator[str]:
-    instead, own = f"name its packages in {REQUIREMENTS}", tree.own(_PROJECT)
+    instead = f"name its packages in {REQUIREMENTS}"
+    own = tree.own(_PROJECT)
     dependencies = project.get("tool", {}).get("poetry", {}).get("dependencies", {})
     if dependencies.keys() - {"python"}:
         yield f"{own}: Poetry needs a lock file; run `poetry lock`"

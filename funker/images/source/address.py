@@ -102,7 +102,8 @@ def parse_source_address(text: str) -> str | Git:
     elif helper := _HELPER.match(text):
         raise AddressError(f"{text}: {helper[1]}:: addresses are not supported", hint=_WRITE)
     elif scp := _SCP.fullmatch(text):
-        head, path = scp[1], scp[2]
+        head = scp[1]
+        path = scp[2]
     else:
         host, _, path = text.partition("/")
         head = f"https://{host.lower()}/"

@@ -158,7 +158,8 @@ def _list_refs(address: Git) -> dict[str, str]:
 
 def _fetch_files(address: Git, name: str, cache: RepositoryCache) -> str:
     with cache.scratch() as scratch:
-        database, files = scratch / "git", scratch / "files"
+        database = scratch / "git"
+        files = scratch / "files"
         files.mkdir()
 
         def git(*words: str) -> str:

@@ -109,13 +109,16 @@ def _source(
     location: Path, name: str | None, entry: Entry, tree: Tree, local: Sequence[str] = ()
 ) -> Source:
     """Add what the manifests of its languages ask for. `local` are the paths of local packages."""
-    command, build, check = entry.command, None, ""
+    command = entry.command
+    build = None
+    check = ""
     python = python_packages.packages(tree, local, is_alone=entry.runtime != "python")
     notices = python.warnings
     starts_node = programs.interpreter_of(command) in programs.JAVASCRIPT
     if entry.runtime == "node" or (starts_node and not _has_modules(tree)):
         javascript = javascript_packages.packages(tree, local)
-        build, notices = javascript.step, (*notices, *javascript.warnings)
+        build = javascript.step
+        notices = (*notices, *javascript.warnings)
     elif command:
         notices = (*notices, *programs.unsupported_manifests(tree, command))
         command, build, check, more = programs.program(tree, command, local)

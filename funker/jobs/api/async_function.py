@@ -68,11 +68,14 @@ class AsyncFunctions:
         except CallError:
             raise
         except FunkerError as error:
-            status, code = 400, "bad_request"
+            status = 400
+            code = "bad_request"
             if isinstance(error, NoSuchJob):
-                status, code = 404, "job_not_found"
+                status = 404
+                code = "job_not_found"
             elif isinstance(error, KeyReused):
-                status, code = 422, "key_reused"
+                status = 422
+                code = "key_reused"
             error_fields = {"error": code, "message": error.message, "hint": error.hint}
             return json_answer(status, error_fields)
 

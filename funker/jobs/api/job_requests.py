@@ -106,7 +106,8 @@ class Submit(JobsRequest):
             raise SpecError("at", "there is also a delay", hint="Set only one of them.")
         now = time.time()
         due_at = now + self.delay if self.at is None else self.at.timestamp()
-        content_type, body = self.content_type, self.body
+        content_type = self.content_type
+        body = self.body
         if body is None:
             content_type, body = encode_value(self.value)
         job = NewJob(

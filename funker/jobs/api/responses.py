@@ -31,7 +31,8 @@ def as_result(value: object, *, compress: bool, good_for_s: int = 0) -> Result:
 
     The gateway may give the same answer again for `good_for_s` seconds.
     """
-    body, headers = json.dumps(value, separators=(",", ":")).encode(), {}
+    body = json.dumps(value, separators=(",", ":")).encode()
+    headers = {}
     if good_for_s:
         headers["cache-control"] = f"private, max-age={good_for_s}"
     if compress and len(body) > SHORT:

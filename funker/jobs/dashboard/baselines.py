@@ -80,7 +80,8 @@ class Paces:
         self._pasts = {name: past for name, past in self._pasts.items() if name in by_function}
         self.is_whole = True
         give_up = math.inf if compares_all else time.monotonic() + BUDGET_S
-        has_begun, since = False, _minutes_ago(RECENT_MIN, now)
+        has_begun = False
+        since = _minutes_ago(RECENT_MIN, now)
         for name, minutes in by_function.items():
             present = functions.get(name, Present())
             if not present.version:
@@ -89,7 +90,9 @@ class Paces:
             own = [each for each in minutes if each.at >= present.created]
             recent = [each for each in own if each.version == present.version]
             last = [each for each in recent if each.at >= since]
-            counts, past, said = Counts.of(last), self._pasts.get(name), last_paces.get(name)
+            counts = Counts.of(last)
+            past = self._pasts.get(name)
+            said = last_paces.get(name)
             if past is not None and past.present != present:
                 past = said = None
             if counts.calls >= FEWEST and (past is None or now >= past.read_at + PAST_S):
@@ -120,7 +123,8 @@ class Paces:
         counts = Counts.of(each for each in old if each.version == old[-1].version)
         if counts.calls < FEWEST:
             return {}
-        version, new = old[-1].version, (each for each in recent if each.version == present.version)
+        version = old[-1].version
+        new = (each for each in recent if each.version == present.version)
         at = next((each.at for each in new), old[-1].at + MINUTE_S)
         past = self._past(name, present._replace(version=version), at)
         last = Pace(last.is_slower or last.slow_version == version)
@@ -129,12 +133,14 @@ class Paces:
 
     def last_calls(self, now: float, functions: Mapping[str, Present]) -> dict[str, float]:
         """Return when functions without recent calls were called last. 0: not within a week."""
-        known, self._last_calls = self._last_calls, {}
+        known = self._last_calls
+        self._last_calls = {}
         for name, (_, created) in functions.items():
             if name not in self.minutes and now >= created + QUIET_S:
                 read_at, at = known.get((name, created), (-math.inf, 0.0))
                 if now >= read_at + PAST_S:
-                    read_at, at = now, self._store.last(name, created)
+                    read_at = now
+                    at = self._store.last(name, created)
                 self._last_calls[name, created] = read_at, at
         return {name: at for (name, _), (_, at) in self._last_calls.items()}
 
@@ -142,7 +148,8 @@ class Paces:
         version, born = present
         until = _minutes_ago(RECENT_MIN, now)
         own = minutes = self._store.sample(function, version, born, now)
-        before, since = Counts(), version
+        before = Counts()
+        since = version
         for _ in range(MAX_BACK):
             began = minutes[0].at if minutes else now
             last = self._store.version_before(function, since, born, began)

@@ -70,7 +70,8 @@ class OneCall(PageRequest):
     id: str = Field(pattern="^[0-9a-f]{4,32}$")
 
     async def answer(self, page: Page, asker: Asker) -> object:
-        give_up, found = time.monotonic() + STORED_S, None
+        give_up = time.monotonic() + STORED_S
+        found = None
         while True:
             if record := await page.history.find_one(self.id, grants=asker.grants):
                 contents = await page.history.contents([record.id], grants=asker.grants)

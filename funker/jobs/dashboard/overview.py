@@ -50,8 +50,10 @@ class States(NamedTuple):
 
     def describe(self, name: str, sees: Sees) -> dict[str, Any]:
         """Return a function as JSON, without the names of functions that the asker doesn't see."""
-        status, found = self.functions[name], self.troubles.get(name, ())
-        recent, own = status.recent, self.environments.of(name)
+        status = self.functions[name]
+        found = self.troubles.get(name, ())
+        recent = status.recent
+        own = self.environments.of(name)
         preview = (
             {"preview": own.whole_name, "expires": own.expires} if own and own.is_preview else {}
         )

@@ -56,7 +56,8 @@ class Functions(PageRequest):
     new: bool = False
 
     async def answer(self, page: Page, asker: Asker) -> object:
-        states, sees = await page.states.read(is_new=self.new), asker.sees
+        states = await page.states.read(is_new=self.new)
+        sees = asker.sees
         key = (states.at, asker.grants, asker.gzip)
         if key not in page.lists:
             found = [states.describe(name, sees) for name in sorted(states.functions) if sees(name)]
@@ -78,7 +79,8 @@ class Function(PageRequest):
     minutes: int = Field(default=60, ge=1, le=7 * 24 * 60)
 
     async def answer(self, page: Page, asker: Asker) -> object:
-        states, sees = await page.states.read(), asker.sees
+        states = await page.states.read()
+        sees = asker.sees
         name = self.name
         if name not in states.functions:  # the function may be new
             states = await page.states.read(is_new=True)
@@ -90,7 +92,8 @@ class Function(PageRequest):
         )
         now = [each for each in kept if each.at >= until - RECENT_MIN * MINUTE_S]
         spent = {part: ms for part, ms in Counts.of(now).spent.items() if _is_shown(part, sees)}
-        scaling, version = states.functions[name].scaling or {}, states.functions[name].version
+        scaling = states.functions[name].scaling or {}
+        version = states.functions[name].version
         known = await page.fleet(fleet_api.inspect(name), version=version)
         found = {
             **states.describe(name, sees),

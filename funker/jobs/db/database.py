@@ -175,7 +175,8 @@ class Database:
         """Add or replace rows, but skip unchanged ones: every process receives every row."""
         if not rows:
             return
-        insert, keys = self.insert(table), [*table.primary_key.columns]
+        insert = self.insert(table)
+        keys = [*table.primary_key.columns]
         changed = {each.name: insert.excluded[each.name] for each in table.c if each not in keys}
         is_new = sa.or_(*(table.c[name] != value for name, value in changed.items()))
         put = insert.on_conflict_do_update(index_elements=keys, set_=changed, where=is_new)

@@ -73,7 +73,8 @@ class CallHistory:
             functions = [name for name in known if covers(grants, name)]
         found = await self._run(lambda store: store.find(query._replace(functions=functions)))
         since = query.since or min((record.at or 0.0 for record in found), default=0.0)
-        now_epoch, gaps = next(iter(self._router.routers), ""), []
+        now_epoch = next(iter(self._router.routers), "")
+        gaps = []
         if not (query.id and found):
             gaps = await self._run(lambda store: store.gaps(since, now_epoch))
         return {

@@ -161,7 +161,8 @@ class CallHistoryStore:
         function: sa.ColumnElement[str] = _c.function
         ended_at: sa.ColumnElement[float] = _c.ended_at
         if search.id:  # expressions can't use an index, so the database uses the index of ids
-            function, ended_at = function.concat(""), ended_at + 0
+            function = function.concat("")
+            ended_at = ended_at + 0
         first = _c.took_ms if search.slowest else ended_at
         query = sa.select(_c.record).order_by(first.desc(), _c.id.desc()).limit(search.limit)
         if search.functions is not None:

@@ -85,7 +85,8 @@ class MinutesStore:
         found = self._read(query.limit(SAMPLE))
         if len(found) < SAMPLE:
             return found
-        first, last = found[0].at // MINUTE_S * MINUTE_S, int(at // MINUTE_S) * MINUTE_S
+        first = found[0].at // MINUTE_S * MINUTE_S
+        last = int(at // MINUTE_S) * MINUTE_S
         step = max(1, (last - first) // MINUTE_S // SAMPLE) * MINUTE_S
         return self._read(query.where(_c.at.in_(range(first, last, step))))
 

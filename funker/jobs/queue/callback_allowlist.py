@@ -54,7 +54,8 @@ class Url(NamedTuple):
             if not _is_url(text):
                 raise ValueError
             parts = urlsplit(text)
-            is_secure, host = parts.scheme == "https", parts.hostname or ""
+            is_secure = parts.scheme == "https"
+            host = parts.hostname or ""
             port = parts.port or (443 if is_secure else 80)
             host.encode("idna")
         except ValueError:
@@ -91,7 +92,8 @@ class AllowedHosts(NamedTuple):
     @classmethod
     def read(cls, text: str, controller_networks: Sequence[Network] = ()) -> Self:
         """Parse names, addresses and networks, separated by commas."""
-        names, networks = [], []
+        names = []
+        networks = []
         for word in filter(None, map(str.strip, text.split(","))):
             try:
                 networks.append(ip_network(word, strict=False))

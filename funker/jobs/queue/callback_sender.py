@@ -136,7 +136,8 @@ class CallbackSender:
         found = await loop.run_in_executor(
             self._resolvers, lambda: socket.getaddrinfo(url.host, url.port, type=socket.SOCK_STREAM)
         )
-        allowed, why = [], ""
+        allowed = []
+        why = ""
         for *_, (address, *_rest) in found:
             text = str(address)
             why = self._hosts.refusal(

@@ -77,10 +77,12 @@ def create(job: Job, ended: Ended, now: float, *, max_body: int = MAX_BODY) -> l
     if isinstance(outcome, Error):
         status = CODES.get(outcome.code, CallError).status
         fields = {"error": outcome.code, "message": outcome.message, "hint": outcome.hint}
-        kind, body = JSON, json.dumps(fields).encode()
+        kind = JSON
+        body = json.dumps(fields).encode()
     else:
         status = outcome.http["status"] if outcome.http else 200
-        kind, body = outcome.content_type, outcome.body or b""
+        kind = outcome.content_type
+        body = outcome.body or b""
     own = [
         ("X-Call-Id", serialize.call_label(job)),
         ("X-Function-Name", job.function),
@@ -105,7 +107,8 @@ def create(job: Job, ended: Ended, now: float, *, max_body: int = MAX_BODY) -> l
 def _answer_headers(outcome: Result | Error, *, without: set[str]) -> list[tuple[str, str]]:
     if isinstance(outcome, Error) or not outcome.http:
         return []
-    left, found = MAX_HEADERS, []
+    left = MAX_HEADERS
+    found = []
     for name, value in outcome.http["headers"]:
         left -= len(json.dumps([name, value])) + 2
         if left >= 0 and name.lower() not in without | _DROPPED_HEADERS:

@@ -92,7 +92,8 @@ class Runner:
             self._wake.clear()
             if time.monotonic() >= self._renew_at:
                 await self._renew()
-            previous, clock = clock, time.time() - time.monotonic()
+            previous = clock
+            clock = time.time() - time.monotonic()
             if clock < previous - CHECK_S:  # also at the start
                 await self._query(lambda store: store.limit_retry_delays(time.time()))
             wait = await self._start_due_jobs()
@@ -192,7 +193,8 @@ class Runner:
             await self._query(lambda store: store.add_routers(ids, routers))
         self._routers = routers
         self._router.noted(routers)
-        counts, busy = self._counts(), self.busy
+        counts = self._counts()
+        busy = self.busy
         held = sum(len(job.body) for job in self._running.values())
 
         def begin(store: Store) -> tuple[bool, list[Job]]:
@@ -267,7 +269,8 @@ def choose(
     due: Iterable[Due], counts: Mapping[str, int], held: int, stopped: Container[str] = ()
 ) -> list[str]:
     """Choose the due jobs to start, given the running calls per function and their bytes."""
-    counts, ids = Counter(counts), []
+    counts = Counter(counts)
+    ids = []
     for id, function, size in due:
         if held and held + size > MAX_BYTES:
             break

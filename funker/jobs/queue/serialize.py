@@ -98,7 +98,8 @@ def result(ended: Job | Ended) -> dict[str, Any]:
 def outcome(job: Job, ended: Job | Ended) -> Result | Error:
     if ended.state == State.DONE:
         http = json.loads(ended.answer_http) if ended.answer_http else None
-        body, kind = ended.answer or b"", ended.answer_type
+        body = ended.answer or b""
+        kind = ended.answer_type
         return Result(id=job.id, content_type=kind, http=http, body=body)
     cancelled = {"code": "cancelled", "message": f"the job {job.id} was cancelled"}
     return Error(**cancelled | result(ended).get("failure", {}) | {"function": job.function})

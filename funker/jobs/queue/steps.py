@@ -74,12 +74,14 @@ _c = steps.c
 _of_job = _c.job == sa.bindparam("of_job")
 _named = (_of_job, _c.name == sa.bindparam("of_name"))
 _select = sa.select(*(_c[name] for name in Step._fields))
-_one, _all = _select.where(*_named), _select.where(_of_job).order_by(_c.begun_at, _c.position)
+_one = _select.where(*_named)
+_all = _select.where(_of_job).order_by(_c.begun_at, _c.position)
 _last = sa.select(_c.name, _c.position, _c.state).where(
     _of_job, _c.position > sa.bindparam("after")
 )
 _size = sa.select(sa.func.sum(sa.func.length(_c.answer))).where(_of_job)
-_insert, _update = steps.insert(), steps.update().where(*_named)
+_insert = steps.insert()
+_update = steps.update().where(*_named)
 
 
 def of_job(store: Store, id: str) -> list[Step]:

@@ -296,7 +296,9 @@ class Store(Database):
 
     def _renew(self, connection: sa.Connection) -> None:
         clock = sa.cast(sa.extract("epoch", sa.func.clock_timestamp()), sa.Double)
-        name, until, latest = runners.c.name, runners.c.leased_until, clock + LEASE_S
+        name = runners.c.name
+        until = runners.c.leased_until
+        latest = clock + LEASE_S
         insert = self.insert(runners).values(name=self._me, leased_until=latest)
         connection.execute(
             insert.on_conflict_do_update(index_elements=["name"], set_={"leased_until": latest})

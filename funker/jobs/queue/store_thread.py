@@ -46,7 +46,8 @@ class StoreThread:
     async def _work(self) -> None:
         loop = asyncio.get_running_loop()
         while self._waiting:
-            batch, self._waiting = self._waiting[:MAX_BATCH], self._waiting[MAX_BATCH:]
+            batch = self._waiting[:MAX_BATCH]
+            self._waiting = self._waiting[MAX_BATCH:]
             outcomes = await loop.run_in_executor(self._thread, self._commit, [w for w, _ in batch])
             for (_, done), outcome in zip(batch, outcomes, strict=True):
                 if done.done():

@@ -54,7 +54,8 @@ class NextCheck(NamedTuple):
 def add_runs(store: Store, functions: Mapping[str, Triggers], now: float) -> NextCheck:
     """Submit jobs for all due runs."""
     store.lock()  # no two processes may start the same run
-    next_at, blocking = math.inf, []
+    next_at = math.inf
+    blocking = []
     for name, triggers in functions.items():
         if not triggers.schedule:
             continue

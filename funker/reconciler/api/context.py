@@ -46,7 +46,8 @@ class FleetContext:
 
     def require_previews(self, caller: str, whole_name: str) -> None:
         """Raises `Unauthorized` unless the caller's key is for the previews of this project."""
-        project, keys = whole_name.partition("/")[0], self.backend.keys()
+        project = whole_name.partition("/")[0]
+        keys = self.backend.keys()
         grants = [key.call for key in keys if key.name == caller]
         grants += [
             spec.may_call for name, spec in self.backend.deployed().items() if name == caller

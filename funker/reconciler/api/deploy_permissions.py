@@ -50,7 +50,8 @@ def with_operators(
         if field not in OPERATORS or getattr(config, field) != kept[field]:
             raise SpecError(field, "only an operator can set this", hint=_BY_HAND)
     for group, part in _PARTS:
-        policy, value = getattr(config, group), getattr(getattr(runs, group), part)
+        policy = getattr(config, group)
+        value = getattr(getattr(runs, group), part)
         if part in said.get(group, ()) and getattr(policy, part) != value:
             raise SpecError(f"{group}.{part}", "only an operator can set this", hint=_BY_HAND)
         kept[group] = kept.get(group, policy).model_copy(update={part: value})

@@ -40,7 +40,9 @@ class Deploy(DeployOptions, FleetRequest):
         return with_operators(self.config, runs, fleet.backend.secrets(of_deployers=True))
 
     def answer(self, fleet: FleetContext) -> object:
-        name, config, there = self.config.name, self.allowed(fleet), fleet.backend.functions()
+        name = self.config.name
+        config = self.allowed(fleet)
+        there = fleet.backend.functions()
         require_free(config, there)  # now, since the deploy itself may fail after the answer
         created = all(each.name != name for each in there)
         check_function_name(name, exists=not created)
@@ -98,7 +100,9 @@ class Begin(FleetRequest):
 
         with ThreadPoolExecutor(DEPLOYS, thread_name_prefix="funker-fleet-validate") as threads:
             results = {each.config.name: threads.submit(validate, each) for each in requests}
-        specs, changing, errors = [], [], {}
+        specs = []
+        changing = []
+        errors = {}
         for name, result in results.items():
             try:
                 spec, is_change = result.result()

@@ -65,7 +65,8 @@ class Inspect(_OfOne):
     do = "inspect"
 
     def answer(self, fleet: FleetContext) -> object:
-        function, config = fleet.find(self.name), {}
+        function = fleet.find(self.name)
+        config = {}
         with contextlib.suppress(FunctionNotFound):  # the function may still be on its way
             config = fleet.backend.inspect(function.name)
         return {**described(function, fleet.deploys.latest), "config": config}
@@ -81,7 +82,8 @@ class Logs(_OfOne):
     instance: str = ""
 
     def answer(self, fleet: FleetContext) -> object:
-        name, until = fleet.find(self.name).name, self.since or datetime.now(UTC)
+        name = fleet.find(self.name).name
+        until = self.since or datetime.now(UTC)
         since = None if self.since is None else self.since.timestamp()
         lines = list(fleet.backend.logs(name, tail=MAX_LINES, since=since))
         # The next question starts after the last line. The engine's own complaints have no time.
@@ -117,7 +119,8 @@ class Scale(_OfOne):
     auto: bool = False
 
     def answer(self, fleet: FleetContext) -> object:
-        function, replicas = fleet.find(self.name), self.replicas
+        function = fleet.find(self.name)
+        replicas = self.replicas
         if function.spec.scale is not None:
             replicas = function.spec.scale.clamp(replicas)
         elif not fleet.remote_deploy:
@@ -152,7 +155,8 @@ class Rollback(_OfOne):
     by: str = ""
 
     def answer(self, fleet: FleetContext) -> object:
-        backend, name = fleet.backend, fleet.find(self.name).name
+        backend = fleet.backend
+        name = fleet.find(self.name).name
         target = rollback_target(name, backend.versions(name), self.version)
         assert target.spec is not None
         require_free(target.spec, backend.functions())
@@ -186,7 +190,8 @@ def described(
     function: DeployedFunction, deploys: Mapping[str, BackgroundDeploy]
 ) -> dict[str, Any]:
     """Return a function as JSON, with the progress of its deploy."""
-    spec, deploy = function.spec, deploys.get(function.name)
+    spec = function.spec
+    deploy = deploys.get(function.name)
     return {
         "name": function.name,
         "names": list(function.names),
@@ -208,7 +213,8 @@ def described(
 
 
 def _version(version: Version, *, is_given_up: bool) -> dict[str, Any]:
-    about, spec = version.about, version.spec
+    about = version.about
+    spec = version.spec
     return {
         "number": version.number,
         "at": version.at,
@@ -225,7 +231,8 @@ def _version(version: Version, *, is_given_up: bool) -> dict[str, Any]:
 
 def _last(lines: list[LogLine], most: int) -> list[LogLine]:
     """Return the last lines, as many as fit into one answer."""
-    size, first = 0, len(lines)
+    size = 0
+    first = len(lines)
     while first > max(0, len(lines) - most) and size < MAX_TEXT:
         first -= 1
         size += len(lines[first].text)

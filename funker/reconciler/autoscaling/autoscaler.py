@@ -177,7 +177,8 @@ class _ScaleState:
         self.reason = ""
 
     def see(self, function: DeployedFunction, now: float) -> list[Command]:
-        before, self.seen = self.seen, function
+        before = self.seen
+        self.seen = function
         was_scaled = before.spec.scale is not None and not before.pinned
         if deployed := _deployed(function) != _deployed(before):
             self.history.since = self.served_at = now
@@ -196,10 +197,12 @@ class _ScaleState:
             self.accept(function, now)
             self.history.since = now
             return []
-        was_said, self.hand_at = now < self.hand_at + SAY_HAND, now
+        was_said = now < self.hand_at + SAY_HAND
+        self.hand_at = now
         if was_said:
             return []
-        name, theirs = function.name, function.wanted
+        name = function.name
+        theirs = function.wanted
         return [
             TellOperator(
                 f"{name}: its number of replicas was set to {theirs}, but the autoscaler decides: "
@@ -215,10 +218,12 @@ class _ScaleState:
             self.served_at = now
         if serves or status.failing or self.seen.failing or not self.number:
             self.awaits_replica_until = 0.0
-        self.status, self.heard_at = status, now
+        self.status = status
+        self.heard_at = now
 
     def stats(self, room: int = 0) -> Stats:
-        status, seen = self.status, self.seen
+        status = self.status
+        seen = self.seen
         fails = self.heard_at - self.served_at >= FAILING
         return Stats(
             wanted=self.number if self.is_scaled else seen.wanted,
@@ -252,10 +257,8 @@ class _ScaleState:
 
     def decide(self, room: int, now: float) -> None:
         assert self.seen.spec.scale is not None
-        before, self.decision = (
-            self.decision,
-            decide(self.stats(room), self.seen.spec.scale, self.history, now),
-        )
+        before = self.decision
+        self.decision = decide(self.stats(room), self.seen.spec.scale, self.history, now)
         self.choice = self.decision.wanted
         if before is None or (before.cause != self.decision.cause and self.choice == self.number):
             self.reason = self.decision.reason
@@ -278,7 +281,9 @@ class _ScaleState:
                     self.seen.name,
                 )
             )
-            self.said, self.said_at, self.said_up = self.number, now, up
+            self.said = self.number
+            self.said_at = now
+            self.said_up = up
         limit = self.decision.limit
         if limit and now >= self.limit_said_at.get(limit, float("-inf")) + SAY_LIMIT:
             saturated = f"{self.seen.name} is saturated: {self.decision.saturated}"
@@ -290,9 +295,11 @@ class _ScaleState:
     def on_scaled(self, replicas: int, now: float) -> None:
         self.seen = dataclasses.replace(self.seen, wanted=replicas)
         if replicas != self.number:
-            self.number, self.changed_at = replicas, now
+            self.number = replicas
+            self.changed_at = now
             self.reason = self.decision.reason if self.decision else ""
-        self.trouble, self.delay = "", 0.0
+        self.trouble = ""
+        self.delay = 0.0
 
     def on_not_scaled(self, why: str, now: float) -> None:
         self.trouble = f"its number of replicas can't be set: {why}"

@@ -148,7 +148,9 @@ class ScaleHistory:
     short_at: float = -math.inf
 
     def forgive(self) -> None:
-        self.backoff, self.failed_at, self.again_at = 0.0, -math.inf, -math.inf
+        self.backoff = 0.0
+        self.failed_at = -math.inf
+        self.again_at = -math.inf
         self.resting = self.trying = False
 
     def highest(self, target: int, now: float) -> int:
@@ -175,14 +177,20 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
     heard = math.inf if stats.last_call_s is None else stats.last_call_s
     quiet = min(now - max(history.used_at, history.since), heard)
     if not policy.min and not target and stats.wanted and quiet < policy.idle:
-        target, cause, reason = 1, "held", f"kept until there are no calls for {policy.idle:g} s"
+        target = 1
+        cause = "held"
+        reason = f"kept until there are no calls for {policy.idle:g} s"
     elif not policy.min and quiet >= policy.idle:
         history.targets.clear()
-        target, cause, reason = 0, "idle", f"no calls for {policy.idle:g} s"
+        target = 0
+        cause = "idle"
+        reason = f"no calls for {policy.idle:g} s"
     elif not (policy.min or stats.wanted or stats.waiting or stats.inflight):
         # A person has scaled the function to zero. Earlier calls need no replica.
         history.targets.clear()
-        target, cause, reason = 0, "idle", "it has none until the next call"
+        target = 0
+        cause = "idle"
+        reason = "it has none until the next call"
     highest = history.highest(target, now)
     _note_failure(stats, history, now)
     if (stats.failing or history.resting or history.trying) and target:
@@ -194,18 +202,21 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
         if wanted < target:
             reason = f"{reason}, as its replicas start"
         if now < history.again_at:
-            cause, reason = "failing", f"it failed until a moment ago; {reason}"
+            cause = "failing"
+            reason = f"it failed until a moment ago; {reason}"
     elif target < stats.wanted and cause != "idle":
         wanted = min(max(min(highest, stats.wanted), target), policy.max)
         if wanted > target:
-            cause, reason = "held", f"{target} would do for now: {reason}"
+            cause = "held"
+            reason = f"{target} would do for now: {reason}"
     else:
         wanted = target
     if stats.updating and wanted < (present := min(stats.wanted, policy.max)):
         # Only the old replicas may work, and only a new replica can verify the new version.
         wanted, cause, reason = present, "held", "a rollout is in progress"
     if wanted == policy.max < uncapped and cause != "failing":
-        cause, reason = "max", f"its maximum is {policy.max}; {reason}"
+        cause = "max"
+        reason = f"its maximum is {policy.max}; {reason}"
     limit = _limit(stats, policy, wanted, target, history, now)
     return ScaleDecision(wanted, cause, reason, _words(limit, stats, policy), limit)
 
@@ -266,7 +277,8 @@ def _note_failure(stats: Stats, history: ScaleHistory, now: float) -> None:
     if stats.ready:
         history.resting = history.trying = False
     if history.resting and now >= history.again_at:
-        history.resting, history.trying = False, True
+        history.resting = False
+        history.trying = True
     if not stats.failing:
         return
     if now - history.failed_at > BACKOFF_MAX + history.backoff:
@@ -274,7 +286,8 @@ def _note_failure(stats: Stats, history: ScaleHistory, now: float) -> None:
     if now >= history.again_at:
         history.backoff = min(max(BACKOFF, 2 * history.backoff), BACKOFF_MAX)
         history.again_at = now + history.backoff
-        history.resting, history.trying = stats.ending and not stats.updating, False
+        history.resting = stats.ending and not stats.updating
+        history.trying = False
     history.failed_at = now
 
 

@@ -49,7 +49,9 @@ class AutoRollback:
         replicas take calls or have just answered some, and none is about to be replaced.
         """
         if version != self._now:
-            self._now, self._since, self._has_served = version, now, False
+            self._now = version
+            self._since = now
+            self._has_served = False
             self._previous = "" if version in (self._back, self._good) else self._good
             if version != self._back:
                 self.refused = self._back = ""
@@ -75,5 +77,7 @@ class AutoRollback:
 
     def _go_back(self, version: str, problem: str, details: str) -> str:
         self.refused = f"its new version {problem}, so the previous version is back: {details}"
-        self._back, self._good, self._previous = version, "", ""
+        self._back = version
+        self._good = ""
+        self._previous = ""
         return version

@@ -28,7 +28,8 @@ class _Trial:
     is_decided: bool = False
 
     def decide(self, name: str, now: float) -> Command | None:
-        new, old = self.new, self.old
+        new = self.new
+        old = self.old
         is_overdue = now >= self.since + PATIENCE_S
         never_works = new.errors == new.calls and is_failing(new.errors, new.calls, old.rate)
         is_worse = never_works or fails_more(new.calls, new.errors, old.calls, old.errors)

@@ -23,7 +23,8 @@ def carry_out(backend: Backend, command: ReleaseCanary | WithdrawCanary) -> bool
 
     A canary that can't replace the present version is withdrawn.
     """
-    name, canary = command.name, canary_of(command.name)
+    name = command.name
+    canary = canary_of(command.name)
     try:
         deployed = backend.deployed()
         if name not in deployed:

@@ -20,7 +20,9 @@ def carry_out(backend: Backend, command: RevertDeploy) -> bool:
 
     A rollback that has begun is never repeated: each attempt stops the current replicas.
     """
-    name, number, extra = command.name, command.version, {"function": command.name}
+    name = command.name
+    number = command.version
+    extra = {"function": command.name}
     try:
         target = revert_target(name, backend.versions(name), time.time())
         assert target.spec is not None

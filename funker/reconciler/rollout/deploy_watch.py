@@ -58,11 +58,14 @@ class DeployWatch:
         self, function: DeployedFunction, status: FunctionStatus, now: float
     ) -> RevertDeploy | None:
         """Return the rollback if one is due, once for each version."""
-        number, period_s = number_in(function.labels), function.spec.watch
+        number = number_in(function.labels)
+        period_s = function.spec.watch
         if number > self._number:
             if self._number:
                 self._rolled_out_at = now
-            self._number, self._is_decided, self._failing_since = number, False, math.inf
+            self._number = number
+            self._is_decided = False
+            self._failing_since = math.inf
         is_failing = status.failing and not function.updating
         self._failing_since = min(self._failing_since, now) if is_failing else math.inf
         if not (status.crash_loop or is_failing or function.updating) or not period_s:
@@ -91,7 +94,8 @@ class DeployWatch:
 
     def retry(self, at: float) -> None:
         """Decide again at that time, because the rollback couldn't begin."""
-        self._is_decided, self._retry_at = False, at
+        self._is_decided = False
+        self._retry_at = at
 
 
 def revert_target(name: str, versions: Sequence[Version], now: float) -> Version:

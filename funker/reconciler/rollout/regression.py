@@ -42,13 +42,15 @@ class Regression:
         """Take in the totals of the function's calls and errors, as counted by the router."""
         if version != self._version:
             if self._version:
-                self._before, self._now = self._now, CallCount()
+                self._before = self._now
+                self._now = CallCount()
             self._version = version
         self._now.hear(calls, errors)
 
     @property
     def problem(self) -> str:
-        now, before = self._now, self._before
+        now = self._now
+        before = self._before
         if not fails_more(now.calls, now.errors, before.calls, before.errors):
             return ""
         return (

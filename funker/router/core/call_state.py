@@ -174,7 +174,8 @@ class CallStates:
     # The caller speaks
 
     def on_call(self, peer: bytes, message: Call, frames: Sequence[bytes], now: float) -> None:
-        known, ended = self._open.get(message.id), self.ended.get(message.id)
+        known = self._open.get(message.id)
+        ended = self.ended.get(message.id)
         whose = known.caller.peer if known is not None else ended and ended.caller
         if whose is not None and not self._access.is_same_owner(peer, whose):
             self._access.refused += 1
@@ -372,7 +373,9 @@ class CallStates:
             self._replicas.take_slot(replica, call.id)
             replica.calls[call.id] = call
             enter(call, Phase.SENT)
-            call.replica, call.sent_at, call.started_at = replica.peer, now, None
+            call.replica = replica.peer
+            call.sent_at = now
+            call.started_at = None
             if call.failed_by:
                 call.failed_by -= {replica.peer}  # its next outcome belongs to this attempt
             call.caller_name = whose = self._access.caller(
@@ -402,7 +405,8 @@ class CallStates:
         If another router may have handed out the call meanwhile, look for that replica instead.
         """
         self.actions.append(NoteHandout(call.id, NOT_HANDED_OUT.peer))
-        again, call.asked_elsewhere = call.asked_elsewhere, None
+        again = call.asked_elsewhere
+        call.asked_elsewhere = None
         if again is not None and self._recovery.note_of(call.id, again, now) != NOT_HANDED_OUT:
             self._locate(call, again, now)
             return
@@ -489,7 +493,8 @@ class CallStates:
         if call.size > KEPT_BODY and not self._replicas.may_run_twice(call.message, call.function):
             if self._replicas.policy(call.function).record:
                 call.beginning = bytes((call.message.body or b"")[: BEGINNING + 1])
-            call.message, call.has_message = call.message.replace(body=None), False
+            call.message = call.message.replace(body=None)
+            call.has_message = False
         self.actions.append(Send(call.caller.peer, frames))
 
     # Caller or replica streams
@@ -686,7 +691,8 @@ class CallStates:
         if at is None:
             return False
         enter(call, Phase.RETRYING)
-        call.replica, call.failure = None, error
+        call.replica = None
+        call.failure = error
         call.may_have_started = call.may_have_started or not error.retry_safe
         call.attempt += 1
         self._deadlines.set(call.id, at)
@@ -707,7 +713,8 @@ class CallStates:
             if not again.accepted_by and again.body is not None:
                 self._admit(call, now)
                 return
-        call.message, call.resent_at = again, now
+        call.message = again
+        call.resent_at = now
         if is_new:
             self._add(call)
         if call.phase is not Phase.RECOVERING:
@@ -764,7 +771,8 @@ class CallStates:
 
     def _assign(self, call: OpenCall, replica: Replica) -> None:
         replica.calls[call.id] = call
-        call.function, call.replica = replica.function, replica.peer
+        call.function = replica.function
+        call.replica = replica.peer
         call.sent_at = call.started_at = None
         self._deadlines.set(call.id, call.deadline)
 
@@ -904,7 +912,8 @@ class CallStates:
     # The call ends
 
     def _end_cancelled(self, call: OpenCall, now: float) -> None:
-        message, safe = "cancelled by the caller", not call.may_have_started
+        message = "cancelled by the caller"
+        safe = not call.may_have_started
         self._end(call, Error(code="cancelled", message=message, retry_safe=safe), now)
 
     def _end(self, call: OpenCall, error: Error, now: float) -> None:
@@ -957,7 +966,8 @@ class CallStates:
         frames: Sequence[bytes] = (),
     ) -> None:
         """Log the end of a call. `replica` and `frames` are the outcome's source, if any."""
-        said, peer = call.message, call.caller.peer
+        said = call.message
+        peer = call.caller.peer
         if call.caller_name is None:
             call.caller_name = self._access.caller(peer, said.credential, said.caller)
         if said.visit and said.seen:  # the gateway reports the requests
@@ -997,7 +1007,8 @@ def _forwarded(
 
     No answer larger than `max_body` bytes could pass the router.
     """
-    message, left = call.message, _left_ms(call, now)
+    message = call.message
+    left = _left_ms(call, now)
     if replica.max_body > max_body and not 0 < message.max_answer <= max_body:
         message = message.replace(max_answer=max_body)
     frames = [

@@ -97,7 +97,8 @@ class LongPolls:
                 else:
                     waiting.append(question)
             if len(waiting) < len(topic.questions):
-                topic.questions, topic.answered_at = waiting, now
+                topic.questions = waiting
+                topic.answered_at = now
             elif not waiting and now >= topic.answered_at + FORGET_S:
                 del self._topics[key]
         self._waiting -= len(found)

@@ -158,7 +158,8 @@ class Router:
         return self._done()
 
     def _done(self) -> list[Action]:
-        actions, self._calls.actions = self._calls.actions, []
+        actions = self._calls.actions
+        self._calls.actions = []
         return actions
 
     def wakeup(self) -> float:
@@ -169,7 +170,8 @@ class Router:
 
     def status(self, now: float, *, each_replica: bool = True) -> dict[str, FunctionStatus]:
         """Return all functions with replicas or calls, or with replicas to come."""
-        pools, wanted = self._replicas.pools, self._replicas.wanted
+        pools = self._replicas.pools
+        wanted = self._replicas.wanted
         functions = {
             name: FunctionStatus(starting=n) for name, n in wanted.items() if name not in pools
         }
@@ -191,7 +193,8 @@ class Router:
 
     def demanding(self, now: float) -> dict[str, FunctionStatus]:
         """Return the functions that need more replicas than are starting, each time only once."""
-        functions, self._scheduler.demanding = self._scheduler.demanding, set()
+        functions = self._scheduler.demanding
+        self._scheduler.demanding = set()
         pools = self._replicas.pools
         return {name: pools[name].status(now) for name in functions if name in pools}
 
@@ -212,7 +215,8 @@ class Router:
     def _note_heard(self, peer: bytes, now: float) -> None:
         known = self._replicas.get(peer) or self._callers.get(peer)
         if known is not None:
-            known.heard_at, known.gone_at = now, None
+            known.heard_at = now
+            known.gone_at = None
 
     def _on_received(
         self, peer: bytes, message: Message, frames: Sequence[bytes], now: float
@@ -347,7 +351,8 @@ class Router:
         replica = self._replicas.get(peer)
         if replica is None or replica.leaving:
             return
-        how, uptime_s = crashed.how[:_MAX_HOW], crashed.uptime_ms / 1000
+        how = crashed.how[:_MAX_HOW]
+        uptime_s = crashed.uptime_ms / 1000
         replica.pool.crashes.add(how, at=now, uptime_s=uptime_s, count=crashed.count)
         self.long_polls.changed("status", replica.function)
 

@@ -149,7 +149,8 @@ class _Notes:
     def __init__(self, ring: mmap.mmap | bytes, shift: float = 0.0) -> None:
         #: Seconds from the router's clock to this node's; 0 on the same node.
         self.shift = shift
-        self._ring, self._seen = ring, 0
+        self._ring = ring
+        self._seen = 0
         self._given: dict[bytes, Handout] = {}
 
     @classmethod
@@ -165,7 +166,8 @@ class _Notes:
     def find(self, id: str, stamp: int) -> Handout | None:
         (count,) = _COUNT.unpack_from(self._ring, 0)
         if len(self._given) > 2 * ENTRIES:  # mostly overwritten notes
-            self._given, self._seen = {}, 0
+            self._given = {}
+            self._seen = 0
         for n in range(max(self._seen, count - ENTRIES), count):
             entry = self._entry(n)
             self._given[entry[0]] = Handout(entry[1].rstrip(b"\0"), entry[2] + self.shift, entry[4])

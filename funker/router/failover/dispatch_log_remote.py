@@ -65,7 +65,8 @@ class RemoteHandouts:
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._wanted)
-                epochs, self._wanted = self._wanted, set()
+                epochs = self._wanted
+                self._wanted = set()
             for epoch in epochs:
                 try:
                     notes = self._ask(context, epoch)
@@ -82,7 +83,8 @@ class RemoteHandouts:
 
     def _ask(self, context: zmq.Context[zmq.Socket[bytes]], epoch: str) -> RemoteNotes | None:
         """Return the first answer with notes; None if no reachable anchor has them."""
-        asked_at, question = time.monotonic(), Query(number=0, what=HANDOUTS, id=epoch)
+        asked_at = time.monotonic()
+        question = Query(number=0, what=HANDOUTS, id=epoch)
         answer = self._first_answer(context, question)
         if not answer:
             return None
@@ -98,7 +100,8 @@ class RemoteHandouts:
     def _first_answer(self, context: zmq.Context[zmq.Socket[bytes]], question: Query) -> bytes:
         """Return the first answer with a body; nothing if none comes in time."""
         until = time.monotonic() + PATIENCE_S
-        poller, sockets = zmq.Poller(), []
+        poller = zmq.Poller()
+        sockets = []
         try:
             for endpoint in self._anchors():
                 sock = context.socket(zmq.DEALER)

@@ -88,11 +88,14 @@ class OtherRouters:
         # Include routers that served before: DNS leaves out the containers of a node that is too
         # busy to vouch for them.
         addresses = {*(self._found or ()), *self._links}
-        ports, own, answers = dict.fromkeys(addresses, ControlPort.SILENT), "", []
+        ports = dict.fromkeys(addresses, ControlPort.SILENT)
+        own = ""
+        answers = []
         if self._found is None:
             ports[""] = ControlPort.SILENT
         for reply in replies(addresses, CONTROL_PORT, _PATIENCE_S):
-            address, own = reply.address, reply.own
+            address = reply.address
+            own = reply.own
             if not reply.is_open:
                 ports[address] = ControlPort.CLOSED
                 if address in self._links:
@@ -161,10 +164,12 @@ def stand_by(others: OtherRouters, directory: str, is_stopping: Callable[[], boo
 
     The standby keeps the last catalogue in `directory`.
     """
-    standby, copied_at = Standby(), float("-inf")
+    standby = Standby()
+    copied_at = float("-inf")
     with Forwarder() as forwarder:
         while not is_stopping():
-            view, now = others.look(), time.monotonic()
+            view = others.look()
+            now = time.monotonic()
             if standby.takes_over(view.ports.values(), now, ahead=view.ahead):
                 return True
             forwarder.forward_to(view.serving)
@@ -183,7 +188,8 @@ def watch_for_rivals(
 
     def watch() -> None:
         while True:
-            answers, this = others.look().answers, _serving_router(*own())
+            answers = others.look().answers
+            this = _serving_router(*own())
             if should_leave(this, [other for other in answers if other.epoch != this.epoch]):
                 break
             time.sleep(SERVING_LOOK_S)
@@ -205,7 +211,8 @@ class Forwarder:
 
     def __init__(self, host: str | None = None, port: int = ROUTER_PORT) -> None:
         """Without a host, listen on all addresses."""
-        self._host, self._port = host, port
+        self._host = host
+        self._port = port
         #: Connections that wait for a serving router.
         self.held = 0
         self._serving = ""

@@ -45,7 +45,8 @@ class Schedule:
         zone: tzinfo = UTC
         for part in filter(None, map(str.strip, text.split(";"))):
             if found := _ZONE.match(part):
-                zone, part = _zone(found[1]), part[found.end() :]
+                zone = _zone(found[1])
+                part = part[found.end() :]
             if part.startswith("@every"):
                 self._parts.append(_Every(part))
             else:

@@ -316,7 +316,8 @@ class Replica:
 
     def _on_call(self, peer: bytes, call: Call, now: float) -> None:
         if (run := self._runs.get(call.id)) is not None:
-            run.caller, run.caller_gone_at = peer, None
+            run.caller = peer
+            run.caller_gone_at = None
             self._note(run)
             if run.outcome is None and run.started_at is not None:
                 self._send(peer, self._identity.accept(run.call.id))
@@ -385,7 +386,8 @@ class Replica:
         if run.call.upload:
             from funker.protocol.flow_control import WINDOW, Inflow  # most replicas never need it
 
-            run.body, run.room = Inflow(), WINDOW
+            run.body = Inflow()
+            run.room = WINDOW
             run.part_crossed(now)
             self._ask_for_body(run)
         self._note(run)
@@ -396,7 +398,8 @@ class Replica:
             return
         slot.note_worker(now)
         if self._stage is State.BOOT:
-            self._stage, self._residue = State.IDLE, loaded.residue
+            self._stage = State.IDLE
+            self._residue = loaded.residue
             if loaded.slots:
                 del self._slots[loaded.slots :]
             self._ready_at = now
@@ -504,7 +507,8 @@ class Replica:
 
     def _fail_call(self, run: Run, verdict: Error, now: float) -> None:
         """Fail a call. The dying worker may still have output for the error."""
-        run.verdict, run.verdict_by = verdict, now + DEATH_S
+        run.verdict = verdict
+        run.verdict_by = now + DEATH_S
         self._note(run)
 
     def _stop_call(self, run: Run, verdict: Error, now: float) -> None:
@@ -516,7 +520,8 @@ class Replica:
             self._actions.append(Kill(run.slot.number))
 
     def _on_death(self, slot: Slot, death: Died, now: float) -> None:
-        run, unused = slot.run, slot.worker is Worker.PARKED
+        run = slot.run
+        unused = slot.worker is Worker.PARKED
         if unused and self._settings.isolation != "none":  # a shared process reports by itself
             self._on_idle_death(death, now - slot.parked_at)
         slot.note_death(now)
@@ -757,7 +762,8 @@ class Replica:
     def _pong(self, number: int) -> Pong:
         state = self.state
         if state is State.IDLE:
-            limit, check = self._settings.max_body, self._health_check
+            limit = self._settings.max_body
+            check = self._health_check
             return self._identity.pong(
                 number, "idle", max_body=limit, health_check=check, crash=self.crash
             )

@@ -10,7 +10,8 @@ from pathlib import Path
 
 def enter_copy(snapshot: str, scratch: str) -> None:
     """Copy a snapshot into the replica's scratch directory, and go on in the copy."""
-    copy, inside = Path(scratch, "files"), Path.cwd().relative_to(Path(snapshot).resolve())
+    copy = Path(scratch, "files")
+    inside = Path.cwd().relative_to(Path(snapshot).resolve())
     # Compiled modules would hide changes of their sources.
     shutil.copytree(snapshot, copy, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
     for path in (copy, *copy.rglob("*")):

@@ -236,7 +236,8 @@ def identity(environ: Mapping[str, str], default: str, token: str = "") -> Ident
     Stack files don't tell a service its name. DNS does, and so a function that has inherited
     another's address can't answer for it.
     """
-    function, replica = environ.get("FUNKER_FUNCTION", ""), environ.get("FUNKER_REPLICA", "")
+    function = environ.get("FUNKER_FUNCTION", "")
+    replica = environ.get("FUNKER_REPLICA", "")
     if not function:
         from funker.protocol import dns  # most replicas know their name
 

@@ -61,7 +61,8 @@ class Run:
     def __init__(
         self, call: Call, caller: bytes, slot: Slot, *, settings: Settings, now: float
     ) -> None:
-        self.call, self.caller = call, caller
+        self.call = call
+        self.caller = caller
         #: None after the outcome.
         self.slot: Slot | None = slot
         slot.run = self
@@ -99,7 +100,8 @@ class Run:
         return self.outcome is None and self.verdict is None
 
     def start(self, now: float) -> None:
-        self.started_at, self.give_back_at = now, NEVER
+        self.started_at = now
+        self.give_back_at = NEVER
         self.overdue_at = min(now + self.timeout, self.deadline_at)
 
     def part_crossed(self, now: float) -> None:
@@ -108,7 +110,8 @@ class Run:
         The time-out is now for the next part, and the whole stream has none. If the next step is
         the caller's, the caller has as long as for an outcome, since a router may be away.
         """
-        self.accept_at, self.is_streamed = NEVER, True
+        self.accept_at = NEVER
+        self.is_streamed = True
         if self.call.visit:  # the gateway limits each request instead
             self.overdue_at = NEVER
             if self.body is not None:
@@ -251,7 +254,8 @@ class Slot:
 
     def on_time(self, now: float) -> list[Action]:
         if now >= self.refill_by:
-            self.refill_by, self.is_late = NEVER, True
+            self.refill_by = NEVER
+            self.is_late = True
         if now >= self.end_by:
             self.end_by = NEVER
             return [Kill(self.number)]

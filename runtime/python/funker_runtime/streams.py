@@ -55,7 +55,8 @@ class AnswerStreams:
         return min((answer.rests_until for answer in self._answers.values()), default=_NEVER)
 
     def events(self) -> list[AnswerPart]:
-        now, happened = time.monotonic(), []
+        now = time.monotonic()
+        happened = []
         for answer in self._answers.values():
             if answer.rests_until <= now:
                 answer.rests_until = _NEVER

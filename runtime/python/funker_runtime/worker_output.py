@@ -55,7 +55,8 @@ class CallOutput:
             return
         allowed = data
         if len(data) > self._left:
-            allowed, self._left = whole_characters(data[: self._left]), 0
+            allowed = whole_characters(data[: self._left])
+            self._left = 0
         else:
             self._left -= len(data)
         self._beyond += len(data) - len(allowed)

@@ -37,7 +37,8 @@ def command(text: str, *, where: str) -> tuple[list[str], list[str]]:
         try:
             match instruction:
                 case "ENTRYPOINT":
-                    entrypoint, arguments = _words(rest), []
+                    entrypoint = _words(rest)
+                    arguments = []
                 case "CMD":
                     arguments = _words(rest) if rest[:1] == "[" else ["/bin/sh", "-c", rest]
                 case _ if not _is_supported(instruction, rest):

@@ -126,7 +126,8 @@ def _make_environment(place: Path, options: list[str], environ: Mapping[str, str
 def _install_for_good(tree: Path, directory: str) -> None:
     """Make editable packages normal ones, because the source is in a temporary directory."""
     tree = tree.resolve()
-    lists, done = [tree / directory / "requirements.txt"], set[Path]()
+    lists = [tree / directory / "requirements.txt"]
+    done = set[Path]()
     while lists:
         file = lists.pop().resolve()
         if file in done or not file.is_relative_to(tree):

@@ -91,8 +91,10 @@ def restore(state: StateDirectory, name: str, *, environ: Mapping[str, str]) -> 
     """Install the interpreter and packages of a snapshot again. Raises as `take`."""
     from funker.images.source.reader import read_source
 
-    directory, manifest = state.code / name, _manifest(state, name)
-    serves, command = manifest["arguments"][: len(_SERVE)], manifest["arguments"][len(_SERVE) :]
+    directory = state.code / name
+    manifest = _manifest(state, name)
+    serves = manifest["arguments"][: len(_SERVE)]
+    command = manifest["arguments"][len(_SERVE) :]
     # The oldest release ran JavaScript without Python.
     is_node = manifest.get("node") or Path(manifest["interpreter"]).name == "node"
     source = read_source(
@@ -118,7 +120,8 @@ class _Installed(NamedTuple):
 
 
 def _install(source: Source, environ: Mapping[str, str]) -> _Installed:
-    node, directories = "", dict[str, Path]()
+    node = ""
+    directories = dict[str, Path]()
     if source.runtime == "node":
         if source.own_dockerfile:
             raise dockerfile_reader.DockerfileTooMuch(
@@ -209,10 +212,12 @@ def find(state: StateDirectory, reference: str) -> str | None:
 
 def load(state: StateDirectory, name: str) -> Snapshot:
     """Raises `ImageMissing` or `NotUnderstood`."""
-    directory, manifest = state.code / name, _manifest(state, name)
+    directory = state.code / name
+    manifest = _manifest(state, name)
     if not directory.exists():
         raise _missing(directory)
-    interpreter, node = str(manifest["interpreter"]), str(manifest.get("node", ""))
+    interpreter = str(manifest["interpreter"])
+    node = str(manifest.get("node", ""))
     linked = manifest.get("linked", ["node_modules"])  # as in earlier releases
     links = [link for path in linked if (link := directory / path).is_symlink()]
     needed = [Path(interpreter), Path(node), *links]

@@ -59,7 +59,8 @@ class CaddyProcess(ServingProcess):
         if problem := self._taken_port():
             if problem != self.refused:
                 log.error("caddy: %s", problem)
-            self.refused, self.due = problem, time.monotonic() + RETRY_S
+            self.refused = problem
+            self.due = time.monotonic() + RETRY_S
             return
         self.refused = ""
         super().start()

@@ -224,11 +224,13 @@ class GatewayProcess(ServingProcess):
             self.refused = os.strerror(error.errno) if error.errno else str(error)
             if self.address == before:
                 return
-            address, made = before, _open(before)
+            address = before
+            made = _open(before)
         self.retire()
         self._close()
         if made is not None:
-            self.address, self._socket = address, made
+            self.address = address
+            self._socket = made
             sockets = filter(None, (made, self._questions))
             self._given = tuple(each.fileno() for each in sockets)
             self._environment = {**self._environment, "FUNKER_HTTP": f"fd:{made.fileno()}"}
@@ -237,7 +239,8 @@ class GatewayProcess(ServingProcess):
     def _close(self) -> None:
         if self._socket is not None:
             self._socket.close()
-        self.address, self._socket = "", None
+        self.address = ""
+        self._socket = None
 
 
 def _open(address: str) -> socket.socket:

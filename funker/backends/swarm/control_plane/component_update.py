@@ -56,7 +56,8 @@ def update(
 
 
 def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_paced: bool) -> None:
-    services, name = Services(engine), spec["Name"]
+    services = Services(engine)
+    name = spec["Name"]
     present = services.tasks(service)
     earlier = {task["ID"] for task in present}
     step = 0

@@ -54,7 +54,8 @@ def _router_key(engine: Engine, client: Item, image: str) -> str:
         secrets=[docker.types.SecretReference(client.id, client.name, CLIENT_FILE)],
     )
     here = str(engine.api.info()["Swarm"]["NodeID"])
-    nodes, labels = [{"ID": here}], {STACK_LABEL: STACK}
+    nodes = [{"ID": here}]
+    labels = {STACK_LABEL: STACK}
     printed = run_on_nodes(engine, "funker-first-keys", container, nodes, labels=labels).get(
         here, ""
     )

@@ -73,7 +73,8 @@ def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
 
 def is_listening(engine: Engine, service: Service, task: Task) -> bool:
     """Whether a running replica accepts connections. True for parts without a port."""
-    part, variables = components.part(service), variables_of(service["Spec"])
+    part = components.part(service)
+    variables = variables_of(service["Spec"])
     port = {
         **_PORTS,
         "anchor": variables.get("FUNKER_LISTEN", "").rpartition(":")[2],

@@ -99,7 +99,8 @@ def _store_logins(engine: Engine, hosts: list[str]) -> Item:
     # The same logins get the same name, so that the reconciler doesn't restart. scrypt makes
     # guessing a password from the name slow.
     digest = hashlib.scrypt(content, salt=LABEL.encode(), n=2**14, r=8, p=1).hex()
-    name, store = f"funker-registry-auth-{digest[:12]}", SwarmStore(engine)
+    name = f"funker-registry-auth-{digest[:12]}"
+    store = SwarmStore(engine)
     store.put("secret", name, content, {LABEL: ",".join(hosts)})
     return next(secret for secret in store.items("secret", LABEL) if secret.name == name)
 

@@ -65,7 +65,8 @@ def prepare(engine: Engine, specs: Mapping[str, Spec], before: Sequence[Service]
 def _check_nodes(
     engine: Engine, spec: Spec, fitting: Sequence[Mapping[str, Any]], present: Service | None
 ) -> None:
-    part, name = components.part({"Spec": spec}), spec["Name"]
+    part = components.part({"Spec": spec})
+    name = spec["Name"]
     if not fitting:
         constraints = [it for it in constraints_of(spec) if it != node_hold.constraint(part)]
         raise NoNodeFits(
@@ -133,7 +134,8 @@ class RollingUpdate:
 
         `taken` has the IDs of the nodes on which a component's ports are in use, by part.
         """
-        lines, running = [], {}
+        lines = []
+        running = {}
         for spec in specs:
             if service := self._services.named(spec["Name"]):
                 check_owners([service])
@@ -155,9 +157,11 @@ class RollingUpdate:
         return lines
 
     def _update(self, service: Service, spec: Spec, taken: Collection[str]) -> None:
-        part, step = components.part(service), _Step(service=service, spec=spec)
+        part = components.part(service)
+        step = _Step(service=service, spec=spec)
         if part in node_hold.PARTS:
-            tasks, nodes = self._services.tasks(service), self._engine.api.nodes()
+            tasks = self._services.tasks(service)
+            nodes = self._engine.api.nodes()
             step.nodes = node_hold.choose(spec, tasks, nodes, taken)
             step.previous_nodes = node_hold.choose(service["Spec"], tasks, nodes, ())
         step.is_awaited = part != "jobs" or jobs_node.problem(self._engine) is None
@@ -234,7 +238,8 @@ class RollingUpdate:
 def _restorable(service: Service) -> Spec:
     """Return the saved spec, with the constraint for a hold, which earlier releases lack."""
     spec = copy.deepcopy(service["Spec"])
-    part, constraints = components.part(service), constraints_of(spec)
+    part = components.part(service)
+    constraints = constraints_of(spec)
     if part in node_hold.PARTS and node_hold.constraint(part) not in constraints:
         # Settings are read from the first constraint, and from Caddy's last.
         placement = spec["TaskTemplate"].setdefault("Placement", {})

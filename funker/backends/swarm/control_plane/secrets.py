@@ -143,7 +143,9 @@ def _create(engine: Engine) -> list[str]:
 
 def _ensure_gateway(engine: Engine, router: str) -> list[str]:
     """Create the gateway's key, or replace a key for another router."""
-    lines, store, keys = [], SwarmStore(engine), _keys(engine)
+    lines = []
+    store = SwarmStore(engine)
+    keys = _keys(engine)
     found = _named(engine, GATEWAY_SECRET).get(GATEWAY_SECRET)
     if found is None or found.labels.get(ROUTER_LABEL) != router:
         announce(f"creating the secret {GATEWAY_SECRET}")

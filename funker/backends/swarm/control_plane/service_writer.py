@@ -41,7 +41,8 @@ def change_of(service: Service, wanted: Mapping[str, Any]) -> tuple[Mapping[str,
 def check_owners(services: Iterable[Service]) -> None:
     """Raise `NameTaken` for services outside of the stack `funker`."""
     for service in services:
-        name, stack = service["Spec"]["Name"], stack_of(service)
+        name = service["Spec"]["Name"]
+        stack = stack_of(service)
         if stack == STACK:
             continue
         if components.part(service):

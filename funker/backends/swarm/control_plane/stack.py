@@ -273,7 +273,8 @@ def _try_ports(
     present = {components.part(service): service for service in before}
     taken = {}
     for part, spec in wanted.items():
-        ports, service = components.ports({"Spec": spec}), present.get(part)
+        ports = components.ports({"Spec": spec})
+        service = present.get(part)
         if not ports or (service is None and part != "caddy"):
             continue
         if service is None or ports != components.ports(service):

@@ -61,7 +61,8 @@ def wait_for_update(engine: Engine, service: Service) -> None:
 
     Raises `DeployFailed`, `NoNodeFits`, `ImageMissing` or `Unverified`.
     """
-    services, name = Services(engine), service["Spec"]["Name"]
+    services = Services(engine)
+    name = service["Spec"]["Name"]
     number = replicas_wanted(service["Spec"]) or 1
     watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=number)
     autoscaled = policies_of(service).followed is not None
@@ -167,7 +168,8 @@ def _with_relay(
     wait: Callable[[Ping], T],
 ) -> T:
     """Return the result of `wait`, which starts over if its relay fails. Raises `Unverified`."""
-    name, give_up = str(service["Spec"]["Name"]), math.inf
+    name = str(service["Spec"]["Name"])
+    give_up = math.inf
     while True:
         try:
             with engine.errors():
@@ -246,7 +248,8 @@ def _require_stable(
     if not seconds:
         return
     announce(f"{watch.name}: checking that it stays up for {seconds:g}s")
-    until, pong = time.monotonic() + seconds, first
+    until = time.monotonic() + seconds
+    pong = first
     watch.ended.clear()
     # A replica that doesn't answer is either slow or dead, so only a pong ends the wait.
     while time.monotonic() < until or pong.state not in _LOADED:
@@ -285,7 +288,8 @@ def _wait_for_old_versions(watch: TaskWatch, fetch: Callable[[], list[Task]]) ->
     """
     give_up = time.monotonic() + PATIENCE
     while True:
-        tasks, now = fetch(), time.monotonic()
+        tasks = fetch()
+        now = time.monotonic()
         watch.look(tasks, now)
         others = [task for task in tasks if task["ID"] not in watch.tasks]
         others = [task for task in others if state_of(task) in ALIVE]

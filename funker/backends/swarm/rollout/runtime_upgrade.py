@@ -38,11 +38,13 @@ def renew_runtime(engine: Engine, name: str, *, registry: str | None) -> Deploym
     """
     engine.require_manager()
     service = Services(engine).function(name)
-    name, old = service["Spec"]["Name"], str(container_of(service)["Image"])
+    name = service["Spec"]["Name"]
+    old = str(container_of(service)["Image"])
     image = renew(old, name=name, docker=engine.client)
     if image is None:
         return None
-    reference, shown = image.id, image.tag
+    reference = image.id
+    shown = image.tag
     home, _, called = repository_of(old.partition("@")[0]).rpartition("/")
     if registry or ("@" in old and home):
         image = image if registry else replace(image, name=called)
@@ -54,7 +56,8 @@ def renew_runtime(engine: Engine, name: str, *, registry: str | None) -> Deploym
             hint="Write it as `image:` into the stack's file, and `docker stack deploy` that.",
         )
     spec = FunctionSpec(name=name, image=reference, image_name=image.tag)
-    versions, about = VersionStore(SwarmStore(engine)), About(message="the current runtime")
+    versions = VersionStore(SwarmStore(engine))
+    about = About(message="the current runtime")
     with engine.errors():
         spec = deployment.begin(spec, running(engine, service), versions, about=about)
         renewal = _Renewal(engine, spec)
@@ -69,7 +72,8 @@ class _Renewal(ServiceRollout):
         return spec_of(self._change.after, network_names(self._engine))
 
     def write(self) -> Written:
-        name, image = self._spec.name, self._spec.image
+        name = self._spec.name
+        image = self._spec.image
         self._before = self._services.existing(name)
         change = self._change = ServiceEdit(self._engine, self._before)
         wanted = change.wanted

@@ -56,7 +56,8 @@ class ServiceChange:
         the update stops old replicas first, one by one, and calls wait. Raises as `try_out`.
         """
         assert self.before is not None
-        wanted, current = self.wanted, self.before["Spec"]
+        wanted = self.wanted
+        current = self.before["Spec"]
         is_of_stack = bool(stack_of(self.before))
         try:
             pong = try_out(self._engine, wanted, stable_s=stable_s, is_of_stack=is_of_stack)

@@ -236,7 +236,8 @@ class Services:
         """
         for attempt in itertools.count(1):
             newest = known or self._newest(service["ID"], service["Spec"]["Name"])
-            newest, known = copy.deepcopy(newest), None
+            newest = copy.deepcopy(newest)
+            known = None
             before = copy.deepcopy(newest["Spec"])
             change(newest)
             if newest["Spec"] == before and not login:

@@ -67,7 +67,8 @@ def advise_server(spec: Mapping[str, Any], image: Mapping[str, Any]) -> Iterator
     """
     if not _is_of_a_stack(spec):
         return
-    port, given = read_port(spec.get("Labels") or {}), variables_of(spec)
+    port = read_port(spec.get("Labels") or {})
+    given = variables_of(spec)
     in_image = dict(each.split("=", 1) for each in image.get("Env") or [])
     found = in_image | given
     if port is None:

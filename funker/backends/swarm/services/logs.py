@@ -80,7 +80,8 @@ def parse(stream: int, data: bytes, names: _TaskNames) -> LogLine:
     moment, _, text = text.partition(" ")
     written, _, text = text.partition(" ")
     details = dict(_pair(item) for item in written.split(","))
-    task, node = details.get(_TASK, ""), details.get(_NODE, "")
+    task = details.get(_TASK, "")
+    node = details.get(_NODE, "")
     kind: Literal["stdout", "stderr"] = "stderr" if stream == 2 else "stdout"
     return unwrapped(
         LogLine(

@@ -151,7 +151,8 @@ def is_down(node: Node) -> bool:
 
 def _is_of(platform: Mapping[str, str], node: Node) -> bool:
     actual = (node.get("Description") or {}).get("Platform") or {}
-    system, architecture = platform.get("OS"), platform.get("Architecture")
+    system = platform.get("OS")
+    architecture = platform.get("Architecture")
     return (not system or not actual.get("OS") or system == actual["OS"]) and (
         not architecture
         or not actual.get("Architecture")

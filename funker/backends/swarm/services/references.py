@@ -70,7 +70,8 @@ def find_attachments(
     key = ""
     if joining != spec and (router := listed[CLIENT_SECRET].labels.get(ROUTER_LABEL)):
         own = function_keys.ensure(engine, spec.name, router)
-        newest, key = own[0], function_keys.label(own)
+        newest = own[0]
+        key = function_keys.label(own)
         secrets[newest.name] = newest.id
         joining = with_key(spec, secrets, newest.name)
     swarm = SwarmFacts(
@@ -165,7 +166,8 @@ def _with_image(engine: Engine, spec: FunctionSpec) -> tuple[FunctionSpec, list[
             f"{engine.host} has no image {spec.image_name or spec.image}",
             hint="Build it there: `funker build PATH`.",
         )
-    warnings, config = [], image.get("Config") or {}
+    warnings = []
+    config = image.get("Config") or {}
     if volumes := config.get("Volumes"):
         warnings.append(
             f"the image has VOLUME {' '.join(volumes)}: each replica leaves a volume behind"

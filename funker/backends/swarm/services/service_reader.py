@@ -235,8 +235,11 @@ def known_settings(service: Service) -> FunctionSettings:
 
 
 def _settings(service: Service) -> dict[str, Any]:
-    template, labels = service["Spec"]["TaskTemplate"], labels_of(service)
-    runs, port, policies = container_of(service), read_port(labels), policies_of(service)
+    template = service["Spec"]["TaskTemplate"]
+    labels = labels_of(service)
+    runs = container_of(service)
+    port = read_port(labels)
+    policies = policies_of(service)
     own = {"Secrets": [each for each in runs.get("Secrets") or [] if not is_key(each)]}
     is_local = "@" not in str(runs.get("Image") or "")
     settings: dict[str, Any] = {

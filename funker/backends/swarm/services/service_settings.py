@@ -128,7 +128,8 @@ def _read_mounts(container: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
     for mount in container.get("Mounts") or []:
         if container.get("ReadOnly") and mount == _TMP:
             continue
-        tmpfs, volume = mount.get("TmpfsOptions") or {}, mount.get("VolumeOptions") or {}
+        tmpfs = mount.get("TmpfsOptions") or {}
+        volume = mount.get("VolumeOptions") or {}
         driver = volume.get("DriverConfig") or {}
         yield {
             "type": mount.get("Type", "volume"),

@@ -47,7 +47,8 @@ from funker.spec.replica_env import IMAGE_VARIABLE
 
 def deployed_function(service: Service) -> DeployedFunction:
     """Return the function and its state, as far as known without tasks."""
-    spec, counts = service["Spec"], service.get("ServiceStatus") or {}
+    spec = service["Spec"]
+    counts = service.get("ServiceStatus") or {}
     policies = policies_of(service)
     serious = (item.problem for item in lint.advise(spec) if item.serious)
     warnings = (*policies.problems, *serious)
@@ -87,7 +88,8 @@ def details_of(
     the router. `image` is the configuration of the image, or empty
     if unknown.
     """
-    row, names = deployed_function(service), {node["ID"]: hostname(node) for node in nodes}
+    row = deployed_function(service)
+    names = {node["ID"]: hostname(node) for node in nodes}
     newest_first = sorted(tasks, key=lambda task: str(task["CreatedAt"]), reverse=True)
     joined = [
         known_networks.get(identity, {"Name": identity})

@@ -30,7 +30,8 @@ def running(engine: Engine, spec: dict[str, Any], *, wait: bool = False) -> Iter
     Also removes the service that a killed command has left under this name. If a user's service
     has the name, see `own_name`. With `wait`, each removal lasts until the containers have stopped.
     """
-    services, name = Services(engine), own_name(engine, spec)
+    services = Services(engine)
+    name = own_name(engine, spec)
 
     def remove() -> None:
         if service := services.named(name):
@@ -50,7 +51,8 @@ def own_name(engine: Engine, spec: Mapping[str, Any]) -> str:
     A leftover temporary service has the spec's labels, or the label of the controller's stack.
     The services of users' stacks are named `STACK_SERVICE`, so they are never candidates.
     """
-    name, number = str(spec["Name"]), 1
+    name = str(spec["Name"])
+    number = 1
     while (service := Services(engine).named(name)) is not None:
         if stack_of(service) or (spec["Labels"] and labels_of(service) == spec["Labels"]):
             break

@@ -160,10 +160,8 @@ class Access:
             if not is_reserved(function):
                 hint += "; `deploy --public` needs none"
         elif key is None:
-            message, hint = (
-                "this key is unknown or no longer valid",
-                "`funker keys ls` lists all valid keys",
-            )
+            message = "this key is unknown or no longer valid"
+            hint = "`funker keys ls` lists all valid keys"
         else:
             message = f"the key {key.name} may not call {function}"
             hint = "`funker keys create` and `deploy --may-call` say what a key may call"

@@ -76,7 +76,8 @@ class Names:
         now: float,
         environments: Collection[Environment] = (),
     ) -> None:
-        self._known, self._told_at = FunctionNames(functions), now
+        self._known = FunctionNames(functions)
+        self._told_at = now
         self.environments = Environments(environments)
 
     def may_come(self, name: str, now: float) -> bool:
@@ -167,7 +168,9 @@ class Reports:
         ]
         if self.at is None or self.environments != environments:
             changed.append("")
-        self.at, self.functions, self.environments = now, functions, environments
+        self.at = now
+        self.functions = functions
+        self.environments = environments
         self._facts = facts
         return Catalogue(
             {name: fields["names"] for name, fields in functions.items()},
@@ -217,7 +220,8 @@ def _is_redeployed(before: Mapping[str, Any], after: Mapping[str, Any] | None) -
 def _unavailable(problem: Mapping[str, Any] | None) -> Error | None:
     if problem is None:
         return None
-    message, hint = str(problem["message"]), str(problem["hint"])
+    message = str(problem["message"])
+    hint = str(problem["hint"])
     return Error(code="router_unavailable", message=message, hint=hint)
 
 

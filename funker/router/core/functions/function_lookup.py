@@ -34,7 +34,8 @@ class FunctionLookup:
 
     def function_of(self, call: OpenCall, now: float) -> str | Error:
         """Return the full name of the call's function, or why the caller can't call it."""
-        said, peer = call.message, call.caller.peer
+        said = call.message
+        peer = call.caller.peer
         return self.meant_by(
             said.function, peer, said.credential, said.caller, now, service=said.service
         )
@@ -75,12 +76,14 @@ class FunctionLookup:
 
     def full_name(self, call: OpenCall) -> str:
         """Return the name that all callers use for the function."""
-        said, peer = call.message, call.caller.peer
+        said = call.message
+        peer = call.caller.peer
         return self._own_name(said.function, peer, said.credential, said.caller, said.service)
 
     def is_meant(self, call: OpenCall, function: str) -> bool:
         """Return whether the call may mean this function, as far as the names are known."""
-        name, service = self.full_name(call), call.message.service
+        name = self.full_name(call)
+        service = call.message.service
         return any(
             name == each or self._names.may_mean(name, each, service)
             for each in filter(None, (function, function_of_canary(function)))

@@ -97,7 +97,8 @@ class Circle:
 
     def pop(self, pool: FunctionPool, now: float) -> OpenCall | None:
         """Take the next call out of the queue, unless the oldest chain may need the free slots."""
-        chain, function = self._chains.down(self.oldest), pool.function
+        chain = self._chains.down(self.oldest)
+        function = pool.function
         visits = [call for call in chain if call.function == function]
         self._needed[function] = needed = max(self._needed[function], len(visits))
         if chain and pool.queue.take(chain[-1].id):
@@ -196,7 +197,9 @@ class Circles:
 
     def _stuck(self, now: float) -> dict[str, OpenCall]:
         """Return the stuck calls by id: all but those that can go on, or wait for these."""
-        pools, stuck, going = self._replicas.pools, dict[str, OpenCall](), list[OpenCall]()
+        pools = self._replicas.pools
+        stuck = dict[str, OpenCall]()
+        going = list[OpenCall]()
         full = {pool for pool in pools.values() if self._is_full(pool)}
         for call in self._chains.calls.values() if full else ():
             if call.phase is Phase.QUEUED and call.parent is None:

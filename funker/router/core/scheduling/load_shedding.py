@@ -23,9 +23,11 @@ def hopeless(pools: Iterable[FunctionPool], now: float) -> Iterator[tuple[OpenCa
     Towards the end the estimate assumes the present pace.
     """
     for pool in [pool for pool in pools if pool.queue]:
-        run_s, ahead = (pool.demand.service.value or 0.0) + SWEEP_S, 0
+        run_s = (pool.demand.service.value or 0.0) + SWEEP_S
+        ahead = 0
         for call in list(pool.queue.awaited()):
-            waited, served = now - call.queued_at, pool.queue.served - call.served_before
+            waited = now - call.queued_at
+            served = pool.queue.served - call.served_before
             left = call.deadline - now
             left -= min(run_s, (waited + left) * RUN_SHARE)
             is_clear = served > 0 and waited > left
@@ -36,7 +38,8 @@ def hopeless(pools: Iterable[FunctionPool], now: float) -> Iterator[tuple[OpenCa
 
 
 def too_many_waiting(call: OpenCall, pool: FunctionPool, now: float) -> Error:
-    served, waited = pool.queue.served - call.served_before, now - call.queued_at
+    served = pool.queue.served - call.served_before
+    waited = now - call.queued_at
     message = (
         f"{pool.function}: too many calls wait; {served} have started in {waited:.3g} s, and "
         "this call can't start before its deadline"

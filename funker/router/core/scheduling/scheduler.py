@@ -52,7 +52,8 @@ class Scheduler:
         The replica is None if none of the free replicas may have the call. Return None if no call
         can go.
         """
-        free, queue = pool.free, pool.queue
+        free = pool.free
+        queue = pool.queue
         while free and pool.room > 0:
             replica = next(iter(free.values()))
             if replica.is_suspect(now):
@@ -104,7 +105,8 @@ class Scheduler:
                 return refusal(call, message, hint)
             pool = self._replicas.pool(function)
         call.function = function
-        is_old, call.served_before = call.message.resend, pool.queue.served
+        is_old = call.message.resend
+        call.served_before = pool.queue.served
         try:
             is_first = is_old or (pool.circle is not None and pool.circle.has_made(call))
             pool.queue.push(call.id, call, call.size, returned=is_first, patient=call.is_patient)
@@ -145,7 +147,8 @@ class Scheduler:
         """Queue an attached caller's stalled calls first. Return their functions."""
         if not caller.stalled or not caller.is_attached(now):
             return set()
-        stalled, caller.stalled = caller.stalled, {}
+        stalled = caller.stalled
+        caller.stalled = {}
         return {self.requeue(call, at_head=True) for call in reversed(stalled.values())}
 
     def note_demand(self, pool: FunctionPool) -> None:
@@ -190,7 +193,8 @@ class Scheduler:
         served = pool.queue.served - call.served_before if pool and call.id in pool.queue else 0
         if pool and served and not call.is_patient:
             return too_many_waiting(call, pool, now)
-        waited, replicas = now - call.queued_at, len(pool.replicas) if pool else 0
+        waited = now - call.queued_at
+        replicas = len(pool.replicas) if pool else 0
         if not replicas and isinstance(missing := self._names.resolve(call.function), Error):
             # No catalogue came in time.
             return missing.replace(retry_safe=not call.may_have_started)

@@ -48,11 +48,14 @@ class CrashHistory:
             return  # the process ran beside the one that crashed last
         self._interval_s = at - self._at if self._in_a_row else uptime_s
         self._in_a_row += count
-        self._at, self._uptime_s, self._how = at, uptime_s, how
+        self._at = at
+        self._uptime_s = uptime_s
+        self._how = how
 
     def reset(self) -> None:
         """Forget the crashes in a row, because other replicas run now."""
-        self._in_a_row, self._at = 0, -inf
+        self._in_a_row = 0
+        self._at = -inf
 
     def loop(self, now: float) -> CrashLoop | None:
         """Return the crash loop that lasts now, if any."""

@@ -28,7 +28,8 @@ from math import exp, floor
 
 from funker.protocol.status import BUCKETS_S
 
-WINDOW, FAST_WINDOW = 60, 6
+WINDOW = 60
+FAST_WINDOW = 6
 #: Seconds after which a sample's weight has fallen to 1/e.
 FADE_S = 30.0
 #: Seconds within which a replacement joins; a later replica means that the function was scaled down
@@ -58,7 +59,8 @@ class Rate:
         """Return the events per second in the last `window` seconds, at most `WINDOW`."""
         second = floor(now)
         self._advance(second)
-        counts, size = self._counts, WINDOW + 1
+        counts = self._counts
+        size = WINDOW + 1
         whole = sum(counts[(second - back) % size] for back in range(window))
         inside = 1 - (now - second)
         seen = whole + inside * counts[(second - window) % size]

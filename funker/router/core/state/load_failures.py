@@ -30,17 +30,21 @@ class LoadFailures:
     def __init__(self) -> None:
         #: None: the handler can be loaded, as far as the router knows.
         self.last: Failed | None = None
-        self._killed, self._killed_at = 0, float("-inf")
+        self._killed = 0
+        self._killed_at = float("-inf")
         self._wait_s = self._wait_until = 0.0
 
     def loaded(self) -> None:
-        self.last, self._wait_s, self._killed = None, 0.0, 0
+        self.last = None
+        self._wait_s = 0.0
+        self._killed = 0
 
     def add(self, failed: Failed, now: float) -> float:
         """Return how many seconds the replica is to wait."""
         if failed.killed and self.last is None:
             if now >= self._killed_at + KILLED_S:
-                self._killed, self._killed_at = self._killed + 1, now
+                self._killed = self._killed + 1
+                self._killed_at = now
             if self._killed <= KILLED:
                 return 0.0
         if now >= self._wait_until:

@@ -195,7 +195,9 @@ class FunctionPool:
     def status(self, now: float) -> FunctionStatus:
         """Return everything but the reconciler's reports and the state of each replica."""
         states = [replica.state(now) for replica in self.replicas.values()]
-        demand, first, failure = self.demand, self.queue.first(), self.load_failures.last
+        demand = self.demand
+        first = self.queue.first()
+        failure = self.load_failures.last
         return FunctionStatus(
             queued=len(self.queue),
             queued_bytes=self.queue.size,
@@ -283,9 +285,11 @@ class Replicas:
     def learn(
         self, wanted: Mapping[str, int], policies: Mapping[str, CallPolicy], now: float
     ) -> None:
-        self.wanted, self._policies = wanted, policies
+        self.wanted = wanted
+        self._policies = policies
         for function, pool in self.pools.items():
-            was_asleep, pool.wanted = not pool.wanted, wanted.get(function, 0)
+            was_asleep = not pool.wanted
+            pool.wanted = wanted.get(function, 0)
             if was_asleep:
                 pool.woken_at = now if pool.wanted and not pool.replicas else None
             if pool.policy != (new := self.policy(function)):
@@ -313,8 +317,10 @@ class Replicas:
         pool.joined_at = now
         if pool.woken_at is not None:
             pool.awake_at = now
-            pool.start_s, pool.woken_at = now - pool.woken_at, None
-        pool.slots, pool.visits = replica.slots, ready.visits
+            pool.start_s = now - pool.woken_at
+            pool.woken_at = None
+        pool.slots = replica.slots
+        pool.visits = ready.visits
         if is_new and ready.once:
             pool.demand.joined(ready.replica, now)
         elif not ready.once and replica.free < replica.slots:
@@ -339,7 +345,8 @@ class Replicas:
 
     def refuse(self, replica: Replica) -> None:
         """Keep the replica for its status and held calls only."""
-        replica.accepted, replica.free = False, 0
+        replica.accepted = False
+        replica.free = 0
 
     def leave(self, replica: Replica, held: Container[str] = ()) -> None:
         """Hand out no more calls to the replica, which still has the `held` calls."""

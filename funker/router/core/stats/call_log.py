@@ -109,7 +109,9 @@ class CallLog:
         self._told: Mapping[str, Mapping[str, Any]] = {}
         # The present minute, in minutes since 1970.
         self._minute = 0
-        self._calls, self._most_functions, self._most_bytes = calls, functions, size
+        self._calls = calls
+        self._most_functions = functions
+        self._most_bytes = size
         # The function that was quiet longest comes first.
         self._functions: OrderedDict[str, deque[Receipt]] = OrderedDict()
         # The oldest call comes first. A call that came back has only its newer entry here.
@@ -201,7 +203,8 @@ class CallLog:
         for name, status in functions.items():
             if (totals := self.totals.get(name)) is None:
                 continue
-            status.calls, status.errors = totals.calls, totals.errors
+            status.calls = totals.calls
+            status.errors = totals.errors
             status.faults = totals.faults
             status.recent = totals.recent(self._minute)
             if status.queued:
@@ -234,7 +237,8 @@ class CallLog:
     def printed(self, id: str, text: str) -> None:
         """Add the output of an ended call, which arrives after the outcome."""
         if (entry := self._by_id.get(id)) is not None:
-            before, entry.output = len(entry.output), text[-OUTPUT:]
+            before = len(entry.output)
+            entry.output = text[-OUTPUT:]
             more = len(entry.output) - before
             entry.size += more
             self._size += more

@@ -51,7 +51,8 @@ class Totals:
         # of an image that isn't known to be older count here, too, under that image.
         self._now: defaultdict[str, Minute] = defaultdict(Minute)
         self._before: deque[tuple[int, Mapping[str, Minute]]] = deque(maxlen=RECENT_MIN)
-        self._error, self._good = "", 0
+        self._error = ""
+        self._good = 0
         # These fields tell when the version or the function changes.
         self._image: str | None = None
         self._created: float | None = None
@@ -74,7 +75,8 @@ class Totals:
     ) -> None:
         """Add an ended call, or several alike. `header` comes from the call's RESULT, `others` are
         the milliseconds in calls of other functions."""
-        outcome, queue_ms = record.outcome, record.queue_ms or 0
+        outcome = record.outcome
+        queue_ms = record.queue_ms or 0
         run_ms = (record.start_ms or 0) + (record.run_ms or 0)
         self.outcomes[outcome] += number
         self.queued.add(queue_ms / 1000, number)
@@ -98,7 +100,8 @@ class Totals:
                 if error is None:
                     self._good += number
                 else:
-                    self._error, self._good = error, 0
+                    self._error = error
+                    self._good = 0
             minute.calls += number
             minute.errors += number if error is not None else 0
             minute.queue_ms += queue_ms * number
@@ -117,11 +120,14 @@ class Totals:
 
         `digest` is what the version's replicas call their image.
         """
-        created, version = created or self._created, version or self.version
+        created = created or self._created
+        version = version or self.version
         before = (self._image, image), (self._created, created), (self.version or None, version)
         if any(old is not None and old != new for old, new in before):
             self._keep_only(digest or "")
-        self._image, self._created, self.version = image, created, version
+        self._image = image
+        self._created = created
+        self.version = version
         if digest:
             self._versions.pop(digest, None)
             self._versions[digest] = version
@@ -152,7 +158,8 @@ class Totals:
         """Yield the calls of each version since the last time, and start anew."""
         self._before.append((minute, self._now))
         self._end_minute()
-        minutes, self._others = self._others, defaultdict(Minute)
+        minutes = self._others
+        self._others = defaultdict(Minute)
         first = minute * MINUTE_S
         # A removed function of the same name may have had the minute until then.
         at = min(max(first, ceil(self._created or 0)), first + MINUTE_S - 1)
@@ -168,7 +175,8 @@ class Totals:
 
     def recent(self, minute: int) -> RecentCalls:
         """Sum up the present version's calls of this minute and of the `RECENT_MIN` before."""
-        errors, took = 0, dict[int, int]()
+        errors = 0
+        took = dict[int, int]()
         for at, by_image in (*self._before, (minute, self._now)):
             if not 0 <= minute - at <= RECENT_MIN:  # the clock may have been set back
                 continue

@@ -28,7 +28,8 @@ class Row:
     __slots__ = ("at", "is_told", "kept", "size")
 
     def __init__(self, at: float, size: int) -> None:
-        self.at, self.size = at, size
+        self.at = at
+        self.size = size
         #: How often the row is in a `Handover`, and whether its latest state was sent.
         self.kept, self.is_told = 0, False
 
@@ -46,7 +47,8 @@ class Handover:
     def __init__(
         self, first: int, fields: Sequence[str], *, name: str = "rows", size: int = BYTES
     ) -> None:
-        self._fields, self._name = fields, name
+        self._fields = fields
+        self._name = name
         self._most = size
         self._rows: deque[Row] = deque()
         self.size = 0
@@ -60,7 +62,8 @@ class Handover:
 
     def add(self, row: Row) -> None:
         self._rows.append(row)
-        row.kept, row.is_told = row.kept + 1, False
+        row.kept = row.kept + 1
+        row.is_told = False
         self.size += row.size
         while self.size > self._most:
             self.dropped, self.dropped_at = self.dropped + 1, self._rows[0].at
@@ -81,9 +84,11 @@ class Handover:
     def answerable(self, now: float) -> list[Question]:
         """Return the questions to answer now. Called every `SETTLE_S`."""
         end = self._first + len(self._rows)
-        self._settled, self._settling = end if self.is_ending else self._settling, end
+        self._settled = end if self.is_ending else self._settling
+        self._settling = end
         if self._settled > self._first or self.is_ending:
-            found, self._questions = self._questions, []
+            found = self._questions
+            self._questions = []
             return found
         found = [question for question in self._questions if question.until <= now]
         self._questions = [question for question in self._questions if question.until > now]
@@ -94,7 +99,8 @@ class Handover:
 
         `at_once`: the asker doesn't wait for rows to settle.
         """
-        rows, size = [], 0
+        rows = []
+        size = 0
         for row in islice(self._rows, min(self._settled - self._first, ANSWER_ROWS)):
             rows.append(row.values())
             row.is_told = True

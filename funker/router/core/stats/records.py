@@ -68,12 +68,15 @@ class ContentsRow(Row):
     __slots__ = ("contents", "header", "record")
 
     def __init__(self, record: CallRecord, at: float, header: bytes, contents: RawContents) -> None:
-        self.record, self.header, self.contents = record, header, contents
+        self.record = record
+        self.header = header
+        self.contents = contents
         size = len(contents.body) + len(contents.answer) + len(contents.traceback)
         super().__init__(at, _ENTRY + size)
 
     def values(self) -> CallContents:
-        raw, head = self.contents, _head(self.header)
+        raw = self.contents
+        head = _head(self.header)
         return CallContents(
             self.record.id,
             self.record.function,

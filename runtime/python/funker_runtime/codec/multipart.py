@@ -30,7 +30,8 @@ class OpenFile(io.BytesIO):
 
     def __init__(self, file: File) -> None:
         super().__init__(file)
-        self.name, self.content_type = file.name, file.content_type
+        self.name = file.name
+        self.content_type = file.content_type
 
 
 def opened(value: Any) -> io.BytesIO | None:

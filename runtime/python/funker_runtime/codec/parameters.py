@@ -76,9 +76,11 @@ def unwrapped(function: Any) -> tuple[Any, bool]:
     """Return the function behind decorators and callable objects, and whether `self` is bound."""
     is_bound = hasattr(function, "__self__")
     while wrapped := getattr(function, "__dict__", {}).get("__wrapped__"):
-        function, is_bound = wrapped, is_bound or hasattr(wrapped, "__self__")
+        function = wrapped
+        is_bound = is_bound or hasattr(wrapped, "__self__")
     if not hasattr(function, "__code__"):
-        function, is_bound = type(function).__call__, True
+        function = type(function).__call__
+        is_bound = True
     return function, is_bound
 
 

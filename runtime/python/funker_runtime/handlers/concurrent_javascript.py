@@ -53,7 +53,8 @@ class SharedJavaScript(JavaScript):
 
     async def respond(self, call: Mapping[str, Any], body: bytes) -> Answer:
         """Raises `ForeignError` for the handler's error."""
-        number, replies = next(self._numbers), _Replies()
+        number = next(self._numbers)
+        replies = _Replies()
         self._waiting[number] = replies, output_by_call.current.get()
         try:
             return await self._answer(call, body, number, replies)

@@ -161,7 +161,8 @@ class Program(RawHandler):
 
     def _begin(self, call: Mapping[str, Any], body: bytes) -> tuple[int, int]:
         """Give a program the call. Return the pid, and the reading end of stdout."""
-        running, self._waiting = self._waiting, None
+        running = self._waiting
+        self._waiting = None
         if running is None and "source" not in call:
             given = linux.anonymous_file(body)
             os.lseek(given, 0, os.SEEK_SET)

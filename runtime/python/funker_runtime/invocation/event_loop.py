@@ -25,7 +25,8 @@ def begin(awaitable: Awaitable[object]) -> None:
 def finish(coroutine: Coroutine[Any, Any, Returned]) -> Returned:
     """Like `asyncio.run`, but in the loop from `begin`, if any."""
     global _left
-    runner, _left = _left or asyncio.Runner(), None
+    runner = _left or asyncio.Runner()
+    _left = None
     with runner:
         return runner.run(coroutine)
 

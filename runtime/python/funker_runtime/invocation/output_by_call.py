@@ -25,7 +25,8 @@ class CallContext:
     __slots__ = ("id", "is_over", "rests", "slot", "streams")
 
     def __init__(self, slot: int, id: str, streams: Streams | None) -> None:
-        self.slot, self.id = slot, id
+        self.slot = slot
+        self.id = id
         #: None: the whole output of the process belongs to this call.
         self.streams = streams
         #: Later output belongs to no call.
@@ -49,7 +50,9 @@ class Streams:
     def printed(self, context: CallContext, fd: int, data: bytes) -> None:
         whole, line_break, rest = (context.rests[fd] + data).rpartition(b"\n")
         if len(rest) > _LINE:
-            whole, line_break, rest = whole + line_break + rest, b"", b""
+            whole = whole + line_break + rest
+            line_break = b""
+            rest = b""
         context.rests[fd] = rest
         if whole or line_break:
             self._send(context, fd, whole + line_break)

@@ -154,7 +154,8 @@ class OneByOne(_Calls):
             outcome, answer = self._answered(call, body)
             self._running = ""
         except Stopped:
-            outcome, answer = {"stopped": True}, None
+            outcome = {"stopped": True}
+            answer = None
         used = {"cpu_us": int((worker.computed() - begun) * 1e6)}
         worker_link.send_outcome(self._link, {"slot": 0, **outcome, "process": used}, answer)
 
@@ -304,7 +305,8 @@ class Loop(_Calls):
             self._over.set()
 
     def _start(self, message: dict[str, Any], body: bytes | None) -> None:
-        context, call = self._begin(message), message["call"]
+        context = self._begin(message)
+        call = message["call"]
         task = asyncio.get_running_loop().create_task(self._outcome(call, body))
         self._tasks[context.slot] = context.id, task
         # Outside of the task: a task cancelled before its first step would never answer.

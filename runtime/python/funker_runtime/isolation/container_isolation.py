@@ -67,7 +67,8 @@ class ContainerIsolation:
             self._output_by = min(self._output_by, time.monotonic())
         if time.monotonic() >= self._output_by:
             self._output_by = float("inf")
-            how, tail = self._how or "died", self._output.tail()
+            how = self._how or "died"
+            tail = self._output.tail()
             happened.append(Died(how, tail, killed=self._killed, process=self._process))
         return happened
 
@@ -123,7 +124,8 @@ class ContainerIsolation:
             happened += self._receive()
         self.kill()  # processes left by the worker
         _, status, used = os.wait4(self._pid, 0)
-        self._how, self._killed = how_it_died(status), was_killed(status)
+        self._how = how_it_died(status)
+        self._killed = was_killed(status)
         self._process = {
             "cpu_us": max(0, int((used.ru_utime + used.ru_stime - self._begun) * 1e6)),
             "memory": used.ru_maxrss * worker.MAXRSS,

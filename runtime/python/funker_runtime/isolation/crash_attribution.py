@@ -42,7 +42,8 @@ class CrashAttribution:
 
     def on_loaded(self, now: float) -> None:
         """A new process is ready. Plan its pause, if it needs one."""
-        self._loaded_at, self._call_ended_at = now, -_NEVER
+        self._loaded_at = now
+        self._call_ended_at = -_NEVER
         self.pause_from = self.pause_until = _NEVER
         if len(self._ambiguous) >= 2 and now >= self._cooldown_until:
             lead_s = min(self._longest_call_s, MAX_DRAIN_S) + AFTER_CALL_S + TOLERANCE_S
@@ -69,5 +70,6 @@ class CrashAttribution:
             self._ambiguous = [*alike[-1:], uptime_s]
             self._confirmed_s = _NEVER
             return 0
-        self._ambiguous, self._confirmed_s = [], uptime_s
+        self._ambiguous = []
+        self._confirmed_s = uptime_s
         return 1 + len(alike)

@@ -40,7 +40,8 @@ def joinable(smaps: str) -> list[tuple[int, int]]:
     """Return start and length of each range to join, given /proc/PID/smaps."""
     found = []
     for first, last, used in _range.findall(smaps):
-        start, end = int(first, 16), int(last, 16)
+        start = int(first, 16)
+        end = int(last, 16)
         inner = -(-start // HUGE) * HUGE
         length = end // HUGE * HUGE - inner
         if length > 0 and int(used) * 1024 >= FULL * (end - start):

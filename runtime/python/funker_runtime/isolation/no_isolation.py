@@ -166,7 +166,8 @@ class NoIsolation:
             if not self._slots:
                 process.signal(signal.SIGKILL)
             elif running is not None and not running.is_given_up:
-                running.stopped_at, running.stop_by = now, now + STOP_S
+                running.stopped_at = now
+                running.stop_by = now + STOP_S
                 self._due = min(self._due, running.stop_by)
                 process.send({"slot": slot, "stop": running.id})
                 if process.has_signal:
@@ -345,7 +346,8 @@ class NoIsolation:
                 while self._receive(process, happened):
                     pass
                 self._lose(process, happened)
-                process.status, process.end_by = status, NEVER
+                process.status = status
+                process.end_by = NEVER
                 process.output.finish()
                 process.output_by = time.monotonic() + OUTPUT_S
                 self._due = min(self._due, process.output_by)
@@ -366,9 +368,12 @@ class NoIsolation:
         signal: bool,
         alone: bool,
     ) -> None:
-        process.has_signal, process.is_alone = signal, alone
-        process.loaded_at, process.end_by = time.monotonic(), NEVER
-        before, self._current = self._current, process
+        process.has_signal = signal
+        process.is_alone = alone
+        process.loaded_at = time.monotonic()
+        process.end_by = NEVER
+        before = self._current
+        self._current = process
         self._is_starting = False
         self._replacement = self._new_replacement()
         if not self._slots:
@@ -423,7 +428,8 @@ class NoIsolation:
 
     def _bury(self, process: SharedProcess, status: int, happened: list[Event]) -> None:
         how = "hung and was killed" if process.is_hung else how_it_died(status)
-        tail, now = process.output.tail(), time.monotonic()
+        tail = process.output.tail()
+        now = time.monotonic()
         del self._processes[process.link.fileno()]
         process.link.close()
         os.close(process.pidfd)
@@ -458,7 +464,8 @@ class NoIsolation:
         for process in list(self._processes.values()):
             for slot, running in process.calls.items():
                 if now >= running.stop_by:
-                    running.stop_by, running.is_given_up = NEVER, True
+                    running.stop_by = NEVER
+                    running.is_given_up = True
                     if not running.is_heard:
                         process.is_hung = True
                     if process is self._current and not process.takes_calls:

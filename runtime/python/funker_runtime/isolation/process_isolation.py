@@ -246,7 +246,8 @@ class ProcessIsolation:
                 case {"slot": int(number)} as news:
                     self._on_news(self._seats[number], news, fds, happened)
                 case {"loaded": str(residue), "anew": bool(anew)}:
-                    self._residue, self._anew = residue, anew
+                    self._residue = residue
+                    self._anew = anew
                     for fd in fds:
                         self._listener = fd
                         self._epoll.register(fd, select.EPOLLIN)
@@ -287,7 +288,8 @@ class ProcessIsolation:
             seat.following = None
         if seat.output is None:
             return
-        seat.how, seat.killed = seat.how or how_it_died(status), was_killed(status)
+        seat.how = seat.how or how_it_died(status)
+        seat.killed = was_killed(status)
         seat.process["exit"] = exit_status(status)
         if last:
             seat.is_closing = True
@@ -302,7 +304,8 @@ class ProcessIsolation:
     def _settle(self, seat: _Seat, happened: list[Event]) -> None:
         assert seat.output is not None
         seat.output_by = _NEVER
-        how, tail = seat.how or "died", seat.output.tail()
+        how = seat.how or "died"
+        tail = seat.output.tail()
         happened.append(Died(how, tail, seat.number, seat.killed, seat.process))
         seat.process = {}
         if self._is_loading(seat) and not self._pool_died:
@@ -310,7 +313,8 @@ class ProcessIsolation:
             happened.append(PoolDied(how, tail, seat.killed))
         seat.how = None
         if seat.is_closing:
-            seat.output, seat.is_closing = None, False
+            seat.output = None
+            seat.is_closing = False
         else:
             seat.output.clear()
         self._refill(seat, happened)
@@ -349,7 +353,8 @@ class ProcessIsolation:
             os.close(self._listener)  # the descriptor would stay readable
             self._listener = -1
         _, status = os.waitpid(self._pid, 0)
-        self._ended, self._killed = how_it_died(status), was_killed(status)
+        self._ended = how_it_died(status)
+        self._killed = was_killed(status)
         self._output.finish()
         now = time.monotonic()
         # The last output says why a handler can't be loaded. With a loaded handler, no more calls

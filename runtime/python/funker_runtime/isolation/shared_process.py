@@ -47,7 +47,8 @@ class SharedProcess:
         # Messages waiting for room in the socket: a hanging process reads nothing, and the front
         # never waits.
         self._unsent: deque[tuple[dict[str, Any], bytes | socket.socket | None]] = deque()
-        self._epoll, self._watched = epoll, select.EPOLLIN
+        self._epoll = epoll
+        self._watched = select.EPOLLIN
         epoll.register(self.link, self._watched)
         self.output = Output(out, err, log)
         #: Reported by the process with the loaded handler; and when.

@@ -136,25 +136,29 @@ def run_call(
             invoke(function, message["call"], require_body(body)), max_body
         )
     except Exception as error:  # noqa: BLE001 - a handler can raise anything
-        outcome, answer = {"error": error_report.describe(error)}, None
+        outcome = {"error": error_report.describe(error)}
+        answer = None
     send_outcome(link, {**outcome, "process": _used(function, begun)}, answer)
     return "error" not in outcome
 
 
 def computed(foreign: RawHandler | None = None) -> float:
     """Return the CPU seconds of this process and of its dead children."""
-    own, others = getrusage(RUSAGE_SELF), getrusage(RUSAGE_CHILDREN)
+    own = getrusage(RUSAGE_SELF)
+    others = getrusage(RUSAGE_CHILDREN)
     # By index, ru_utime and ru_stime: looking up names touches more pages of memory.
     seconds = own[0] + own[1] + others[0] + others[1]
     return seconds if foreign is None else seconds + foreign.computed()
 
 
 def _used(function: Handler, begun: float) -> dict[str, int]:
-    own, others = getrusage(RUSAGE_SELF), getrusage(RUSAGE_CHILDREN)
+    own = getrusage(RUSAGE_SELF)
+    others = getrusage(RUSAGE_CHILDREN)
     seconds = own[0] + own[1] + others[0] + others[1] - begun
     memory = (own[2] if own[2] > others[2] else others[2]) * MAXRSS
     if isinstance(function, RawHandler):
-        seconds, memory = seconds + function.computed(), max(memory, function.memory())
+        seconds = seconds + function.computed()
+        memory = max(memory, function.memory())
     return {"cpu_us": int(seconds * 1e6), "memory": memory}
 
 
@@ -215,7 +219,8 @@ def fork(life: Callable[[socket.socket], NoReturn]) -> tuple[int, socket.socket,
     for stream in (sys.stdout, sys.stderr):
         if stream is not None:
             stream.flush()
-    front, grandparent = os.getpid(), os.getppid()
+    front = os.getpid()
+    grandparent = os.getppid()
     link, workers_link = linux.message_pair()
     out, workers_out = os.pipe()
     err, workers_err = os.pipe()

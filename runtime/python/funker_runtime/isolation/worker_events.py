@@ -66,7 +66,8 @@ def event_from(
 
 def load_failure(description: dict[str, Any], log: Callable[[str], None]) -> LoadFailed:
     """Turn the reason why a handler can't be loaded into an event, and `log` the reason."""
-    message, traceback = str(description["message"]), str(description["traceback"])
+    message = str(description["message"])
+    traceback = str(description["traceback"])
     log(traceback or f"{message}\n")
     return LoadFailed(message, traceback)
 

@@ -28,13 +28,16 @@ _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 _CREATE_RULESET_VERSION = 1
 _RULE_PATH_BENEATH = 1
 
-_WRITE_FILE, _READ_FILE = 1 << 1, 1 << 2
-_REMOVE_DIR, _REMOVE_FILE = 1 << 4, 1 << 5
+_WRITE_FILE = 1 << 1
+_READ_FILE = 1 << 2
+_REMOVE_DIR = 1 << 4
+_REMOVE_FILE = 1 << 5
 _MAKE_ANYTHING = 0b1111111 << 6  # character device … symbolic link
 _REFER = 1 << 13
 _TRUNCATE = 1 << 14
 
-_SCOPE_ABSTRACT_SOCKETS, _SCOPE_SIGNALS = 1 << 0, 1 << 1
+_SCOPE_ABSTRACT_SOCKETS = 1 << 0
+_SCOPE_SIGNALS = 1 << 1
 
 #: The first ABI without the gaps in `lacking`.
 WHOLE = 6

@@ -13,9 +13,16 @@ from collections.abc import Iterator
 
 from funker_runtime.sandbox import capabilities
 
-_CLONE_NEWNS, _CLONE_NEWUSER = 0x20000, 0x10000000
-_RDONLY, _NOSUID, _NODEV, _NOEXEC = 1, 2, 4, 8
-_REMOUNT, _BIND, _REC, _SLAVE = 0x20, 0x1000, 0x4000, 0x80000
+_CLONE_NEWNS = 0x20000
+_CLONE_NEWUSER = 0x10000000
+_RDONLY = 1
+_NOSUID = 2
+_NODEV = 4
+_NOEXEC = 8
+_REMOUNT = 0x20
+_BIND = 0x1000
+_REC = 0x4000
+_SLAVE = 0x80000
 
 
 def memory(directory: str) -> bool:
@@ -45,7 +52,8 @@ def read_only(directory: str) -> bool:
 def _namespace() -> Iterator[ctypes.CDLL | None]:
     """Yield the C library for mounting; None if the machine forbids mounts."""
     libc = ctypes.CDLL(None, use_errno=True)
-    user, group = os.geteuid(), os.getegid()
+    user = os.geteuid()
+    group = os.getegid()
     if libc.unshare(_CLONE_NEWNS | (_CLONE_NEWUSER if user else 0)) != 0:
         yield None
         return

@@ -20,7 +20,8 @@ from funker_runtime.sandbox.seccomp import PROCESS_SECOND
 _QUESTION = struct.Struct("=QII iIQ6Q")
 #: The answer: the question's id, the system call's value and error, flags.
 _ANSWER = struct.Struct("=QqiI")
-_RECEIVE, _SEND = 0xC0502100, 0xC0182101
+_RECEIVE = 0xC0502100
+_SEND = 0xC0182101
 #: Carry the system call out.
 _CONTINUE = 1
 

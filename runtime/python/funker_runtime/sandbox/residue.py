@@ -112,7 +112,8 @@ def _filter_system_calls() -> tuple[str, int]:
 def _trial(sandbox: landlock.Sandbox) -> str:
     """Have a sandboxed process try to write. Return why the sandbox doesn't hold, or ""."""
     base = call_directories.base(os.environ)
-    inside, outside = call_directories.make(base), call_directories.make(base)
+    inside = call_directories.make(base)
+    outside = call_directories.make(base)
     try:
         if (pid := os.fork()) == 0:
             _try_to_write(sandbox, inside, outside)

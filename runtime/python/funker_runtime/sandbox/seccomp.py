@@ -22,18 +22,26 @@ import errno
 import platform
 import struct
 
-_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, _PR_SET_NO_NEW_PRIVS = 22, 2, 38
+_PR_SET_SECCOMP = 22
+_SECCOMP_MODE_FILTER = 2
+_PR_SET_NO_NEW_PRIVS = 38
 
 # BPF: load a word of seccomp_data; jump if equal, if greater or equal; return; and.
 _LD, _JEQ, _JGE, _RET, _AND = 0x20, 0x15, 0x35, 0x06, 0x54
-_NUMBER, _ARCHITECTURE, _ARGUMENTS = 0, 4, 16
+_NUMBER = 0
+_ARCHITECTURE = 4
+_ARGUMENTS = 16
 
-_ALLOW, _ERRNO, _ASK = 0x7FFF0000, 0x00050000, 0x7FC00000
+_ALLOW = 0x7FFF0000
+_ERRNO = 0x00050000
+_ASK = 0x7FC00000
 
 #: seccomp(2), with two flags: return a descriptor for the kernel's questions; and fail on kernels
 #: before 5.7, as some before 5.5 can't carry out calls after asking.
 _SECCOMP = {"x86_64": 317, "aarch64": 277}
-_SET_MODE_FILTER, _NEW_LISTENER, _RECENT = 1, 1 << 3, 1 << 4
+_SET_MODE_FILTER = 1
+_NEW_LISTENER = 1 << 3
+_RECENT = 1 << 4
 
 #: AUDIT_ARCH of each supported machine.
 _ARCHITECTURES = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
@@ -87,7 +95,8 @@ def install() -> int:
     libc = ctypes.CDLL(None, use_errno=True)
     code = program(machine, asks=True)
     asking = ctypes.byref(_Program(len(code) // 8, code))
-    number, flags = ctypes.c_long(_SECCOMP[machine]), _NEW_LISTENER | _RECENT
+    number = ctypes.c_long(_SECCOMP[machine])
+    flags = _NEW_LISTENER | _RECENT
     if (listener := libc.syscall(number, _SET_MODE_FILTER, flags, asking)) >= 0:
         return int(listener)
     _set_filter(libc, program(machine, asks=False))
@@ -131,8 +140,10 @@ def forbid_sockets() -> None:
 
     No Unix socket either: Docker listens at one. Call this with one thread. Raises as `install`.
     """
-    machine, unreachable = platform.machine(), _refuse(errno.ENETUNREACH)
-    (pair, others), code = _SOCKETS[machine], _beginning(machine)
+    machine = platform.machine()
+    unreachable = _refuse(errno.ENETUNREACH)
+    (pair, others) = _SOCKETS[machine]
+    code = _beginning(machine)
     for number in others:
         code += _when(number, [unreachable])
     types = [step for kind in _UNCONNECTED for step in _when(kind, [unreachable])]

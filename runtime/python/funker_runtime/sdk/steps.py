@@ -70,7 +70,8 @@ class _Run:
 
     def __init__(self, job: call_context.RunningJob) -> None:
         self.job = job
-        self.call, self.token = job.call, os.urandom(8).hex()
+        self.call = job.call
+        self.token = os.urandom(8).hex()
         #: From then on, the next step begins in a new call, which has all its time.
         self.full_at = job.began + time_limit_ms(job.call) / 2000
         #: The ended steps of earlier runs. None: not loaded yet.
@@ -233,7 +234,8 @@ def _take(run: _Run, name: str, more: Fields) -> Flow:
             found = yield from _anew(run, name, more | ({"passed": run.passed} if is_main else {}))
         finally:
             with _lock:
-                run.running, run.quiet_since = run.running - 1, time.monotonic()
+                run.running = run.running - 1
+                run.quiet_since = time.monotonic()
     if found["state"] not in ("done", "dead"):
         yield from _pause(run, name, is_main)
     run.passed = max(run.passed, found["position"])
@@ -257,7 +259,8 @@ def _anew(run: _Run, name: str, more: Fields) -> Flow:
 
 def _outcome(name: str) -> Flow:
     """Run a step's function, and return the fields of its answer or its failure."""
-    token, has_run = _inside.set(name), False
+    token = _inside.set(name)
+    has_run = False
     try:
         returned = yield None
         has_run = True
@@ -321,7 +324,8 @@ def _unwind(run: _Run) -> NoReturn:
     """Raise `Paused` in a branch of a suspended run."""
     # With several calls at once, each thread's context names its call.
     if call_context.of_context.get() is None:
-        _unwound.task, _unwound.run = _task_frame(), run
+        _unwound.task = _task_frame()
+        _unwound.run = run
     raise Paused(run.job.suspended_on)
 
 
@@ -340,7 +344,8 @@ def _task_frame() -> FrameType | None:
     while frame and frame.f_globals.get("__name__") not in _THREAD_MODULES:
         if frame.f_globals is vars(handler):  # the thread runs whole calls, as in a test
             return None
-        outermost, frame = frame, frame.f_back
+        outermost = frame
+        frame = frame.f_back
     return outermost
 
 

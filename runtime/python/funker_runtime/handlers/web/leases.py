@@ -35,7 +35,8 @@ class ServerVisits:
     """Receives visits to the server at `port` of 127.0.0.1."""
 
     def __init__(self, port: int, settings: Settings) -> None:
-        self._port, self._router = port, settings.router
+        self._port = port
+        self._router = settings.router
         self._terms = {"timeout": settings.timeout, "max_stream": settings.max_stream}
         self._door = None
         #: This container's address for gateways. It never changes, so the first visit looks it up.
@@ -51,11 +52,16 @@ class ServerVisits:
         """Return when the gateway ends the visit."""
         from funker_runtime.codec.result_stream import Delivery
 
-        delivery, me = Delivery(call, {"content_type": JSON}), threading.get_ident()
-        host, port, key = HOST, self._port, ""
+        delivery = Delivery(call, {"content_type": JSON})
+        me = threading.get_ident()
+        host = HOST
+        port = self._port
+        key = ""
         if self._door is not None:
             self._address = self._address or _address_for(self._router)
-            host, port, key = self._address, self._door.port, os.urandom(16).hex()
+            host = self._address
+            port = self._door.port
+            key = os.urandom(16).hex()
             self._door.keys.add(key.encode())
         with socket.socket(fileno=call["source"]) as until:
             self._sockets[me] = until

@@ -116,12 +116,14 @@ class Server(CompanionProcess):
     def load(self) -> None:
         if self._is_loaded:
             return
-        look_at, said = time.monotonic() + SILENT_S, ""
+        look_at = time.monotonic() + SILENT_S
+        said = ""
         while not self._is_healthy():
             self._pause()
             if time.monotonic() >= look_at:
                 look_at += SILENT_S
-                before, said = said, why_silent(self._port, port_owner.our_addresses())
+                before = said
+                said = why_silent(self._port, port_owner.our_addresses())
                 if said != before:
                     print(f"funker: {said}", file=sys.stderr)
         for url in _upstream():
@@ -144,7 +146,9 @@ class Server(CompanionProcess):
         if trace := call.get("traceparent"):
             others = [pair for pair in headers if pair[0] != "traceparent"]
             headers = [*others, ["traceparent", trace]]
-        connection, ended, sender = self._take_connection(), None, None
+        connection = self._take_connection()
+        ended = None
+        sender = None
         try:
             if "source" in call:
                 is_chunked = _send(connection, http["method"], target, headers, None)
