@@ -1,8 +1,8 @@
-"""The backend `swarm`: functions are Docker services.
+"""The Docker Swarm backend, which runs each function as a Docker service.
 
-The swarm is the database. A service's spec and labels hold all settings of its function, so a
-service in a stack file with the label `funker.function` is a function, too. Only the stack file can
-change such a function.
+The swarm is the source of truth: a service's spec and labels hold all settings of its function. So
+a service in a stack file with the label `funker.function` is a function too, but it can only be
+changed through its stack file.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ if TYPE_CHECKING:
 
 
 class Swarm(StoreBackend):
-    """Implements `base.Backend` through the Docker API of a swarm's manager."""
+    """Implements `base.Backend` through the Docker API of a manager node."""
 
     name = "swarm"
     network = NETWORK
 
     def __init__(self, engine: Engine, *, subnet: str | None = None) -> None:
-        """`subnet` is for the network `funker`, if a deploy has to create it."""
+        """`subnet` is used for the `funker` network if a deploy has to create it."""
         super().__init__(SwarmStore(engine))
         self._engine = engine
         self._services = Services(engine)
@@ -110,7 +110,7 @@ class Swarm(StoreBackend):
         seen: Seen | None = None,
         permit: Permit = contextlib.nullcontext,
     ) -> Deployment:
-        """Try a new version beside the old one, then update the service."""
+        """Run a preflight of the new version next to the old one, then update the service."""
         with self._engine.errors():
             running = version_update.running(self._engine, self._services.named(spec.name))
             spec = deployment.begin(spec, running, self._versions, about=about)
@@ -131,7 +131,7 @@ class Swarm(StoreBackend):
         found = {}
         for service in self._services.functions():
             if not stack_of(service):
-                with contextlib.suppress(SpecError):  # edited by hand, so that no deploy accepts it
+                with contextlib.suppress(SpecError):  # manually edited into an invalid spec
                     found[service["Spec"]["Name"]] = unnumbered(spec_of(service, networks))
         return found
 
@@ -141,7 +141,7 @@ class Swarm(StoreBackend):
         return deployment.known_versions(stored, version_update.running(self._engine, service))
 
     def roll_back(self, version: Version, *, about: About) -> Deployment:
-        """All replicas of the present version stop at once, busy replicas after their call."""
+        """Stop all current replicas at once. Busy replicas finish their call first."""
         assert version.spec is not None
         with self._engine.errors():
             seen = Seen(version.spec, is_exact=False)
@@ -188,12 +188,12 @@ class Swarm(StoreBackend):
         tail: int | None = None,
         since: float | None = None,
     ) -> Iterator[LogLine]:
-        """The engine keeps a replica's output as long as the replica's task."""
+        """The engine keeps a replica's logs for as long as it keeps the replica's task."""
         service = self._services.function(name)
         return logs.read(self._engine, service, follow=follow, tail=tail, since=since)
 
     def remove(self, name: str, *, wait: bool = True) -> None:
-        """Raises `NameTaken` for a function of a stack."""
+        """Raises `NameTaken` if the function belongs to a stack."""
         service = self._services.function(name)
         if stack := stack_of(service):
             raise NameTaken(
@@ -201,7 +201,8 @@ class Swarm(StoreBackend):
                 hint=f"Take it out of the stack's file, or `docker stack rm {stack}`.",
             )
         preflight.clear_trials(self._engine, service["Spec"]["Name"])
-        # First, since the rest may be interrupted, and a new function of this name has no versions.
+        # Delete the version history first. If the rest is interrupted, a new function with this
+        # name must not inherit it.
         self._versions.forget(service["Spec"]["Name"])
         self._services.remove(service, wait=wait)
         function_keys.remove(self._engine, service["Spec"]["Name"])
@@ -233,7 +234,7 @@ class Swarm(StoreBackend):
         )
 
     def remove_secret(self, name: str) -> None:
-        """Raises `BackendError` if a service holds the secret."""
+        """Raises `BackendError` if a service uses the secret."""
         function_secrets.remove(self._engine, name)
 
     def renew_login(self, spec: FunctionSpec) -> None:

@@ -1,7 +1,7 @@
-"""A swarm's functions for the reconciler.
+"""The reconciler's view of the functions in a swarm.
 
-The engine sends events when services and keys change. Replicas send none, so `SwarmFleet` asks for
-the tasks of functions that lack replicas.
+The engine emits events when services and configs (which store keys) change, but not when tasks do.
+So `SwarmFleet` polls the tasks of functions that have fewer replicas than desired.
 """
 
 from __future__ import annotations
@@ -69,9 +69,9 @@ class SwarmFleet:
         self._missing: dict[str, _Missing] = {}
         #: The observed services, by name.
         self._seen: dict[str, Service] = {}
-        #: The names of the functions' networks, by ID. Empty: the network was removed.
+        #: The names of the functions' networks by ID. The name of a removed network is empty.
         self._networks: dict[str, str] = {}
-        #: Specs of stacks' functions, by version, the latest observed last.
+        #: Service specs of stack functions by name and version. The latest version is last.
         self._versions: dict[str, dict[str, dict[str, Any]]] = {}
         self._nodes: list[dict[str, Any]] = []
         self._next_nodes = 0.0
@@ -80,9 +80,9 @@ class SwarmFleet:
         self._next_pruning = time.monotonic() + _PRUNE_FIRST_S
 
     def observe(self) -> list[DeployedFunction]:
-        """Takes one request, and one more for each function that lacks replicas.
+        """Read all services at once, and the tasks of each function that lacks replicas.
 
-        Now and then, also removes leftovers of killed deploys.
+        Also cleans up periodically after deploys that were killed.
         """
         self._seen = services = {
             service["Spec"]["Name"]: service for service in self._services.functions()
@@ -107,7 +107,7 @@ class SwarmFleet:
         return sorted(
             placement.hostname(node)
             for node in self._services.lost_nodes
-            if node["Spec"].get("Availability") != "drain"  # may be off on purpose
+            if node["Spec"].get("Availability") != "drain"  # may be shut down on purpose
         )
 
     def keys(self) -> list[Key]:
@@ -185,7 +185,10 @@ class SwarmFleet:
         return missing.reason
 
     def _version(self, name: str, service: Service) -> str:
-        """Store the spec of a stack's function for `put_back`. Other functions had a trial."""
+        """Return the version hash of a stack's function, and keep its spec for a rollback.
+
+        Returns an empty string for other functions, whose versions have passed a preflight.
+        """
         if not stack_of(service):
             return ""
         container = service["Spec"]["TaskTemplate"].get("ContainerSpec")
@@ -213,33 +216,36 @@ class SwarmFleet:
 
 
 class _Observation(NamedTuple):
-    """An observed function, and the input of the observation."""
+    """A cached function state, with the inputs that it was computed from."""
 
     service: Service
-    #: Nodes and networks.
+    #: The swarm's nodes and the names of its networks.
     around: tuple[object, object]
     function: DeployedFunction
 
     def is_of(self, service: Service, around: tuple[object, object]) -> bool:
-        """Whether another observation would have the same result."""
+        """Whether observing these inputs would give the same result."""
         is_whole = self.function.running >= self.function.wanted
         return is_whole and self.around == around and self.service == service
 
 
 @dataclass(slots=True)
 class _Missing:
+    """The cached reason why a function has fewer replicas than desired."""
+
+    #: The monotonic time at which to fetch the function's tasks again.
     ask_at: float
     reason: str = ""
-    #: Why replicas end before they are ready, if they do.
+    #: Why replicas keep exiting before they are ready. Empty unless they are in a crash loop.
     ending: str = ""
 
 
-#: Seconds before a broken stream of events is opened again.
+#: Delay before a broken event stream is reopened.
 _PAUSE_S = 1.0
 
 
 class Changes:
-    """Follows the engine's events about services and configs in a thread, until `close`."""
+    """Watches the engine's service and config events in a background thread, until `close`."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -265,7 +271,7 @@ class Changes:
 
     def _follow(self) -> None:
         while not self._closing.is_set():
-            # `observe` reports an engine that doesn't answer.
+            # `observe` reports an unreachable engine.
             with contextlib.suppress(BackendError):
                 self._read()
             self._closing.wait(_PAUSE_S)
@@ -278,11 +284,11 @@ class Changes:
                     if self._closing.is_set():
                         return
                     self._stream = stream
-                self._changed.set()  # changes before this stream went unnoticed
+                self._changed.set()  # events before this stream was opened were missed
                 for _ in stream:
                     self._changed.set()
             except ValueError as error:
-                if not self._closing.is_set():  # else `close` has cut a line
+                if not self._closing.is_set():  # otherwise `close` has truncated a line
                     raise docker.errors.DockerException(f"events: {error}") from error
             finally:
                 with self._lock:

@@ -1,9 +1,9 @@
-"""Creates, replaces and removes the secrets of `funker secret`, with the label `funker.secret`.
+"""Creates, replaces and removes the secrets of `funker secret` (label `funker.secret`).
 
-A swarm can't change a secret, or remove a secret in use. So the new value first goes into a
-temporary secret, with which each function passes a trial. Services then move to the temporary
-secret, and from there to a new secret with the old name. Both have that name as a label, so the
-next replacement completes an interrupted one.
+Swarm secrets are immutable and can't be removed while in use. So a new value is first staged in a
+temporary secret, with which each function must pass a preflight. Services then switch to the staged
+secret, and from there to a new secret with the original name. Both secrets have that name as their
+label's value, so the next replacement completes an interrupted one.
 """
 
 from __future__ import annotations
@@ -20,17 +20,19 @@ from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.services.store import SwarmStore
 
+#: Marks a secret of `funker secret`. The value is the name under which users refer to the secret.
 _LABEL = "funker.secret"
-#: Marks a secret whose value comes from a key for `funker.fleet`, not from an operator.
+#: Marks a secret that was set with a key for `funker.fleet`, not by an operator.
 _OF_DEPLOYERS = "funker.secret.of-deployers"
-#: The label's value in releases before replacements.
+#: The value of `funker.secret` in releases that couldn't replace secrets. It stands for the
+#: secret's own name.
 _ITSELF = "true"
-#: Marks the temporary secret of a replacement, whose label is a name even if that is "true".
+#: Marks the staged secret of a replacement. Its `funker.secret` label is a name, even if "true".
 _STAGED = "funker.secret.staged"
 
 
 def made(engine: Engine) -> dict[str, list[Item]]:
-    """Return the secrets by name: two for each name during a replacement."""
+    """Return the secrets of `funker secret` by name. During a replacement, a name has two."""
     found: dict[str, list[Item]] = {}
     for item in SwarmStore(engine).items("secret", _LABEL):
         name = item.labels[_LABEL]
@@ -41,7 +43,7 @@ def made(engine: Engine) -> dict[str, list[Item]]:
 
 
 def names(engine: Engine, *, of_deployers: bool) -> list[str]:
-    """Return the names of all secrets, or of the deployers'."""
+    """Return the sorted names of all secrets, or only of those set with a deploy key."""
     found = made(engine).items()
     return sorted(
         name
@@ -73,7 +75,7 @@ def put(
                         restarts.verify_all(edits)
                     restarts.apply_all(edits, wait=not force)
             except BaseException:
-                with contextlib.suppress(BackendError):  # a service may still hold the secret
+                with contextlib.suppress(BackendError):  # a service may still use the secret
                     SwarmStore(engine).remove(staged)
                 raise
             _remove(engine, old)
@@ -87,7 +89,7 @@ def put(
 
 
 def remove(engine: Engine, name: str) -> None:
-    """Raises `MissingResource`, or another `BackendError` if a service holds the secret."""
+    """Raises `MissingResource`, or another `BackendError` if a service uses the secret."""
     found = made(engine).get(name)
     if found is None:
         raise MissingResource(f"no secret {name} was made in this way")
@@ -109,7 +111,7 @@ def _remove(engine: Engine, items: Sequence[Item]) -> None:
 
 
 def _edits(engine: Engine, old: Sequence[Item], new: Item) -> list[ServiceEdit]:
-    """Return an edit for each service that holds an old secret, which gives it the new one."""
+    """Return an edit for each service that uses an `old` secret, which switches it to `new`."""
     replaced = {item.id for item in old}
     edits = []
     for service in engine.api.services() if old else ():

@@ -1,8 +1,8 @@
-"""Checks before a deploy that all nodes can get an image, and pulls images before an upgrade.
+"""Checks before a deploy that all nodes can pull an image, and pre-pulls images before an upgrade.
 
-A node may be unable to reach a registry, or may not trust the registry. The swarm would notice only
-when a replica starts on that node, perhaps weeks later, under load. So a job with one task for each
-node pulls the image first. Nodes that run an image of the same registry need no check.
+A node may be unable to reach a registry, or may not trust it. That would only show when a replica
+is scheduled on the node, perhaps weeks later and under load. So a global job pulls the image first.
+Nodes that already run an image from the same registry are skipped.
 """
 
 from __future__ import annotations
@@ -20,21 +20,22 @@ from funker.backends.swarm.services.tasks import Task, has_no_image, problem_of,
 from funker.backends.swarm.services.temporary_service import once_per_node, running, tasks_when
 from funker.progress_log import announce
 
-#: The controller's service that runs on every node with access to the controller's image.
+#: The controller's global service. It runs on every node that can pull the controller's image.
 _ANCHOR = "funker_anchor"
-#: Seconds for the check. Nodes that still pull the image have access.
+#: Timeout of the pull check. A node that is still pulling by then counts as having access.
 _PATIENCE = 20.0
-#: States of tasks that are still waiting for the image.
+#: States of tasks whose image hasn't been pulled yet.
 _BEFORE = ("new", "pending", "assigned", "accepted", "preparing")
-#: The temporary service of `pull_on_nodes`, and the seconds for its pulls.
+#: The name of the temporary service of `pull_on_nodes`.
 _PULL = "funker-pull"
+#: How long `pull_on_nodes` waits for all nodes to pull the image.
 _PULL_TIMEOUT_S = 600.0
 
 
 def lacking(engine: Engine, wanted: Mapping[str, Any], *, here: str, label: str) -> str:
-    """Return a warning that names the nodes without access to a service's image, or nothing.
+    """Return a warning about the nodes that can't pull a service's image, or an empty string.
 
-    `here` is the ID of the node with the image. The job's service gets the label `label`.
+    `local_node_id` is the node that already has the image. `label` is set on the temporary service.
     """
     template = wanted["TaskTemplate"]
     name = str(wanted["Name"])
@@ -69,9 +70,10 @@ def lacking(engine: Engine, wanted: Mapping[str, Any], *, here: str, label: str)
 def pull_on_nodes(
     engine: Engine, image: str, identities: Collection[str], *, labels: Mapping[str, str]
 ) -> None:
-    """Return when the nodes with these IDs have the image, except those that go down meanwhile.
+    """Pull an image on these nodes, and wait for all of them that stay up.
 
-    Raises `ImageMissing`. A local image, which has no digest, is on its only node already.
+    Raises `ImageMissing`. Skips a local image (one without a digest), whose only node has it
+    already.
     """
     if "@" not in image or not identities:
         return
@@ -105,7 +107,7 @@ def pull_on_nodes(
 
 
 def proven(template: Mapping[str, Any], tasks: Iterable[Task]) -> set[str]:
-    """Return the nodes that run an image from the same registry."""
+    """Return the IDs of the nodes that run an image from the same registry as `template`."""
     registry = _registry(template)
     return {
         str(task["NodeID"])
@@ -120,7 +122,7 @@ def _registry(template: Mapping[str, Any]) -> str:
 
 
 def _check(wanted: Mapping[str, Any], others: Sequence[str], label: str) -> dict[str, Any]:
-    """Return a service for all nodes except `others`. A node that starts its task has the image."""
+    """Return the spec of a global job that pulls the image on all nodes but `excluded_nodes`."""
     template = wanted["TaskTemplate"]
     placement = dict(template.get("Placement") or {})
     not_there = [f"node.id!={node}" for node in others]

@@ -20,14 +20,14 @@ from funker.images.runtime import version_in_image
 from funker.images.source.reader import Source
 from funker.progress_log import announce
 
-#: Digits of an ID that docker shows. Fewer digits are a name.
+#: Length of Docker's short image IDs. A shorter reference is treated as a name.
 _ID_DIGITS = 12
-#: The prefix of built images' names. Pushed images have other names.
+#: The name prefix of locally built images. Images are pushed under other names.
 _BUILT_HERE = "funker/"
 
 
 def runtime_versions(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
-    """Return the runtime's version by function, for the images that this engine has."""
+    """Return each function's runtime version. Omits functions whose image isn't on this engine."""
     references = {service["Spec"]["Name"]: container_of(service)["Image"] for service in services}
     versions = {}
     with engine.errors():
@@ -49,7 +49,7 @@ def prepare(
     docker = engine.client
     planned = builder.planned(source, base=base, docker=docker)
     version = planned.plan.tag.rpartition(":")[2]
-    if source.own_dockerfile:  # only an engine that has the image knows its user
+    if source.own_dockerfile:  # the image's user can only be read from a local copy
         version = ""
     if registry and version and not tag:
         there = pushed_before(source.name, registry, version, docker=docker)
@@ -81,10 +81,10 @@ def adopt(
     base: str | None,
     registry: str | None,
 ) -> Prepared:
-    """Prepare an existing image, and add the runtime to the image of a server.
+    """Prepare an existing image for a deploy. A web server's image gets the runtime added.
 
-    As with `docker service create`, a newer image of the same name in the registry wins over the
-    engine's.
+    As with `docker service create`, a newer image with the same name in the registry takes
+    precedence over the local one.
     """
     is_exact = "@sha256:" in reference
     here = _find(engine, reference)
@@ -110,7 +110,7 @@ def adopt(
 
 
 def _described(engine: Engine, reference: str, local: Image) -> tuple[Mapping[str, Any], str]:
-    """Return the engine's description of an image, and the result of `pullable`."""
+    """Inspect an image. Returns its details and its `pullable_reference`."""
     with engine.errors():
         found: Mapping[str, Any] = engine.api.inspect_image(local.id)
     return found, pullable(engine, reference, found)
@@ -120,16 +120,17 @@ def _has_newer(engine: Engine, tag: str, image: Mapping[str, Any]) -> bool:
     try:
         with engine.errors():
             newest = engine.api.inspect_distribution(tag)["Descriptor"]["digest"]
-    except BackendError:  # the registry doesn't answer
+    except BackendError:  # the registry is unreachable
         return False
     return f"{repository_of(tag)}@{newest}" not in image["RepoDigests"]
 
 
 def pullable(engine: Engine, reference: str, image: Mapping[str, Any]) -> str:
-    """Return the image's name by digest if nodes can pull the image.
+    """Return the image's `name@digest` if nodes can pull it, or else an empty string.
 
-    `image` is the engine's description. Engines with containerd's image store give every image such
-    a name, pushed or not, with the image's ID as digest. Then the registry is asked.
+    `image` is the result of inspecting the image. The containerd image store gives every image such
+    a reference, pushed or not, with the image ID as the digest. In that case the registry is
+    queried.
     """
     repository = repository_of(familiar(reference))
     names: Sequence[str] = image.get("RepoDigests") or []
@@ -141,15 +142,15 @@ def pullable(engine: Engine, reference: str, image: Mapping[str, Any]) -> str:
     try:
         with engine.errors():
             engine.api.inspect_distribution(name)
-    except BackendError:  # the registry lacks the image, or doesn't answer
+    except BackendError:  # the registry lacks the image, or is unreachable
         return ""
     return name
 
 
 def for_nodes(engine: Engine, image: str, services: Iterable[Service]) -> str:
-    """Return the image by digest if nodes can pull it, else by ID.
+    """Return the image's `name@digest` if nodes can pull it, or else its ID.
 
-    If one of the `services` runs the same image, its name is kept.
+    If one of the `services` already runs this image, returns the reference that the service uses.
     """
     if "@" in image:
         return image
@@ -175,7 +176,7 @@ def push_existing(engine: Engine, reference: str, registry: str) -> str:
 
 
 def familiar(reference: str) -> str:
-    """Return the name as engines list it, without `docker.io/library/`."""
+    """Return Docker's familiar form of an image name, without `docker.io/library/`."""
     name = reference.removeprefix("index.docker.io/").removeprefix("docker.io/")
     return name.removeprefix("library/")
 
@@ -214,7 +215,7 @@ def _find(engine: Engine, reference: str) -> Image | None:
 
 
 def _image(id: str, tag: str, labels: Mapping[str, str]) -> Image:
-    """`tag` is the ID for an image without a name."""
+    """For an untagged image, `tag` is the ID."""
     return Image(
         id=id,
         tag=tag,

@@ -1,6 +1,6 @@
-"""Gives a function of a swarm another key while calls go on.
+"""Rotates a function's key without downtime.
 
-Both keys are valid until the last replica with the old key has ended.
+Both keys are valid until the last replica with the old key has stopped.
 """
 
 from __future__ import annotations
@@ -60,6 +60,6 @@ def rotate(engine: Engine, service: Service) -> str:
 
 
 def _router_key(engine: Engine) -> str:
-    """Return the public half."""
+    """Return the router's public key."""
     secrets = SwarmStore(engine).items("secret", ROUTER_LABEL)
     return next(item.labels[ROUTER_LABEL] for item in secrets if item.name == CLIENT_SECRET)

@@ -1,6 +1,6 @@
-"""Removes old images of functions on all nodes of the controller, in a job of the swarm.
+"""Prunes unused function images on the controller's nodes, with a global job.
 
-Only a manager knows which images are needed, so the job gets a list as a config.
+Only a manager can determine which images are in use, so the job gets their list as a config.
 """
 
 from __future__ import annotations
@@ -31,15 +31,15 @@ from funker.images.unused_images import hashes
 
 #: The name of the service and of its config.
 NAME = "funker-prune"
-#: The path of the config in the container.
+#: Where the config with the list of images in use is mounted in the container.
 _NEEDED = "/needed"
-#: Bytes that a config may have. Swarms with more than 35,000 images aren't pruned.
+#: Docker's size limit for configs. Swarms with more than 35,000 images exceed it and aren't pruned.
 _MOST = 500_000
 _SOCKET = "/var/run/docker.sock"
 
 
 def start(engine: Engine) -> bool:
-    """Return whether the job has started. Only one job runs at a time."""
+    """Start the pruning job, and return whether it was started. Only one runs at a time."""
     with engine.errors():
         reconciler = components.parts(engine).get("reconciler")
         needed = "\n".join(sorted(_needed(engine)))
@@ -54,7 +54,7 @@ def start(engine: Engine) -> bool:
 
 
 def clear(engine: Engine) -> bool:
-    """Remove an ended job; return False if a job still runs."""
+    """Remove a finished pruning job. Returns False if the job is still running."""
     services = Services(engine)
     with engine.errors():
         for service in _jobs(engine):
@@ -81,7 +81,7 @@ def _jobs(engine: Engine) -> list[Service]:
 
 
 def _is_own(spec: Mapping[str, Any]) -> bool:
-    """Whether a service or config is the job's. The engine's filter matches any longer name."""
+    """Whether a service or config belongs to the job. Docker's name filter matches by prefix."""
     has_name = re.fullmatch(rf"{NAME}(-\d+)?", spec["Name"]) is not None
     return has_name and STACK_LABEL in (spec.get("Labels") or {})
 
@@ -92,7 +92,7 @@ def _needed(engine: Engine) -> set[str]:
 
 
 def _spec(reconciler: Service, config: str) -> dict[str, Any]:
-    """Like the reconciler's service, but on all nodes and without secrets."""
+    """Return the job's spec: the reconciler's container without secrets, also on worker nodes."""
     container = container_of(reconciler)
     constraints = constraints_of(reconciler["Spec"])
     variables = [each for each in container["Env"] if each.startswith("FUNKER_IMAGES_KEEP=")]
