@@ -198,7 +198,7 @@ class Swarm(StoreBackend):
         if stack := stack_of(service):
             raise NameTaken(
                 f"{name} belongs to the stack {stack}",
-                hint=f"Take it out of the stack's file, or `docker stack rm {stack}`.",
+                hint=f"Remove it from the stack file, or run `docker stack rm {stack}`.",
             )
         preflight.clear_trials(self._engine, service["Spec"]["Name"])
         # Delete the version history first. If the rest is interrupted, a new function with this

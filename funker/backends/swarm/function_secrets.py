@@ -92,7 +92,7 @@ def remove(engine: Engine, name: str) -> None:
     """Raises `MissingResource`, or another `BackendError` if a service uses the secret."""
     found = made(engine).get(name)
     if found is None:
-        raise MissingResource(f"no secret {name} was made in this way")
+        raise MissingResource(f"no secret {name} was created with `funker secret`")
     _remove(engine, found)
 
 
@@ -100,7 +100,7 @@ def _create(engine: Engine, name: str, value: bytes, labels: Mapping[str, str]) 
     if not (id := SwarmStore(engine).put("secret", name, value, labels)):
         raise NameTaken(
             f"there is a secret {name} already",
-            hint="Choose another name, or replace it if it was made in this way.",
+            hint="Choose another name, or replace it if it was created with `funker secret`.",
         )
     return Item("secret", name, labels, id=id)
 

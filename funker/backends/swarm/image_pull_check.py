@@ -64,7 +64,7 @@ def lacking(engine: Engine, wanted: Mapping[str, Any], *, here: str, label: str)
         return ""
     names = ", ".join(sorted(unsure[node] for node in problems))
     problem = next(iter(problems.values()))
-    return f"no replica can run on {names}, without a way to the image: {problem}"
+    return f"no replica can run on {names}, which can't pull the image: {problem}"
 
 
 def pull_on_nodes(

@@ -31,7 +31,7 @@ def rotate(engine: Engine, service: Service) -> str:
     if not valid:
         raise MissingResource(
             f"{name} has no key of its own",
-            hint="`funker deploy` gives it one. Stack files name theirs: docs/guides/keys.md.",
+            hint="`funker deploy` creates one. For stack files, see docs/guides/keys.md.",
         )
     held = next(filter(is_key, spec["TaskTemplate"]["ContainerSpec"]["Secrets"]))
     begins = len(valid) == 1
@@ -44,7 +44,7 @@ def rotate(engine: Engine, service: Service) -> str:
     spec["Labels"][KEY_LABEL] = f"{public},{old}"
     try:
         restarts.verify_all([edit])
-        announce(f"{name}: replacing its replicas by others with a new key")
+        announce(f"{name}: replacing its replicas to switch to a new key")
         restarts.apply_all([edit])
     except BackendError as error:
         error.add_hint(f"{name} keeps its old key.")
