@@ -92,8 +92,7 @@ class Swarm(StoreBackend):
     ) -> Prepared:
         from funker.backends.swarm import images
 
-        how = {"base": base, "registry": registry}
-        return images.adopt(self._engine, reference, name, port=port, **how)
+        return images.adopt(self._engine, reference, name, port=port, base=base, registry=registry)
 
     def push(self, reference: str, registry: str) -> str:
         from funker.backends.swarm import images
@@ -128,12 +127,12 @@ class Swarm(StoreBackend):
     def deployed(self) -> dict[str, FunctionSpec]:
         with self._engine.errors():
             networks = network_names(self._engine)
-        found = {}
+        specs = {}
         for service in self._services.functions():
             if not stack_of(service):
                 with contextlib.suppress(SpecError):  # manually edited into an invalid spec
-                    found[service["Spec"]["Name"]] = unnumbered(spec_of(service, networks))
-        return found
+                    specs[service["Spec"]["Name"]] = unnumbered(spec_of(service, networks))
+        return specs
 
     def versions(self, name: str) -> Sequence[Version]:
         service = self._services.function(name)
@@ -275,7 +274,9 @@ class Swarm(StoreBackend):
     def runtime_versions(self, names: Collection[str]) -> dict[str, str]:
         from funker.backends.swarm import images
 
-        services = (each for each in self._services.functions() if each["Spec"]["Name"] in names)
+        services = (
+            service for service in self._services.functions() if service["Spec"]["Name"] in names
+        )
         return images.runtime_versions(self._engine, services)
 
     def jobs_problem(self) -> BackendError | None:

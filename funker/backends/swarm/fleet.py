@@ -42,20 +42,23 @@ from funker.backends.swarm.services.tasks import why_ending, why_missing
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
 
-#: Seconds that replicas may be missing before `observe` asks for the reason. A one-shot replica is
-#: missing for a moment after each call.
+#: How long replicas may be missing before `observe` fetches their tasks to find the reason. A
+#: one-shot replica is briefly missing after each call.
 _MISSING_S = 2.0
-#: Seconds between two requests for the reason.
+#: Interval between task requests for a function whose replicas are still missing.
 _REASON_S = 5.0
-#: Seconds between two requests for the nodes, which rarely change.
+#: How long the list of nodes is cached. Nodes rarely change.
 _NODES_S = 30.0
-#: Seconds between two clean-ups.
+#: Interval between cleanups of abandoned preflights, unused keys and finished pruning jobs.
 _TIDY_S = 60.0
-#: Seconds that the key of a missing function stays, because the function's deploy may be under way.
+#: Minimum age at which a key without a function is removed. Until then, the function's first deploy
+#: may still be in progress.
 _UNUSED_KEY_S = 600.0
-#: Seconds until the first removal of old images, and between two removals.
-_PRUNE_FIRST_S, _PRUNE_S = 600.0, 86_400.0
-#: Stored versions of a function: the present one, and one to go back to.
+#: Delay from startup until unused images are pruned for the first time.
+_PRUNE_FIRST_S = 600.0
+#: Interval between runs of the image pruning job.
+_PRUNE_S = 86_400.0
+#: Service specs kept for each function of a stack: the current one, and one to roll back to.
 _VERSIONS = 2
 
 
@@ -91,17 +94,20 @@ class SwarmFleet:
         self._read_networks(list(services.values()))
         if any(policies_of(service).followed for service in services.values()):
             self._read_nodes()
-        self._missing = {name: each for name, each in self._missing.items() if name in services}
-        self._versions = {name: each for name, each in self._versions.items() if name in services}
-        # With a thousand functions, hardly any has changed since the last observation.
-        around, before = (self._nodes, self._networks), self._observations
+        self._missing = {
+            name: missing for name, missing in self._missing.items() if name in services
+        }
+        self._versions = {name: specs for name, specs in self._versions.items() if name in services}
+        # Reuse unchanged observations: among a thousand functions, few change between two polls.
+        cluster_state = (self._nodes, self._networks)
+        previous = self._observations
         self._observations = {
-            name: before[name]
-            if name in before and before[name].is_of(service, around)
-            else _Observation(service, around, self._observed(name, service))
+            name: previous[name]
+            if name in previous and previous[name].is_of(service, cluster_state)
+            else _Observation(service, cluster_state, self._observed(name, service))
             for name, service in sorted(services.items())
         }
-        return [each.function for each in self._observations.values()]
+        return [observation.function for observation in self._observations.values()]
 
     def lost_nodes(self) -> list[str]:
         return sorted(
@@ -111,22 +117,24 @@ class SwarmFleet:
         )
 
     def keys(self) -> list[Key]:
-        theirs = (function_keys.in_service(service["Spec"]) for service in self._seen.values())
-        return [*KeyStore(SwarmStore(self._engine)).all(), *chain.from_iterable(theirs)]
+        service_keys = (
+            function_keys.in_service(service["Spec"]) for service in self._seen.values()
+        )
+        return [*KeyStore(SwarmStore(self._engine)).all(), *chain.from_iterable(service_keys)]
 
     def wait(self, seconds: float) -> None:
         self._changes.wait(seconds)
 
     def scale(self, numbers: Mapping[str, int]) -> dict[str, FunkerError]:
-        refused: dict[str, FunkerError] = {}
+        errors: dict[str, FunkerError] = {}
         for name, replicas in numbers.items():
             try:
                 with self._engine.errors():
                     service = self._seen.get(name) or self._services.existing(name)
                     self._services.autoscale(service, replicas)
             except FunkerError as error:
-                refused[name] = error
-        return refused
+                errors[name] = error
+        return errors
 
     def revive(self, name: str) -> bool:
         with self._engine.errors():
@@ -157,20 +165,22 @@ class SwarmFleet:
 
     def _observed(self, name: str, service: Service) -> DeployedFunction:
         function = deployed_function(service)
-        missing = ""
+        missing_reason = ""
         if function.running < function.wanted:
-            missing = self._why_missing(name, service)
+            missing_reason = self._why_missing(name, service)
         else:
             self._missing.pop(name, None)
-        ours = [identity for identity, name in self._networks.items() if name == NETWORK]
+        funker_networks = [
+            network_id for network_id, name in self._networks.items() if name == NETWORK
+        ]
         return replace(
             function,
             cores=placement.cores(service["Spec"]["TaskTemplate"], self._nodes),
-            routed=is_routed(service["Spec"], ours),
+            routed=is_routed(service["Spec"], funker_networks),
             version=self._version(name, service),
             updating=is_updating(service),
-            problem=missing or function.problem,
-            failing=self._missing[name].ending if missing else "",
+            problem=missing_reason or function.problem,
+            failing=self._missing[name].ending if missing_reason else "",
         )
 
     def _why_missing(self, name: str, service: Service) -> str:
@@ -193,11 +203,11 @@ class SwarmFleet:
             return ""
         container = service["Spec"]["TaskTemplate"].get("ContainerSpec")
         version = hashlib.sha256(json.dumps(container, sort_keys=True).encode()).hexdigest()
-        kept = self._versions.setdefault(name, {})
-        kept.pop(version, None)
-        kept[version] = service["Spec"]
-        while len(kept) > _VERSIONS:
-            del kept[next(iter(kept))]
+        specs = self._versions.setdefault(name, {})
+        specs.pop(version, None)
+        specs[version] = service["Spec"]
+        while len(specs) > _VERSIONS:
+            del specs[next(iter(specs))]
         return version
 
     def _read_nodes(self) -> None:
@@ -207,12 +217,12 @@ class SwarmFleet:
             self._next_nodes = time.monotonic() + _NODES_S
 
     def _read_networks(self, services: Sequence[Service]) -> None:
-        used = {identity for service in services for identity in networks_of(service["Spec"])}
+        used = {network_id for service in services for network_id in networks_of(service["Spec"])}
         if used <= self._networks.keys():
             return
         with self._engine.errors():
-            found = network_names(self._engine)
-        self._networks = {identity: found.get(identity, "") for identity in used}
+            names = network_names(self._engine)
+        self._networks = {network_id: names.get(network_id, "") for network_id in used}
 
 
 class _Observation(NamedTuple):
@@ -223,10 +233,10 @@ class _Observation(NamedTuple):
     around: tuple[object, object]
     function: DeployedFunction
 
-    def is_of(self, service: Service, around: tuple[object, object]) -> bool:
+    def is_of(self, service: Service, cluster_state: tuple[object, object]) -> bool:
         """Whether observing these inputs would give the same result."""
-        is_whole = self.function.running >= self.function.wanted
-        return is_whole and self.around == around and self.service == service
+        has_all_replicas = self.function.running >= self.function.wanted
+        return has_all_replicas and self.around == cluster_state and self.service == service
 
 
 @dataclass(slots=True)

@@ -33,21 +33,21 @@ _STAGED = "funker.secret.staged"
 
 def made(engine: Engine) -> dict[str, list[Item]]:
     """Return the secrets of `funker secret` by name. During a replacement, a name has two."""
-    found: dict[str, list[Item]] = {}
+    by_name: dict[str, list[Item]] = {}
     for item in SwarmStore(engine).items("secret", _LABEL):
         name = item.labels[_LABEL]
         if name == _ITSELF and _STAGED not in item.labels:
             name = item.name
-        found.setdefault(name, []).append(item)
-    return found
+        by_name.setdefault(name, []).append(item)
+    return by_name
 
 
 def names(engine: Engine, *, of_deployers: bool) -> list[str]:
     """Return the sorted names of all secrets, or only of those set with a deploy key."""
-    found = made(engine).items()
+    entries = made(engine).items()
     return sorted(
         name
-        for name, items in found
+        for name, items in entries
         if not of_deployers or all(_OF_DEPLOYERS in item.labels for item in items)
     )
 
@@ -90,10 +90,10 @@ def put(
 
 def remove(engine: Engine, name: str) -> None:
     """Raises `MissingResource`, or another `BackendError` if a service uses the secret."""
-    found = made(engine).get(name)
-    if found is None:
+    items = made(engine).get(name)
+    if items is None:
         raise MissingResource(f"no secret {name} was created with `funker secret`")
-    _remove(engine, found)
+    _remove(engine, items)
 
 
 def _create(engine: Engine, name: str, value: bytes, labels: Mapping[str, str]) -> Item:
@@ -117,9 +117,9 @@ def _edits(engine: Engine, old: Sequence[Item], new: Item) -> list[ServiceEdit]:
     for service in engine.api.services() if old else ():
         edit = ServiceEdit(engine, service)
         references = container_of({"Spec": edit.wanted}).get("Secrets") or []
-        held = [reference for reference in references if reference["SecretID"] in replaced]
-        for reference in held:
+        outdated = [reference for reference in references if reference["SecretID"] in replaced]
+        for reference in outdated:
             reference["SecretID"], reference["SecretName"] = new.id, new.name
-        if held:
+        if outdated:
             edits.append(edit)
     return edits

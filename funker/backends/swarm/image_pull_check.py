@@ -32,50 +32,56 @@ _PULL = "funker-pull"
 _PULL_TIMEOUT_S = 600.0
 
 
-def lacking(engine: Engine, wanted: Mapping[str, Any], *, here: str, label: str) -> str:
+def lacking(engine: Engine, desired_spec: Mapping[str, Any], *, here: str, label: str) -> str:
     """Return a warning about the nodes that can't pull a service's image, or an empty string.
 
     `local_node_id` is the node that already has the image. `label` is set on the temporary service.
     """
-    template = wanted["TaskTemplate"]
-    name = str(wanted["Name"])
+    template = desired_spec["TaskTemplate"]
+    name = str(desired_spec["Name"])
     if "@" not in template["ContainerSpec"]["Image"]:
         return ""
     nodes = engine.api.nodes()
-    unsure = {node["ID"]: hostname(node) for node in able(template, nodes) if node["ID"] != here}
-    if unsure:
-        known = {"name": [f"{_ANCHOR}.", f"{name}."], "desired-state": "running"}
-        for node in proven(template, engine.api.tasks(filters=known)):
-            unsure.pop(node, None)
-    if not unsure:
+    unverified = {
+        node["ID"]: hostname(node) for node in able(template, nodes) if node["ID"] != here
+    }
+    if unverified:
+        filters = {"name": [f"{_ANCHOR}.", f"{name}."], "desired-state": "running"}
+        for node in proven(template, engine.api.tasks(filters=filters)):
+            unverified.pop(node, None)
+    if not unverified:
         return ""
-    spec = _check(wanted, [node["ID"] for node in nodes if node["ID"] not in unsure], label)
+    spec = _check(
+        desired_spec, [node["ID"] for node in nodes if node["ID"] not in unverified], label
+    )
 
-    def are_sure(tasks: Sequence[Task]) -> bool:
-        return {task.get("NodeID") for task in tasks if state_of(task) not in _BEFORE} >= {*unsure}
+    def have_pulled_or_failed(tasks: Sequence[Task]) -> bool:
+        return {task.get("NodeID") for task in tasks if state_of(task) not in _BEFORE} >= {
+            *unverified
+        }
 
     try:
         with running(engine, spec) as service:
-            tasks = tasks_when(engine, service, are_sure, _PATIENCE)
+            tasks = tasks_when(engine, service, have_pulled_or_failed, _PATIENCE)
     except Removed:  # by another deploy
         return ""
     problems = {str(task["NodeID"]): problem_of(task) for task in tasks if has_no_image(task)}
     if not problems:
         return ""
-    names = ", ".join(sorted(unsure[node] for node in problems))
+    names = ", ".join(sorted(unverified[node] for node in problems))
     problem = next(iter(problems.values()))
     return f"no replica can run on {names}, which can't pull the image: {problem}"
 
 
 def pull_on_nodes(
-    engine: Engine, image: str, identities: Collection[str], *, labels: Mapping[str, str]
+    engine: Engine, image: str, node_ids: Collection[str], *, labels: Mapping[str, str]
 ) -> None:
     """Pull an image on these nodes, and wait for all of them that stay up.
 
     Raises `ImageMissing`. Skips a local image (one without a digest), whose only node has it
     already.
     """
-    if "@" not in image or not identities:
+    if "@" not in image or not node_ids:
         return
     nodes = engine.api.nodes()
     names = {node["ID"]: hostname(node) for node in nodes}
@@ -83,18 +89,18 @@ def pull_on_nodes(
         _PULL,
         labels,
         ContainerSpec={"Image": image, "Command": ["true"]},
-        Placement={"Constraints": [f"node.id!={node}" for node in names if node not in identities]},
+        Placement={"Constraints": [f"node.id!={node}" for node in names if node not in node_ids]},
     )
 
     def still_pulling(tasks: Sequence[Task]) -> set[str]:
         available = {node["ID"] for node in engine.api.nodes() if node_state(node) == "ready"}
         done = {task.get("NodeID") for task in tasks if state_of(task) not in _BEFORE}
-        return {node for node in identities if node in available and node not in done}
+        return {node for node in node_ids if node in available and node not in done}
 
-    where = ", ".join(sorted(names[node] for node in names if node in identities))
-    announce(f"pulling {image.partition('@')[0]} on {where}")
+    hostnames = ", ".join(sorted(names[node] for node in names if node in node_ids))
+    announce(f"pulling {image.partition('@')[0]} on {hostnames}")
     with running(engine, spec) as service:
-        tasks = tasks_when(engine, service, lambda it: not still_pulling(it), _PULL_TIMEOUT_S)
+        tasks = tasks_when(engine, service, lambda tasks: not still_pulling(tasks), _PULL_TIMEOUT_S)
     problems = dict.fromkeys(still_pulling(tasks), f"no result after {_PULL_TIMEOUT_S:g}s")
     problems |= {task["NodeID"]: problem_of(task) for task in tasks if state_of(task) == "rejected"}
     if problems:
@@ -121,15 +127,17 @@ def _registry(template: Mapping[str, Any]) -> str:
     return str(resolve_repository_name(image)[0]) if "@" in image else ""
 
 
-def _check(wanted: Mapping[str, Any], others: Sequence[str], label: str) -> dict[str, Any]:
+def _check(
+    desired_spec: Mapping[str, Any], excluded_nodes: Sequence[str], label: str
+) -> dict[str, Any]:
     """Return the spec of a global job that pulls the image on all nodes but `excluded_nodes`."""
-    template = wanted["TaskTemplate"]
+    template = desired_spec["TaskTemplate"]
     placement = dict(template.get("Placement") or {})
-    not_there = [f"node.id!={node}" for node in others]
-    placement["Constraints"] = [*(placement.get("Constraints") or []), *not_there]
+    exclusions = [f"node.id!={node}" for node in excluded_nodes]
+    placement["Constraints"] = [*(placement.get("Constraints") or []), *exclusions]
     return once_per_node(
         f"funker-reach-{secrets.token_hex(4)}",
-        {label: wanted["Name"]},
+        {label: desired_spec["Name"]},
         ContainerSpec={"Image": template["ContainerSpec"]["Image"], "Command": ["true"]},
         Placement=placement,
     )

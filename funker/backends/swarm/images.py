@@ -52,14 +52,16 @@ def prepare(
     if source.own_dockerfile:  # the image's user can only be read from a local copy
         version = ""
     if registry and version and not tag:
-        there = pushed_before(source.name, registry, version, docker=docker)
-        if there:
-            return Prepared(image=there, image_name=planned.plan.tag, platform=planned.platform)
+        pushed_image = pushed_before(source.name, registry, version, docker=docker)
+        if pushed_image:
+            return Prepared(
+                image=pushed_image, image_name=planned.plan.tag, platform=planned.platform
+            )
     image = None
     if source.port is not None and source.own_dockerfile:  # with any base
-        theirs = builder.build_dockerfile(planned, docker=docker)
+        user_image = builder.build_dockerfile(planned, docker=docker)
         image = web_image.build(
-            engine.api.inspect_image(theirs),
+            engine.api.inspect_image(user_image),
             source.name,
             source.port,
             docker=docker,
@@ -86,34 +88,34 @@ def adopt(
     As with `docker service create`, a newer image with the same name in the registry takes
     precedence over the local one.
     """
-    is_exact = "@sha256:" in reference
-    here = _find(engine, reference)
-    if is_exact and here is None:
+    has_digest = "@sha256:" in reference
+    cached = _find(engine, reference)
+    if has_digest and cached is None:
         if port is not None:
             with contextlib.suppress(ImageMissing):
-                here = _pull(engine, reference)
-        if here is None:  # a function's image, which the nodes can pull
+                cached = _pull(engine, reference)
+        if cached is None:  # a function's image, which the nodes can pull
             return Prepared(image=reference, image_name=reference)
-    local = here or _pull(engine, reference)
-    found, by_digest = _described(engine, reference, local)
-    if here and by_digest and not is_exact and _has_newer(engine, here.tag, found):
-        local = _pull(engine, here.tag)
-        found, by_digest = _described(engine, reference, local)
-    server = web_image.build(found, function, port, docker=engine.client, base=base)
+    local = cached or _pull(engine, reference)
+    details, by_digest = _described(engine, reference, local)
+    if cached and by_digest and not has_digest and _has_newer(engine, cached.tag, details):
+        local = _pull(engine, cached.tag)
+        details, by_digest = _described(engine, reference, local)
+    server = web_image.build(details, function, port, docker=engine.client, base=base)
     if server is not None:
         return _pushed(engine, server, registry)
-    options = web_image.options(found["Config"], port)
+    options = web_image.options(details["Config"], port)
     image = replace(local, name=function or local.name, remedies=options)
-    if is_exact or (by_digest and not registry):
-        return _prepared(replace(image, tag=reference), reference if is_exact else by_digest)
+    if has_digest or (by_digest and not registry):
+        return _prepared(replace(image, tag=reference), reference if has_digest else by_digest)
     return _pushed(engine, image, registry)
 
 
 def _described(engine: Engine, reference: str, local: Image) -> tuple[Mapping[str, Any], str]:
     """Inspect an image. Returns its details and its `pullable_reference`."""
     with engine.errors():
-        found: Mapping[str, Any] = engine.api.inspect_image(local.id)
-    return found, pullable(engine, reference, found)
+        details: Mapping[str, Any] = engine.api.inspect_image(local.id)
+    return details, pullable(engine, reference, details)
 
 
 def _has_newer(engine: Engine, tag: str, image: Mapping[str, Any]) -> bool:
@@ -155,14 +157,14 @@ def for_nodes(engine: Engine, image: str, services: Iterable[Service]) -> str:
     if "@" in image:
         return image
     try:
-        found = engine.api.inspect_image(image)
+        details = engine.api.inspect_image(image)
     except docker.errors.NotFound:
         _pull(engine, image)
-        found = engine.api.inspect_image(image)
-    names = [str(found["Id"]), *(found.get("RepoDigests") or [])]
+        details = engine.api.inspect_image(image)
+    names = [str(details["Id"]), *(details.get("RepoDigests") or [])]
     running = (str(container_of(service)["Image"]) for service in services)
-    known = next((name for name in running if name in names), "")
-    return known or pullable(engine, image, found) or names[0]
+    in_use = next((name for name in running if name in names), "")
+    return in_use or pullable(engine, image, details) or names[0]
 
 
 def push_existing(engine: Engine, reference: str, registry: str) -> str:
@@ -190,26 +192,26 @@ def repository_of(reference: str) -> str:
 def _find(engine: Engine, reference: str) -> Image | None:
     """Return the newest image with this ID or name. The name `add` also finds `funker/add`."""
     if "@sha256:" in reference:
-        exactly = builder.inspect_image(engine.client, reference)
-        return None if exactly is None else _as_image(exactly, reference)
+        details = builder.inspect_image(engine.client, reference)
+        return None if details is None else _as_image(details, reference)
     with engine.errors():
         images = engine.api.images()
     reference = familiar(reference)
     tagged = repository_of(reference) != reference
     exact = reference if tagged else f"{reference}:latest"
-    wanted = {reference, f"funker/{reference}"}
+    names = {reference, f"funker/{reference}"}
     digits = reference.removeprefix("sha256:")
-    found = [
+    matches = [
         (image, name)
         for image in images
         for name in image.get("RepoTags") or [""]
-        if name in wanted
-        or repository_of(name) in wanted
+        if name in names
+        or repository_of(name) in names
         or (len(digits) >= _ID_DIGITS and image["Id"].startswith(f"sha256:{digits}"))
     ]
-    if not found:
+    if not matches:
         return None
-    image, name = max(found, key=lambda pair: (pair[1] == exact, pair[0]["Created"]))
+    image, name = max(matches, key=lambda pair: (pair[1] == exact, pair[0]["Created"]))
     tag = name if name and name != "<none>:<none>" else image["Id"]
     return _image(image["Id"], tag, image.get("Labels") or {})
 

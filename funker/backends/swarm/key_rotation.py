@@ -33,14 +33,14 @@ def rotate(engine: Engine, service: Service) -> str:
             f"{name} has no key of its own",
             hint="`funker deploy` creates one. For stack files, see docs/guides/keys.md.",
         )
-    held = next(filter(is_key, spec["TaskTemplate"]["ContainerSpec"]["Secrets"]))
-    begins = len(valid) == 1
-    if begins:
-        function_keys.remove(engine, name, keep=held["SecretID"])
-    new = function_keys.ensure(engine, name, _router_key(engine), another=begins)[0]
+    key_reference = next(filter(is_key, spec["TaskTemplate"]["ContainerSpec"]["Secrets"]))
+    is_new_rotation = len(valid) == 1
+    if is_new_rotation:
+        function_keys.remove(engine, name, keep=key_reference["SecretID"])
+    new = function_keys.ensure(engine, name, _router_key(engine), another=is_new_rotation)[0]
     public = function_keys.label([new])
     old = next(key for key in valid if key != public)
-    held["SecretID"], held["SecretName"] = new.id, new.name
+    key_reference["SecretID"], key_reference["SecretName"] = new.id, new.name
     spec["Labels"][KEY_LABEL] = f"{public},{old}"
     try:
         restarts.verify_all([edit])
@@ -48,7 +48,7 @@ def rotate(engine: Engine, service: Service) -> str:
         restarts.apply_all([edit])
     except BackendError as error:
         error.add_hint(f"{name} keeps its old key.")
-        if begins:
+        if is_new_rotation:
             with contextlib.suppress(BackendError):  # the next rotation removes the new key
                 SwarmStore(engine).remove(new)
         raise

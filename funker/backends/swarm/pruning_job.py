@@ -95,7 +95,9 @@ def _spec(reconciler: Service, config: str) -> dict[str, Any]:
     """Return the job's spec: the reconciler's container without secrets, also on worker nodes."""
     container = container_of(reconciler)
     constraints = constraints_of(reconciler["Spec"])
-    variables = [each for each in container["Env"] if each.startswith("FUNKER_IMAGES_KEEP=")]
+    variables = [
+        variable for variable in container["Env"] if variable.startswith("FUNKER_IMAGES_KEEP=")
+    ]
     file = {"Name": _NEEDED, "UID": "0", "GID": "0", "Mode": 0o444}
     return once_per_node(
         NAME,
@@ -108,9 +110,13 @@ def _spec(reconciler: Service, config: str) -> dict[str, Any]:
             "Init": True,
             "ReadOnly": True,
             "CapabilityDrop": container["CapabilityDrop"],
-            "Mounts": [each for each in container["Mounts"] if each["Target"] == _SOCKET],
+            "Mounts": [mount for mount in container["Mounts"] if mount["Target"] == _SOCKET],
             "Configs": [{"ConfigID": config, "ConfigName": NAME, "File": file}],
         },
-        Placement={"Constraints": [each for each in constraints if each != "node.role==manager"]},
+        Placement={
+            "Constraints": [
+                constraint for constraint in constraints if constraint != "node.role==manager"
+            ]
+        },
         Resources=FEW_RESOURCES,
     )
