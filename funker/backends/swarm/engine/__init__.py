@@ -1,1 +1,1 @@
-"""The connection to a Docker engine."""
+"""The connection to a Docker engine: over a Unix socket, TLS or SSH."""

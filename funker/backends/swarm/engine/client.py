@@ -1,5 +1,4 @@
-"""The connection to a Docker engine. `Engine.errors` translates Docker's errors into
-`BackendError`."""
+"""The client for a Docker engine. `Engine.errors` translates Docker's errors to `BackendError`."""
 
 from __future__ import annotations
 
@@ -17,20 +16,20 @@ from funker.backends.swarm.engine.docker_context import Endpoint, endpoint
 from funker.backends.swarm.engine.ssh import Tunnel
 from funker.backends.swarm.engine.tls import EngineTLS
 
-#: Seconds for an answer. Pulls and builds stream progress and never take as long to answer.
+#: Read timeout of API requests. Pulls and builds stream their progress, so they stay within it.
 TIMEOUT = 60
 
 
 def connect(context: str | None = None) -> Engine:
-    """Open the engine that the user has chosen. Sends nothing yet."""
+    """Return a client for the engine that the user has selected. Connects on first use."""
     return Engine(endpoint(context))
 
 
 class Engine:
-    """A Docker engine. Each thread gets a client of its own."""
+    """A Docker engine. Each thread gets its own docker-py client."""
 
     def __init__(self, where: Endpoint) -> None:
-        #: The engine's name for people.
+        #: The engine's display name.
         self.host = where.host or "the local Docker engine"
         self._where = where
         self._tunnel: Tunnel | None = None
@@ -91,7 +90,7 @@ class Engine:
             raise self._unreachable(exc) from exc
 
     def close(self) -> None:
-        """Close the clients of all threads. May be called again."""
+        """Close the clients of all threads. Idempotent."""
         with self._lock:
             for client in self._clients.values():
                 client.close()
@@ -110,7 +109,7 @@ class Engine:
         )
         self._version = client.api.api_version
         if client.api.base_url.startswith("http+docker:"):  # a local socket needs no proxy
-            client.api.trust_env = False  # looking for proxies costs 1 ms for each request
+            client.api.trust_env = False  # the proxy lookup costs 1 ms per request
             share_connections(client.api)
         return client
 
@@ -166,7 +165,7 @@ def _not_a_manager(host: str, managers: list[str]) -> NotAManager:
 
 
 def _first_cause(exc: BaseException) -> str:
-    """Return the first cause's message, which each later error repeats and lengthens."""
+    """Return the message of the root cause. Each wrapping exception only repeats and extends it."""
     innermost = exc
     while (cause := innermost.__cause__ or innermost.__context__) is not None:
         innermost = cause

@@ -1,7 +1,7 @@
 """Reuses connections to the engine's Unix socket.
 
-docker-py has a connection pool for each URL, and keeps the last 25. Every new service ID or filter
-would open another socket, and each thread would hold up to 25 idle ones.
+docker-py creates a connection pool per URL, and keeps the last 25. So every new service ID or
+filter would open another socket, and each thread would hold up to 25 idle connections.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 from docker.transport.unixconn import UnixHTTPAdapter, UnixHTTPConnectionPool
 
 _SCHEME = "http+docker://"
-#: These requests take over their connection, so it must never return to the shared pool.
+#: Matches requests that hijack their connection, which must never return to the shared pool.
 _is_hijacking = re.compile(r"/containers/[^/]+/attach|/exec/[^/]+/start").search
 
 

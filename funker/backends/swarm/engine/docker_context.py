@@ -1,7 +1,7 @@
-"""Finds the Docker engine that the user has chosen.
+"""Resolves the Docker context to an engine endpoint.
 
-The order is that of the docker command: `--context`, DOCKER_HOST, DOCKER_CONTEXT, Docker's config.
-A missing context is an error, because a deploy to another engine would be worse than none.
+The precedence is that of the Docker CLI: `--context`, DOCKER_HOST, DOCKER_CONTEXT, Docker's config
+file. An unknown context is an error, because deploying to the wrong engine is worse than failing.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ DEFAULT = "default"
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """Without a host: the platform's local socket."""
+    """The address and TLS settings of an engine. A `host` of None means the local socket."""
 
     host: str | None = None
     tls: TLSConfig | None = None
 
 
 def endpoint(context: str | None, environ: Mapping[str, str] = os.environ) -> Endpoint:
-    """Return the endpoint that the user has chosen. Raises `UnknownContext`."""
+    """Return the endpoint that the user has selected. Raises `UnknownContext`."""
     directory = Path(environ.get("DOCKER_CONFIG") or Path.home() / ".docker")
     if context is None:
         if environ.get("DOCKER_HOST"):

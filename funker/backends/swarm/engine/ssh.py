@@ -1,10 +1,10 @@
-"""Connects to an engine over ssh: a local socket with an `ssh HOST docker system dial-stdio` for
-each connection.
+"""An SSH tunnel to an engine: a local socket that runs one `ssh` process per connection.
 
-docker-py's own ssh connections need paramiko even to start the ssh command, start a new command for
-each request, and read in blocks that a stream of small messages never fills. Here the connection's
-socket is the standard input and output of the ssh process. So everything that works on an engine's
-socket works over ssh: keep-alive, attach and half-close.
+Each process runs `docker system dial-stdio` on the host. docker-py's own SSH transport needs
+paramiko even to run the ssh command, starts a new process for each request, and reads in blocks
+that a stream of small messages never fills. Here the accepted socket is the stdin and stdout of the
+ssh process, so everything that works on an engine's socket works over SSH: keep-alive, attach and
+half-close.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from urllib.parse import urlsplit
 
 from funker.backends.errors import EngineUnavailable
 
-#: Seconds for ssh to connect, as in the docker command.
+#: ssh's `ConnectTimeout`, the same as in the Docker CLI.
 _CONNECT_TIMEOUT = 30
-#: Seconds for an ssh that has lost its connection to write an error and end.
+#: How long to wait for an ssh process that has lost its connection to print its error and exit.
 _ERROR_S = 2.0
 
 
@@ -50,7 +50,7 @@ def arguments(url: str) -> list[str]:
 
 
 class Tunnel:
-    """Listens until `close`. Docker clients connect to `address`."""
+    """Forwards connections from the local socket at `address` to the engine, until `close`."""
 
     def __init__(self, url: str) -> None:
         self._command = arguments(url)
@@ -58,7 +58,7 @@ class Tunnel:
             raise EngineUnavailable(
                 f"can't reach {url} without an ssh command", hint="Install an OpenSSH client."
             )
-        # Only this user can read the directory: the socket gives access to the engine.
+        # The directory is private to this user, because the socket gives access to the engine.
         self._directory = tempfile.TemporaryDirectory(prefix="funker-ssh-")
         path = Path(self._directory.name) / "docker.sock"
         self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -72,7 +72,7 @@ class Tunnel:
         threading.Thread(target=self._accept, name="funker-ssh", daemon=True).start()
 
     def complaint(self) -> str:
-        """Return the error output of the last failed ssh."""
+        """Return the stderr of the last ssh process that failed."""
         for thread in self._threads[-1:]:
             thread.join(_ERROR_S)
         return self._error
@@ -107,8 +107,8 @@ class Tunnel:
                 stdin=connection.fileno(),
                 stdout=connection.fileno(),
                 stderr=subprocess.PIPE,
-                # Ctrl-C must reach only this program, which then ends its calls. And without a
-                # terminal, ssh can't ask for a password.
+                # Ctrl-C must reach only this process, which then cancels its calls. Also, without a
+                # controlling terminal ssh can't prompt for a password.
                 start_new_session=True,
             )
         self._processes.add(process)

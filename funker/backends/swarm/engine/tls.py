@@ -1,7 +1,7 @@
-"""TLS for an engine's connection, which accepts the same certificates as the docker command.
+"""TLS for connections to an engine, accepting the same certificates as the Docker CLI.
 
-From Python 3.13 on, urllib3 refuses certificate authorities without `keyUsage`, and Docker's guide
-creates such authorities. The chain and the host name are still verified.
+Since Python 3.13, urllib3 rejects CA certificates without `keyUsage`, which is what Docker's guide
+creates. The certificate chain and the hostname are still verified.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Carries calls from the CLI into the swarm, through the Docker API."""
+"""Tunnels calls from the CLI into the overlay network, through the Docker API."""

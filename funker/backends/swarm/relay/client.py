@@ -1,11 +1,12 @@
-"""Calls into the overlay network from outside, over the stdin and stdout of a relay process.
+"""Sends calls into the overlay network from outside, over the stdin and stdout of a relay process.
 
-The relay (`funker.rpc.relay`) runs in the control plane's anchor, or else in a container of its own
-on the functions' network. The Docker API carries the wire protocol to the relay as a stream, so no
-port is published, and calls work wherever the Docker API does. The relay ends with the stream.
+The relay (`funker.rpc.relay`) runs in the anchor (the controller's agent on each node), or else in
+its own container on the functions' network. The wire protocol travels over an attached stream of
+the Docker API, so no port is published, and calls work wherever the Docker API is reachable. The
+relay exits when the stream closes.
 
-When the stream ends, every open call ends with a typed error. A call that was written to the stream
-may have run, so its error never says that calling again is safe.
+When the stream closes, every pending call fails with a typed error. A call that was written to the
+stream may have run, so its error is never marked as safe to retry.
 """
 
 from __future__ import annotations
@@ -43,15 +44,15 @@ from funker.protocol.messages import (
 )
 from funker.rpc.relay import Unpacker, pack
 
-#: Seconds past a call's deadline in which the relay must have sent the outcome.
+#: How long after a call's deadline to keep waiting for its outcome from the relay.
 _PATIENCE = 5.0
-#: Seconds for the answer to a PING or QUERY. A busy engine may need many to start the relay.
+#: Timeout for the reply to a PING or QUERY. A busy engine can be slow to start the relay.
 _ANSWER_PATIENCE = 30.0
-#: Seconds for the relay to end its calls and exit, once its stdin is closed.
+#: How long the relay gets to cancel its calls and exit once its stdin is closed.
 _LEAVE = 3.0
-#: Bytes of the relay's stderr that an error shows.
+#: How much of the end of the relay's stderr is included in errors.
 _STDERR_TAIL = 8 * 1024
-
+#: The stream number of stdout in Docker's multiplexed stream format.
 _STDOUT = 1
 
 
@@ -72,7 +73,7 @@ class RelayClient(BlockingTransport):
         super().__init__()
         self._stream = stream
         self._writing = threading.Lock()
-        # Calls that were written to the stream and have no outcome: ids and functions.
+        # The function of each call that was written to the stream and has no outcome, by call ID.
         self._sent: dict[str | int, str] = {}
         self._stderr = b""
         self._reader = threading.Thread(target=self._read, name="funker-relay", daemon=True)
@@ -88,9 +89,9 @@ class RelayClient(BlockingTransport):
         return outcome
 
     def ask(self, query: Query) -> Reply:
-        """Return the router's answer.
+        """Send a query to the router, and return its reply.
 
-        Raises `NoController` if the relay reaches no router, `RouterUnavailable` if the relay
+        Raises `NoController` if the relay can't reach a router, or `RouterUnavailable` if the relay
         itself is lost.
         """
         reply = super().ask(query)
@@ -100,7 +101,7 @@ class RelayClient(BlockingTransport):
         return reply
 
     def close(self) -> None:
-        """Cancel open calls and end the relay. May be called again."""
+        """Cancel pending calls and stop the relay. Idempotent."""
         if self._room.closed is None:
             self._room.closed = _gone("it was closed")
         self._stream.end_input()

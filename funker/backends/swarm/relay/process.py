@@ -1,9 +1,9 @@
-"""Starts relays: processes on the functions' network that carry calls from other machines.
+"""Starts relays: processes on the functions' network that forward calls from other machines.
 
-The process runs `funker.rpc.relay`, and `RelayClient` talks to its stdin and stdout. If the
-controller is up, the relay runs in the anchor, a container on every node. The anchor has the
-router's client key, so its relay reaches the router and starts in 0.1 s. Otherwise the relay gets a
-container of its own and reaches only replicas.
+The process runs `funker.rpc.relay`, and `RelayClient` uses its stdin and stdout. If the controller
+is up, the relay is an `exec` in the anchor, a container that runs on every node. Such a relay
+starts in 0.1 s and can reach the router, because the anchor has the client key. Otherwise the relay
+runs in its own container and can only reach replicas.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ from funker.backends.swarm.services.service_reader import Service, networks_of, 
 #: Marks the containers of relays.
 RELAY_LABEL = "funker.relay"
 
-#: Seconds in which a refused start is repeated. If a node's only replica ends, the engine takes the
-#: overlay network down until the next replica starts, and refuses other containers. This happens
-#: after most calls through a relay.
+#: How long to retry starting a relay, or to wait for a starting anchor. When the only replica on a
+#: node exits, the engine tears down the overlay network there, and rejects other containers until
+#: the next replica starts. This happens after most calls through a relay.
 _PATIENCE = 15.0
-#: Seconds between two attempts. The next replica brings the network back within 0.5 s.
+#: Delay between attempts to start a relay. The next replica restores the network within 0.5 s.
 _PAUSE = 0.2
 
 _COMMAND = ["python3", "-m", "funker.rpc.relay"]
@@ -63,8 +63,8 @@ def open_relay(engine: Engine, service: Service | None) -> RelayClient:
         ours = {each["Id"] for each in networks if is_ours(each)} & {network}
         stream: RelayStream | None = _open_anchored(engine, networks=ours, env=variables)
         if stream is None and ours:
-            # Functions with a key accept calls from the router alone, and only the anchor has the
-            # router's client key. So wait for an anchor that is starting.
+            # Functions with a key only accept calls from the router, and only the anchor has the
+            # client key for the router. So wait for an anchor that is starting.
             give_up = time.monotonic() + _PATIENCE
             while anchor_starts(engine) and time.monotonic() < give_up:
                 time.sleep(_PAUSE)
@@ -87,7 +87,7 @@ def open_controller(engine: Engine) -> RelayClient:
 
 
 def _variables(service: Service | None) -> dict[str, str]:
-    """FUNKER_MAX_BODY is the larger of the function's and this machine's limit."""
+    """Return the relay's environment. FUNKER_MAX_BODY is the larger of function and local limit."""
     function_limit = variables_of(service["Spec"]).get("FUNKER_MAX_BODY") if service else None
     limits = [
         int(t) for t in (function_limit, os.environ.get("FUNKER_MAX_BODY")) if t and t.isdigit()
@@ -107,9 +107,10 @@ def _network(service: Service | None, networks: list[Network]) -> str:
 def _open_anchored(
     engine: Engine, *, networks: Collection[str], env: Mapping[str, str]
 ) -> AnchoredRelay | None:
-    """Open a relay in the anchor of this engine's node, if there is one.
+    """Open a relay in the anchor on this engine's node. Returns None if there is no such anchor.
 
-    `networks` are IDs, because an anchor may still be on a removed network of the same name.
+    `networks` are IDs, because an anchor may still be attached to a removed network of the same
+    name.
     """
     with engine.errors():
         for container in anchors(engine):
@@ -125,7 +126,7 @@ def _open_anchored(
 
 
 class AttachedStream:
-    """A process's stdin, stdout and stderr over a connection of Docker's API."""
+    """A process's stdin, stdout and stderr, over a hijacked connection to the Docker API."""
 
     def __init__(self, attached: Any) -> None:
         """`attached` is docker-py's result for `attach` or `exec`, whose type varies."""
@@ -144,12 +145,12 @@ class AttachedStream:
             yield stream, data
 
     def end_input(self) -> None:
-        # TLS can't close one direction alone. There `close` ends the process.
+        # TLS doesn't support half-close. With TLS, the process exits after `close` instead.
         with contextlib.suppress(OSError, AttributeError):
             self._socket.shutdown(socket.SHUT_WR)
 
     def close(self) -> None:
-        """Also ends a blocked `blocks`."""
+        """Close the connection, which also unblocks a thread that is reading from it."""
         with contextlib.suppress(OSError, AttributeError):
             self._socket.shutdown(socket.SHUT_RDWR)
         self._attached.close()
@@ -167,6 +168,8 @@ class AttachedStream:
 
 
 class RelayContainer(AttachedStream):
+    """A relay in its own container."""
+
     def __init__(self, engine: Engine, *, image: str, network: str, env: Mapping[str, str]) -> None:
         self._engine = engine
         with engine.errors():
@@ -184,7 +187,7 @@ class RelayContainer(AttachedStream):
         self.id = _create(self._engine, image, network, env)
         with contextlib.ExitStack() as undo:
             undo.callback(self.remove)
-            # Attach before the start, to get all output.
+            # Attach before starting the container, so that no output is lost.
             streams = {"stdin": 1, "stdout": 1, "stderr": 1, "stream": 1}
             super().__init__(api.attach_socket(self.id, params=streams))
             undo.callback(self.close)
@@ -228,9 +231,11 @@ def _create(engine: Engine, image: str, network: str, env: Mapping[str, str]) ->
 
 
 class AnchoredRelay(AttachedStream):
+    """A relay that runs as an `exec` in the anchor container."""
+
     def __init__(self, engine: Engine, container: str, env: Mapping[str, str]) -> None:
         made = engine.api.exec_create(container, _COMMAND, stdin=True, environment=dict(env))
         super().__init__(engine.api.exec_start(made["Id"], socket=True))
 
     def remove(self) -> None:
-        """Do nothing: the process ends with its input."""
+        """Do nothing: the process exits when its stdin closes."""
