@@ -138,12 +138,12 @@ class Engine:
         elif "certificate" in message.lower():
             hint = "Check the certificates in DOCKER_CERT_PATH, or those of the docker context."
         elif "timed out" in message.lower():
-            hint = "The engine is there but doesn't answer; see its log."
+            hint = "The engine is reachable but doesn't respond; see its log."
         return EngineUnavailable(f"can't reach {self.host}: {message}", hint=hint)
 
 
 _NO_ENGINE = (
-    "Start Docker, or say which engine with --context or DOCKER_HOST; without one: "
+    "Start Docker, or select an engine with --context or DOCKER_HOST. To run without Docker: "
     "`funker up --backend local`."
 )
 _SSH_NEEDS = "the host needs the docker command, and ssh must log in without a password."

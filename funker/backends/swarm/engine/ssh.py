@@ -36,7 +36,7 @@ def arguments(url: str) -> list[str]:
     if not parts.hostname or parts.password or port == -1 or parts.query:
         raise EngineUnavailable(
             f"{url} isn't an ssh address",
-            hint="Write ssh://USER@HOST or ssh://USER@HOST:PORT; keys and passwords are ssh's.",
+            hint="Write ssh://USER@HOST or ssh://USER@HOST:PORT; ssh handles authentication.",
         )
     command = ["ssh", "-o", f"ConnectTimeout={_CONNECT_TIMEOUT}", "-T"]
     if parts.username:

@@ -97,7 +97,7 @@ class RelayClient(BlockingTransport):
         reply = super().ask(query)
         if reply.error:
             hint = "`funker up` starts the controller."
-            raise NoController(f"no router answers: {reply.error}", hint=hint)
+            raise NoController(f"no router responds: {reply.error}", hint=hint)
         return reply
 
     def close(self) -> None:
@@ -148,7 +148,7 @@ class RelayClient(BlockingTransport):
 
     def _read(self) -> None:
         unpacker = Unpacker()
-        reason = "it has ended"
+        reason = "it has exited"
         try:
             for stream, data in self._stream.blocks():
                 if stream == _STDOUT:
