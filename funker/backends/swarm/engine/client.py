@@ -28,17 +28,17 @@ def connect(context: str | None = None) -> Engine:
 class Engine:
     """A Docker engine. Each thread gets its own docker-py client."""
 
-    def __init__(self, where: Endpoint) -> None:
+    def __init__(self, engine_endpoint: Endpoint) -> None:
         #: The engine's display name.
-        self.host = where.host or "the local Docker engine"
-        self._where = where
+        self.host = engine_endpoint.host or "the local Docker engine"
+        self._where = engine_endpoint
         self._tunnel: Tunnel | None = None
         self._version: str | None = None
         self._own = threading.local()
         self._lock = threading.Lock()
         self._clients: dict[threading.Thread, docker.DockerClient] = {}
-        if where.host and where.host.startswith("ssh://"):
-            self._tunnel = Tunnel(where.host)
+        if engine_endpoint.host and engine_endpoint.host.startswith("ssh://"):
+            self._tunnel = Tunnel(engine_endpoint.host)
 
     @property
     def client(self) -> docker.DockerClient:
@@ -157,10 +157,10 @@ def _not_a_swarm(host: str) -> NotASwarm:
 
 
 def _not_a_manager(host: str, managers: list[str]) -> NotAManager:
-    where = f" (the managers are {', '.join(managers)})" if managers else ""
+    manager_list = f" (the managers are {', '.join(managers)})" if managers else ""
     return NotAManager(
         f"{host} is a worker of its swarm, not a manager",
-        hint=f"Use --context or DOCKER_HOST with a manager{where}.",
+        hint=f"Use --context or DOCKER_HOST with a manager{manager_list}.",
     )
 
 

@@ -58,19 +58,19 @@ def _from_environment(environ: Mapping[str, str]) -> Endpoint:
 
 
 def _from_file(directory: Path, name: str) -> Endpoint:
-    identity = hashlib.sha256(name.encode()).hexdigest()  # Docker's directory name
-    path = directory / "contexts" / "meta" / identity / "meta.json"
+    digest = hashlib.sha256(name.encode()).hexdigest()  # Docker names the directory after this
+    path = directory / "contexts" / "meta" / digest / "meta.json"
     if not path.is_file():
         names = known(directory)
-        close = difflib.get_close_matches(name, names, n=1)
+        similar = difflib.get_close_matches(name, names, n=1)
         raise UnknownContext(
             f'no docker context "{name}"',
-            hint=f"Did you mean {close[0]}?" if close else f"There are {', '.join(names)}.",
+            hint=f"Did you mean {similar[0]}?" if similar else f"There are {', '.join(names)}.",
         )
     match _read(path):
         case {"Endpoints": {"docker": {"Host": str(host), **rest}}} if host:
             skip_verify = bool(rest.get("SkipTLSVerify"))
-            tls_directory = directory / "contexts" / "tls" / identity / "docker"
+            tls_directory = directory / "contexts" / "tls" / digest / "docker"
             return Endpoint(host, _tls(tls_directory, skip_verify=skip_verify))
         case _:
             raise UnknownContext(
@@ -82,7 +82,7 @@ def _from_file(directory: Path, name: str) -> Endpoint:
 def _tls(directory: Path, *, skip_verify: bool) -> TLSConfig | None:
     if not directory.is_dir():
         return None
-    files = {part: directory / f"{part}.pem" for part in ("ca", "cert", "key")}
+    files = {name: directory / f"{name}.pem" for name in ("ca", "cert", "key")}
     client = (str(files["cert"]), str(files["key"])) if files["cert"].is_file() else None
     ca = str(files["ca"]) if files["ca"].is_file() else None
     return TLSConfig(client_cert=client, ca_cert=ca, verify=not skip_verify)

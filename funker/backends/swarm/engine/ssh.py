@@ -28,25 +28,25 @@ _ERROR_S = 2.0
 
 def arguments(url: str) -> list[str]:
     """Return the ssh command for `ssh://[user@]host[:port][/path/of/docker.sock]`."""
-    parts = urlsplit(url)
+    parsed = urlsplit(url)
     try:
-        port = parts.port
+        port = parsed.port
     except ValueError:
         port = -1
-    if not parts.hostname or parts.password or port == -1 or parts.query:
+    if not parsed.hostname or parsed.password or port == -1 or parsed.query:
         raise EngineUnavailable(
             f"{url} isn't an ssh address",
             hint="Write ssh://USER@HOST or ssh://USER@HOST:PORT; ssh handles authentication.",
         )
     command = ["ssh", "-o", f"ConnectTimeout={_CONNECT_TIMEOUT}", "-T"]
-    if parts.username:
-        command += ["-l", parts.username]
+    if parsed.username:
+        command += ["-l", parsed.username]
     if port:
         command += ["-p", str(port)]
     remote = "docker system dial-stdio"
-    if parts.path.strip("/"):
-        remote = f"docker --host {shlex.quote('unix://' + parts.path)} system dial-stdio"
-    return [*command, "--", parts.hostname, remote]
+    if parsed.path.strip("/"):
+        remote = f"docker --host {shlex.quote('unix://' + parsed.path)} system dial-stdio"
+    return [*command, "--", parsed.hostname, remote]
 
 
 class Tunnel:

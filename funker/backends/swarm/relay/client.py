@@ -129,8 +129,8 @@ class RelayClient(BlockingTransport):
                 self._send(id, Cancel(id=id))
             case BodyRead(id, data, last):
                 self._send(id, Part(id=id, last=last, body=data))
-            case AnswerRead(id, room):
-                self._send(id, More(id=id, room=room))
+            case AnswerRead(id, window):
+                self._send(id, More(id=id, room=window))
             case Asked(query):
                 self._send(query.number, query)
             case Ping(number=number):
@@ -168,8 +168,8 @@ class RelayClient(BlockingTransport):
 
     def _received(self, message: Message) -> None:
         match message:
-            case More(id=id, room=room):
-                self._room.admit(id, room)
+            case More(id=id, room=window):
+                self._room.admit(id, window)
             case Part():
                 self._room.deliver(message)
             case Result(id=id) | Error(id=str(id)):
@@ -185,8 +185,8 @@ class RelayClient(BlockingTransport):
         return Error(id=str(key), code="replica_lost", message=message, function=self._sent[key])
 
     def _explained(self, reason: str) -> str:
-        words = self._stderr.decode(errors="replace").strip()
-        return f"{reason}: {words}" if words else reason
+        stderr = self._stderr.decode(errors="replace").strip()
+        return f"{reason}: {stderr}" if stderr else reason
 
 
 def _gone(reason: str) -> Error:

@@ -50,25 +50,23 @@ _GONE = (404, 409)
 
 
 def open_relay(engine: Engine, service: Service | None) -> RelayClient:
-    """Open a relay to one function, or to all functions on the network `funker`.
-
-    Raises `NetworkUnusable` if no relay can reach the function, or `ImageMissing` if no image can
-    run a relay.
-    """
+    """Open a relay to one function, or to all functions on the `funker` network."""
     variables = _variables(service)
     with engine.errors():
         networks: list[Network] = engine.api.networks()
         # Raises for functions that no relay can reach, with or without an anchor.
         network = _network(service, networks)
-        ours = {each["Id"] for each in networks if is_ours(each)} & {network}
-        stream: RelayStream | None = _open_anchored(engine, networks=ours, env=variables)
-        if stream is None and ours:
+        funker_networks = {candidate["Id"] for candidate in networks if is_ours(candidate)} & {
+            network
+        }
+        stream: RelayStream | None = _open_anchored(engine, networks=funker_networks, env=variables)
+        if stream is None and funker_networks:
             # Functions with a key only accept calls from the router, and only the anchor has the
             # client key for the router. So wait for an anchor that is starting.
-            give_up = time.monotonic() + _PATIENCE
-            while anchor_starts(engine) and time.monotonic() < give_up:
+            deadline = time.monotonic() + _PATIENCE
+            while anchor_starts(engine) and time.monotonic() < deadline:
                 time.sleep(_PAUSE)
-            stream = _open_anchored(engine, networks=ours, env=variables)
+            stream = _open_anchored(engine, networks=funker_networks, env=variables)
         if stream is None:
             image = relay_image(engine, service)
             stream = RelayContainer(engine, image=image, network=network, env=variables)
@@ -79,7 +77,7 @@ def open_controller(engine: Engine) -> RelayClient:
     """Open a relay to the router. Raises `NoController` if this node has no anchor."""
     engine.require_manager()
     with engine.errors():
-        networks = [each["Id"] for each in engine.api.networks() if is_ours(each)]
+        networks = [network["Id"] for network in engine.api.networks() if is_ours(network)]
     stream = _open_anchored(engine, networks=networks, env={})
     if stream is None:
         raise no_anchor(engine)
@@ -90,7 +88,9 @@ def _variables(service: Service | None) -> dict[str, str]:
     """Return the relay's environment. FUNKER_MAX_BODY is the larger of function and local limit."""
     function_limit = variables_of(service["Spec"]).get("FUNKER_MAX_BODY") if service else None
     limits = [
-        int(t) for t in (function_limit, os.environ.get("FUNKER_MAX_BODY")) if t and t.isdigit()
+        int(text)
+        for text in (function_limit, os.environ.get("FUNKER_MAX_BODY"))
+        if text and text.isdigit()
     ]
     variables = {"FUNKER_MAX_BODY": str(max(limits))} if limits else {}
     if os.environ.get("FUNKER_ROUTER") == "direct":
@@ -114,8 +114,8 @@ def _open_anchored(
     """
     with engine.errors():
         for container in anchors(engine):
-            ours = (container["NetworkSettings"]["Networks"] or {}).get(NETWORK) or {}
-            if ours.get("NetworkID") not in networks:
+            attachment = (container["NetworkSettings"]["Networks"] or {}).get(NETWORK) or {}
+            if attachment.get("NetworkID") not in networks:
                 continue
             try:
                 return AnchoredRelay(engine, container["Id"], env)
@@ -157,14 +157,14 @@ class AttachedStream:
         self._socket.close()
 
     def _exactly(self, size: int) -> bytes | None:
-        parts = []
+        chunks = []
         while size:
             data = self._socket.recv(min(size, 1 << 20))
             if not data:
                 return None
-            parts.append(data)
+            chunks.append(data)
             size -= len(data)
-        return b"".join(parts)
+        return b"".join(chunks)
 
 
 class RelayContainer(AttachedStream):
@@ -173,12 +173,12 @@ class RelayContainer(AttachedStream):
     def __init__(self, engine: Engine, *, image: str, network: str, env: Mapping[str, str]) -> None:
         self._engine = engine
         with engine.errors():
-            give_up = time.monotonic() + _PATIENCE
+            deadline = time.monotonic() + _PATIENCE
             while True:
                 try:
                     return self._start(image, network, env)
                 except docker.errors.APIError as exc:
-                    if not _is_network_away(exc) or time.monotonic() > give_up:
+                    if not _is_network_away(exc) or time.monotonic() > deadline:
                         raise
                 time.sleep(_PAUSE)
 
@@ -206,7 +206,7 @@ def _is_network_away(exc: docker.errors.APIError) -> bool:
 
 def _create(engine: Engine, image: str, network: str, env: Mapping[str, str]) -> str:
     api = engine.api
-    made = api.create_container(
+    container = api.create_container(
         image,
         entrypoint=["/usr/bin/tini", "--", *_COMMAND],
         command=[],
@@ -227,15 +227,15 @@ def _create(engine: Engine, image: str, network: str, env: Mapping[str, str]) ->
             pids_limit=1024,
         ),
     )
-    return str(made["Id"])
+    return str(container["Id"])
 
 
 class AnchoredRelay(AttachedStream):
     """A relay that runs as an `exec` in the anchor container."""
 
     def __init__(self, engine: Engine, container: str, env: Mapping[str, str]) -> None:
-        made = engine.api.exec_create(container, _COMMAND, stdin=True, environment=dict(env))
-        super().__init__(engine.api.exec_start(made["Id"], socket=True))
+        process = engine.api.exec_create(container, _COMMAND, stdin=True, environment=dict(env))
+        super().__init__(engine.api.exec_start(process["Id"], socket=True))
 
     def remove(self) -> None:
         """Do nothing: the process exits when its stdin closes."""
