@@ -50,7 +50,11 @@ _GONE = (404, 409)
 
 
 def open_relay(engine: Engine, service: Service | None) -> RelayClient:
-    """Open a relay to one function, or to all functions on the `funker` network."""
+    """Open a relay to one function, or to all functions on the `funker` network.
+
+    Raises `NetworkUnusable` if no relay can reach the function, or `ImageMissing` if no image can
+    run a relay.
+    """
     variables = _variables(service)
     with engine.errors():
         networks: list[Network] = engine.api.networks()

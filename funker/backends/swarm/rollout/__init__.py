@@ -1,1 +1,1 @@
-"""Replaces a function's version, and verifies the new one."""
+"""Rolling updates of functions: preflight, service update, readiness and rollback."""

@@ -1,12 +1,11 @@
-"""Tries a new version of a function before the version replaces the old one.
+"""Preflight: checks that a new version can load its handler before it replaces the old version.
 
-An update replaces replicas one by one, and each call uses up a replica. So a broken version would
-soon leave no working replica. A trial is a separate service with one replica of the new version,
-which has to load its handler. The trial isn't a function: it joins no router, has no alias and gets
-no calls.
+A rolling update replaces replicas one by one, and each call uses up a one-shot replica, so a broken
+version would soon leave no working replica. A preflight is a separate service with one replica of
+the new version. It isn't a function: it doesn't join the router, has no alias and gets no calls.
 
-`try_out` always removes its trial. After a killed deploy, the next deploy or removal of the
-function removes the trial, or else the reconciler.
+`run_preflight` always removes its service. If a deploy is killed, the service is removed by the
+next deploy or removal of the function, or else by the reconciler.
 """
 
 from __future__ import annotations
@@ -37,25 +36,25 @@ from funker.progress_log import announce
 from funker.protocol.messages import Pong
 from funker.spec.parse.values import MAX_NAME
 
-#: On a trial's service: the name of the function.
+#: Marks a preflight service ("trial" in stored names). The value is the function's name.
 TRIAL_LABEL = "funker.trial"
-#: Age in seconds from which a trial belongs to no running deploy.
+#: Age at which a preflight can no longer belong to a running deploy.
 _ABANDONED_S = 2 * PATIENCE
 
 
 def try_out(
     engine: Engine, wanted: dict[str, Any], *, stable_s: float = 0.0, is_of_stack: bool = False
 ) -> Pong:
-    """Start one replica of the new service spec, and return its pong once the handler is loaded.
+    """Start one replica of a service spec, and return its pong once it has loaded the handler.
 
-    The replica then has to stay up for `stable_s` seconds. Raises `DeployFailed`, `NoNodeFits`,
+    The replica must then stay up for `stable_s` seconds. Raises `DeployFailed`, `NoNodeFits`,
     `ImageMissing` or `Unverified`.
     """
     name = str(wanted["Name"])
     clear_trials(engine, name)
     announce(f"{name}: trying the new version beside the old one")
     spec = trial_spec(wanted, secrets.token_hex(2))
-    if is_of_stack:  # no relay may be able to join the stack's own networks
+    if is_of_stack:  # the stack's own networks may not be attachable for a relay
         _attach(spec, ensure_network(engine, subnet=None))
     with running(engine, spec) as service:
         watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=1)
@@ -72,8 +71,8 @@ def try_out(
         except (Overtaken, Unverified):
             raise
         except DeployFailed as error:
-            error.hint = ""  # the hint names the trial's logs, which are about to go
-            with contextlib.suppress(BackendError):  # another deploy has removed the trial
+            error.hint = ""  # the hint refers to the preflight's logs, which are about to go
+            with contextlib.suppress(BackendError):  # another deploy has removed the preflight
                 error.output_tail = logs.tail(engine, service, OUTPUT_TAIL)
             raise
 
@@ -96,7 +95,7 @@ def trial_spec(wanted: dict[str, Any], nonce: str) -> dict[str, Any]:
         "FUNKER_ROUTER": "direct",
     }
     container["Env"] = [f"{key}={value}" for key, value in sorted(variables.items())]
-    # Docker's DNS resolves only healthy containers, and pings start earlier.
+    # Docker's DNS only resolves healthy containers, and pings must reach the replica before that.
     container["Healthcheck"] = NO_HEALTH_CHECK
     for attachment in template.get("Networks") or []:
         attachment.pop("Aliases", None)
@@ -110,12 +109,12 @@ def trial_spec(wanted: dict[str, Any], nonce: str) -> dict[str, Any]:
 
 
 def clear_trials(engine: Engine, function: str) -> None:
-    """Remove trials that killed deploys of the function have left."""
+    """Remove the function's preflights, which killed deploys may have left behind."""
     _clear(engine, f"{TRIAL_LABEL}={function}", lambda _: True)
 
 
 def clear_old_trials(engine: Engine) -> None:
-    """Remove the trials that belong to no running deploy."""
+    """Remove all preflights that are too old to belong to a running deploy."""
     now = time.time()
     _clear(engine, TRIAL_LABEL, lambda each: now - unix_time(each["CreatedAt"]) > _ABANDONED_S)
 

@@ -1,7 +1,7 @@
-"""Waits until a service's new replicas are up and have loaded their handler.
+"""Readiness checks: waits until a service's new replicas are up and have loaded their handler.
 
-Nothing here passes a version without evidence: a pong of a loaded replica, or a call that a
-one-shot replica has served.
+A version only passes on evidence: a pong from a replica that has loaded its handler, or a call that
+a one-shot replica has served.
 """
 
 from __future__ import annotations
@@ -52,12 +52,12 @@ _IDLE_STOP_S = 5.0
 _LOADED = ("idle", "busy")
 
 T = TypeVar("T")
-#: Returns the most telling pong of the service's replicas.
+#: Pings the service's replicas, and returns the most informative pong.
 Ping = Callable[[], Pong]
 
 
 def wait_for_update(engine: Engine, service: Service) -> None:
-    """Wait until a new replica has loaded its handler, and the old replicas take no more calls.
+    """Wait until a new replica has loaded its handler, and the old replicas accept no more calls.
 
     Raises `DeployFailed`, `NoNodeFits`, `ImageMissing` or `Unverified`.
     """
@@ -107,9 +107,9 @@ def wait_for_trial(
     *,
     stable_s: float,
 ) -> Pong:
-    """Return the pong of a trial's replica that has loaded its handler, and then stayed up.
+    """Return the pong of a preflight replica once it has loaded its handler and stayed up.
 
-    Raises as `wait_for_update`.
+    Raises the same errors as `wait_for_update`.
     """
 
     def wait(ping: Ping) -> Pong:
@@ -125,9 +125,10 @@ def wait_for_trial(
 
 
 def has_loaded(engine: Engine, service: Service) -> bool:
-    """Whether a replica of the service's present spec is known to have loaded its handler.
+    """Whether a replica of the service's current spec is confirmed to have loaded its handler.
 
-    Waits for a replica that is loading: with `isolation: container`, each call starts another.
+    Waits for a replica that is loading, because with `isolation: container` each call starts a new
+    one.
     """
     name = str(service["Spec"]["Name"])
     watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=0)
@@ -148,7 +149,7 @@ def has_loaded(engine: Engine, service: Service) -> bool:
 
 
 def wait_for_tasks(watch: TaskWatch, fetch: Callable[[], list[Task]]) -> None:
-    """Poll until every slot has been up."""
+    """Poll the tasks until every slot has been up, and report the progress."""
     shown = ""
     while True:
         tasks = fetch()
@@ -157,7 +158,7 @@ def wait_for_tasks(watch: TaskWatch, fetch: Callable[[], list[Task]]) -> None:
             announce(shown := line)
         if done:
             return
-        time.sleep(POLL)  # the swarm sends no events about tasks
+        time.sleep(POLL)  # the swarm emits no task events
 
 
 def _with_relay(
@@ -167,7 +168,7 @@ def _with_relay(
     fetch: Callable[[], list[Task]],
     wait: Callable[[Ping], T],
 ) -> T:
-    """Return the result of `wait`, which starts over if its relay fails. Raises `Unverified`."""
+    """Call `wait` with a relay, and retry with a new one if the relay fails. Raises `Unverified`."""
     name = str(service["Spec"]["Name"])
     give_up = math.inf
     while True:
@@ -180,7 +181,7 @@ def _with_relay(
                     return wait(lambda: relay.ping(name))
         except (DeployFailed, NoNodeFits):
             raise
-        except NetworkUnusable as error:  # no other relay would do better
+        except NetworkUnusable as error:  # a retry wouldn't help
             raise Unverified(watch.name, error.message, hint=error.hint) from error
         except (BackendError, CallError) as error:  # the relay has failed, not the function
             now = time.monotonic()
@@ -203,7 +204,7 @@ def _wait_for_handler(
 ) -> Pong | None:
     """Return the pong of a new replica that has loaded its handler.
 
-    Returns None if the replicas take one call each, and one has ended after its call before a ping
+    Returns None if the replicas are one-shot, and one has served a call and exited before a ping
     reached it.
     """
     started = time.monotonic()
@@ -211,7 +212,7 @@ def _wait_for_handler(
     heard = is_slow = False
     while watch.wanted:
         pong = ping()
-        if not is_new(pong) or pong.state == "absent":  # old replicas may answer, too
+        if not is_new(pong) or pong.state == "absent":  # old replicas may reply too
             watch.look(fetch(), time.monotonic())
             if takes_one_call and watch.has_served:
                 return None
@@ -228,7 +229,7 @@ def _wait_for_handler(
         if waited > _SLOW_S and not is_slow:
             is_slow = True
             announce(f"{watch.name}: still loading. {last_output()}".rstrip())
-        # After too long a load, the replica itself reports a failure, before PATIENCE ends.
+        # A replica that takes too long to load reports the failure itself, before this timeout.
         if waited > (PATIENCE if heard else _FIRST_PONG_S):
             problem = "is still loading its handler" if heard else "runs, but doesn't answer pings"
             raise DeployFailed(
@@ -244,14 +245,14 @@ def _wait_for_handler(
 def _require_stable(
     watch: TaskWatch, ping: Ping, fetch: Callable[[], list[Task]], first: Pong, seconds: float
 ) -> None:
-    """Raise `DeployFailed` if the replica of a trial crashes within this time."""
+    """Raise `DeployFailed` if the preflight replica crashes within `seconds`."""
     if not seconds:
         return
     announce(f"{watch.name}: checking that it stays up for {seconds:g}s")
     until = time.monotonic() + seconds
     pong = first
     watch.ended.clear()
-    # A replica that doesn't answer is either slow or dead, so only a pong ends the wait.
+    # An unresponsive replica may be slow or dead, so only a pong ends the wait.
     while time.monotonic() < until or pong.state not in _LOADED:
         time.sleep(POLL)
         pong = ping()
@@ -259,7 +260,7 @@ def _require_stable(
         if pong.crash:
             raise DeployFailed(f"{watch.name} crashes after it is ready: its process {pong.crash}")
         _require_no_end(watch, "after it is ready")
-        # Earlier runtimes don't report crashes, and neither does a replica's successor.
+        # Older runtimes don't report crashes, and neither does a replacement replica.
         is_restarted = pong.state != "absent" and (
             pong.state not in _LOADED or pong.session != first.session
         )
@@ -270,7 +271,7 @@ def _require_stable(
 
 
 def _require_no_end(watch: TaskWatch, when: str, *, only_crashes: bool = False) -> None:
-    """Raise `DeployFailed` if a new task has failed. `only_crashes`: not because of its node."""
+    """Raise `DeployFailed` if a new task has failed. `only_crashes` ignores node failures."""
     ends = {end for end in watch.ended.values() if "non-zero exit" in end or not only_crashes}
     if ends:
         causes = " ".join(sorted(ends)).strip() or "no reason is known"
@@ -282,9 +283,9 @@ def _task_of(pong: Pong) -> str:
 
 
 def _wait_for_old_versions(watch: TaskWatch, fetch: Callable[[], list[Task]]) -> None:
-    """Poll until replicas of other versions take no more calls.
+    """Poll until the replicas of other versions accept no more calls.
 
-    The swarm stops idle replicas at once. Busy replicas finish their call, however long.
+    The swarm stops idle replicas immediately. Busy ones finish their call, however long it takes.
     """
     give_up = time.monotonic() + PATIENCE
     while True:

@@ -1,4 +1,4 @@
-"""Gives a deployed function the current runtime, without its source."""
+"""Upgrades a deployed function to the current runtime, without needing its source."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ from funker.spec.versions import About
 
 
 def renew_runtime(engine: Engine, name: str, *, registry: str | None) -> Deployment | None:
-    """Put the current runtime into a function's image and deploy the new image.
+    """Add the current runtime to a function's image, and deploy the new image.
 
-    Returns None if the image has the current runtime. The new image is pushed to `registry`, else
-    to the old image's registry.
+    Returns None if the image already has the current runtime. The new image is pushed to
+    `registry`, which defaults to the old image's registry.
     """
     engine.require_manager()
     service = Services(engine).function(name)
@@ -65,7 +65,7 @@ def renew_runtime(engine: Engine, name: str, *, registry: str | None) -> Deploym
 
 
 class _Renewal(ServiceRollout):
-    """Deploys another image and keeps all other settings."""
+    """A rollout that changes the image and keeps all other settings."""
 
     def new_spec(self) -> FunctionSpec:
         assert self._change is not None

@@ -1,8 +1,8 @@
-"""The one path by which commands change what the replicas of a service run.
+"""The single code path through which commands change what a service's replicas run.
 
-    verify: a trial beside the old replicas -> write -> wait -> after a failure, put back
+    verify (a preflight next to the old replicas) -> write -> wait -> on failure, roll back
 
-Deploys, rollbacks, rebuilds, new secret values and key rotations differ only in the spec they want.
+Deploys, rollbacks, rebuilds, secret updates and key rotations differ only in the desired spec.
 """
 
 from __future__ import annotations
@@ -35,14 +35,14 @@ class ServiceChange:
     """Creates or updates one service."""
 
     def __init__(self, engine: Engine, before: Service | None, wanted: dict[str, Any]) -> None:
-        """`before` is the service as the caller has read it. None: create the service."""
+        """`before` is the service as the caller read it, or None to create the service."""
         self._engine = engine
         self._services = Services(engine)
         self.before = before
         self.wanted = wanted
         #: The service after `write`.
         self.after: Service = {}
-        #: Whether a replica of the wanted spec has passed a trial.
+        #: Whether a replica of the desired spec has passed a preflight.
         self.is_verified = False
 
     @property
@@ -50,10 +50,11 @@ class ServiceChange:
         return str(self.wanted["Name"])
 
     def verify(self, *, stable_s: float = 0.0) -> None:
-        """Run a trial, and give the wanted spec the health check that the replica recommends.
+        """Run a preflight, and add the health check that its replica recommends to the spec.
 
-        A trial isn't possible if the old replicas hold all GPUs or other counted resources. Then
-        the update stops old replicas first, one by one, and calls wait. Raises as `try_out`.
+        A preflight is impossible if the old replicas hold all GPUs or other generic resources. The
+        update then stops old replicas first, one at a time, while calls wait. Raises the same
+        errors as `run_preflight`.
         """
         assert self.before is not None
         wanted = self.wanted
@@ -85,7 +86,7 @@ class ServiceChange:
         self.after = self._services.existing(self.name)
 
     def wait(self) -> None:
-        """Return when the new replicas serve. Raises as `wait_for_update`."""
+        """Wait until the new replicas serve. Raises the same errors as `wait_for_update`."""
         try:
             with self._engine.errors():
                 wait_for_update(self._engine, self.after)
@@ -95,9 +96,9 @@ class ServiceChange:
             raise
 
     def put_back(self) -> bool:
-        """Restore the service's old spec, or remove a new service.
+        """Roll back: restore the previous spec, or remove the service if it is new.
 
-        Returns False, having changed nothing, if the service has changed since `write`.
+        Does nothing and returns False if the service has changed since `write`.
         """
         with self._engine.errors():
             now = self._services.named(self.name)
@@ -110,7 +111,7 @@ class ServiceChange:
                 function_keys.remove(self._engine, self.name)
                 return True
             self._restore(self.before)
-            if self._stops_first:  # else the old replicas still run
+            if self._stops_first:  # otherwise the old replicas are still running
                 with contextlib.suppress(BackendError):
                     wait_for_update(self._engine, self._services.existing(self.name))
         return True
@@ -126,10 +127,10 @@ class ServiceChange:
 
 
 class ServiceEdit(ServiceChange):
-    """Changes a part of an existing service's spec. Implements `restarts.Restart`.
+    """Changes some fields of an existing service's spec. Implements `restarts.Restart`.
 
-    The caller edits `wanted`, a copy of the present spec. A service that isn't a function can't be
-    verified, and a stack's service is updated at the pace of its own `update_config`.
+    The caller edits `desired_spec`, a copy of the current spec. A service that isn't a function
+    can't be verified, and a stack's service is updated according to its own `update_config`.
     """
 
     before: Service
@@ -143,7 +144,7 @@ class ServiceEdit(ServiceChange):
                 super().verify(stable_s=stable_s)
 
     def write(self) -> None:
-        """Raises `Overtaken` rather than undo a deploy that ran during the trial."""
+        """Raises `Overtaken` instead of overwriting a deploy that ran during the preflight."""
         now = self._services.existing(self.name)
         if any(now["Spec"][part] != self.before["Spec"][part] for part in _SETTINGS):
             raise Overtaken(
@@ -160,5 +161,5 @@ class ServiceEdit(ServiceChange):
             super().wait()
 
 
-#: The parts of a service's spec that the autoscaler doesn't change.
+#: The fields of a service spec that the autoscaler never changes.
 _SETTINGS = ("Labels", "TaskTemplate")

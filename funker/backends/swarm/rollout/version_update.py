@@ -1,4 +1,4 @@
-"""Deploys a new version of a function as a swarm service, and restores the old one on a failure."""
+"""Deploys a new version of a function as a swarm service, and rolls back if it fails."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class ServiceRollout:
         subnet: str | None = None,
         permit: Permit = contextlib.nullcontext,
     ) -> None:
-        """`subnet` is for the network `funker`, if this deploy has to create it."""
+        """`subnet` is used for the `funker` network if this deploy has to create it."""
         self._engine = engine
         self._services = Services(engine)
         self._spec = spec
@@ -62,7 +62,7 @@ class ServiceRollout:
         self._change: ServiceChange | None = None
 
     def old_spec(self) -> FunctionSpec | None:
-        """Raises `SpecError` if a person has edited the service so that no deploy accepts it."""
+        """Raises `SpecError` if the service was manually edited into an invalid spec."""
         before = self._before or (None if self._change else self._services.named(self._spec.name))
         self._is_update = before is not None
         return None if before is None else spec_of(before, network_names(self._engine))
@@ -71,7 +71,7 @@ class ServiceRollout:
         return self._spec
 
     def preview(self) -> tuple[FunctionSpec | None, FunctionSpec]:
-        """Return the function's present spec and the spec that `write` would give it."""
+        """Return the function's current spec, and the spec that `write` would give it."""
         info = self._engine.require_manager()
         before = self._before = self._services.named(self._spec.name)
         if before is None:
@@ -84,7 +84,7 @@ class ServiceRollout:
         return spec_of(before, names), spec_of({"Spec": wanted}, names)
 
     def write(self) -> Written:
-        """Try a new version before the update."""
+        """Create the service, or update it after a preflight of the new version."""
         name = self._spec.name
         info = self._engine.require_manager()
         before = self._before = self._services.named(name)
@@ -99,7 +99,7 @@ class ServiceRollout:
         except docker.errors.APIError as error:
             if before is None or self._services.named(name) is not None:
                 raise
-            raise Removed(name) from error  # the new service spec names the removed key
+            raise Removed(name) from error  # the new spec refers to the function's removed key
         return self._written(outcome, restarted=restarted, warnings=warnings)
 
     def wait(self) -> None:
@@ -132,7 +132,7 @@ class ServiceRollout:
     def _put(
         self, spec: FunctionSpec, info: dict[str, Any], gone: Collection[str]
     ) -> tuple[Outcome, bool, tuple[str, ...]]:
-        """Return the outcome, whether tasks restart, and warnings."""
+        """Apply the spec. Returns the outcome, whether tasks restart, and warnings."""
         wanted, warnings = self._wanted(spec, info, gone)
         change = self._change = ServiceChange(self._engine, self._before, wanted)
         if self._before is None:
@@ -157,7 +157,7 @@ class ServiceRollout:
         return "updated", restarted, warnings
 
     def _reach(self, wanted: dict[str, Any], info: dict[str, Any]) -> tuple[str, ...]:
-        """Warn about nodes that can't get the image."""
+        """Report and return a warning if some nodes can't pull the image."""
         here = str(info["Swarm"]["NodeID"])
         warning = image_pull_check.lacking(self._engine, wanted, here=here, label=TRIAL_LABEL)
         if warning:
@@ -179,36 +179,36 @@ class ServiceRollout:
 
 
 class Rollback(ServiceRollout):
-    """Deploys an earlier version. The present version gets no further calls."""
+    """Deploys an earlier version. The current version gets no further calls."""
 
     def _verify(self, change: ServiceChange) -> None:
-        """Skip the trial, since a rollback is urgent. `wait` verifies the version instead."""
+        """Skip the preflight, because a rollback is urgent. `wait` verifies the version instead."""
         change.wanted["UpdateConfig"] = UPDATE_AT_ONCE
-        if not replicas_wanted(change.wanted):  # nothing to wait for
+        if not replicas_wanted(change.wanted):  # scaled to zero, so `wait` can't verify it
             super()._verify(change)
 
 
 def running(engine: Engine, service: Service | None) -> Running | None:
-    """Return None if there is no function that a deploy could have made."""
+    """Return the running version. None if the service is missing, invalid or part of a stack."""
     if service is None or stack_of(service):
         return None
     try:
         spec = spec_of(service, network_names(engine))
-    except SpecError:  # edited by hand
+    except SpecError:  # manually edited
         return None
     works = functools.partial(_is_verified, engine, service)
     return Running(spec, unix_time(service["UpdatedAt"]), works)
 
 
 def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> None:
-    """Set the number of replicas, and with `wait` return when exactly that many run."""
+    """Set the number of replicas. With `wait`, block until exactly that many are running."""
     services = Services(engine)
     name = service["Spec"]["Name"]
     watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=replicas)
     if services.scale(service, replicas):
         announce(f"{name}: {replicas} replica{'' if replicas == 1 else 's'} wanted")
     service = services.existing(name)
-    services.revive(service)  # a larger number doesn't restart dead replicas
+    services.revive(service)  # scaling up doesn't refill dead slots
     if not wait:
         return
     if replicas:
@@ -217,7 +217,7 @@ def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> Non
 
 
 def _is_verified(engine: Engine, service: Service) -> bool:
-    """Ask a replica of the function whether it has loaded the handler, or else run a trial."""
+    """Whether the function can load its handler. Pings a replica, or runs a preflight if none."""
     if replicas_wanted(service["Spec"]) != 0:
         return has_loaded(engine, service)
     try:
