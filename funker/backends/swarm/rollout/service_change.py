@@ -148,7 +148,7 @@ class ServiceEdit(ServiceChange):
         now = self._services.existing(self.name)
         if any(now["Spec"][part] != self.before["Spec"][part] for part in _SETTINGS):
             raise Overtaken(
-                f"{self.name} was changed by somebody else meanwhile", hint="Try again."
+                f"{self.name} was changed by another client in the meantime", hint="Try again."
             )
         self.wanted["Mode"] = now["Spec"]["Mode"]
         with self._engine.errors():
