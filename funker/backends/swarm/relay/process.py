@@ -60,9 +60,7 @@ def open_relay(engine: Engine, service: Service | None) -> RelayClient:
         networks: list[Network] = engine.api.networks()
         # Raises for functions that no relay can reach, with or without an anchor.
         network = _network(service, networks)
-        funker_networks = {candidate["Id"] for candidate in networks if is_ours(candidate)} & {
-            network
-        }
+        funker_networks = {net["Id"] for net in networks if is_ours(net)} & {network}
         stream: RelayStream | None = _open_anchored(engine, networks=funker_networks, env=variables)
         if stream is None and funker_networks:
             # Functions with a key only accept calls from the router, and only the anchor has the

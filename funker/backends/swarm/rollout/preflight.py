@@ -43,17 +43,21 @@ _ABANDONED_S = 2 * PATIENCE
 
 
 def try_out(
-    engine: Engine, wanted: dict[str, Any], *, stable_s: float = 0.0, is_of_stack: bool = False
+    engine: Engine,
+    desired_spec: dict[str, Any],
+    *,
+    stable_s: float = 0.0,
+    is_of_stack: bool = False,
 ) -> Pong:
     """Start one replica of a service spec, and return its pong once it has loaded the handler.
 
     The replica must then stay up for `stable_s` seconds. Raises `DeployFailed`, `NoNodeFits`,
     `ImageMissing` or `Unverified`.
     """
-    name = str(wanted["Name"])
+    name = str(desired_spec["Name"])
     clear_trials(engine, name)
     announce(f"{name}: trying the new version beside the old one")
-    spec = trial_spec(wanted, secrets.token_hex(2))
+    spec = trial_spec(desired_spec, secrets.token_hex(2))
     if is_of_stack:  # the stack's own networks may not be attachable for a relay
         _attach(spec, ensure_network(engine, subnet=None))
     with running(engine, spec) as service:
@@ -83,13 +87,13 @@ def _attach(spec: dict[str, Any], network: str) -> None:
         spec["TaskTemplate"]["Networks"] = [*attached, {"Target": network}]
 
 
-def trial_spec(wanted: dict[str, Any], nonce: str) -> dict[str, Any]:
-    function = str(wanted["Name"])
+def trial_spec(desired_spec: dict[str, Any], nonce: str) -> dict[str, Any]:
+    function = str(desired_spec["Name"])
     name = f"{function[: MAX_NAME - len('-trial-') - len(nonce)].rstrip('-_')}-trial-{nonce}"
-    template = copy.deepcopy(wanted["TaskTemplate"])
+    template = copy.deepcopy(desired_spec["TaskTemplate"])
     container = template["ContainerSpec"]
     variables = {
-        **variables_of(wanted),
+        **variables_of(desired_spec),
         "FUNKER_FUNCTION": function,  # the handler may read its name
         "FUNKER_ALIASES": name,  # pings use the service's name
         "FUNKER_ROUTER": "direct",
@@ -116,12 +120,14 @@ def clear_trials(engine: Engine, function: str) -> None:
 def clear_old_trials(engine: Engine) -> None:
     """Remove all preflights that are too old to belong to a running deploy."""
     now = time.time()
-    _clear(engine, TRIAL_LABEL, lambda each: now - unix_time(each["CreatedAt"]) > _ABANDONED_S)
+    _clear(
+        engine, TRIAL_LABEL, lambda service: now - unix_time(service["CreatedAt"]) > _ABANDONED_S
+    )
 
 
 def _clear(engine: Engine, label: str, is_abandoned: Callable[[Service], bool]) -> None:
     with engine.errors():
-        trials: list[Service] = engine.api.services(filters={"label": label})
-        for service in trials:
+        preflights: list[Service] = engine.api.services(filters={"label": label})
+        for service in preflights:
             if is_abandoned(service):
                 Services(engine).remove(service, wait=False)

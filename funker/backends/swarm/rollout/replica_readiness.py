@@ -36,17 +36,18 @@ from funker.progress_log import announce
 from funker.protocol.errors import CallError
 from funker.protocol.messages import Pong
 
-#: Lines of the replicas' output in the error of a failed deploy.
+#: Log lines of the replicas that are included in the error of a failed deploy.
 OUTPUT_TAIL = 20
-#: Seconds after which loading counts as slow. The progress then shows the replica's last output.
+#: Time after which loading counts as slow, and the progress shows the replica's last log line.
 _SLOW_S = 10.0
-#: Seconds for a running replica to answer its first ping.
+#: Timeout for a running replica to reply to its first ping.
 _FIRST_PONG_S = 15.0
-#: Seconds for which failing relays are replaced, and the pause between two relays. A relay ends
-#: with its node's anchor, may be silent for 30 s on a busy node, and can't start while the managers
-#: elect a leader.
-RELAY_RETRY_S, _RELAY_PAUSE_S = 45.0, 1.0
-#: Seconds for idle replicas to stop.
+#: How long to keep replacing relays that fail. A relay exits with its node's anchor, may be
+#: unresponsive for 30 s on a busy node, and can't start while the managers elect a leader.
+RELAY_RETRY_S = 45.0
+#: Delay before a failed relay is replaced.
+_RELAY_PAUSE_S = 1.0
+#: How long to wait for idle old replicas to stop once the swarm is shutting them down.
 _IDLE_STOP_S = 5.0
 #: The states of a replica that has loaded its handler.
 _LOADED = ("idle", "busy")
@@ -63,19 +64,19 @@ def wait_for_update(engine: Engine, service: Service) -> None:
     """
     services = Services(engine)
     name = service["Spec"]["Name"]
-    number = replicas_wanted(service["Spec"]) or 1
-    watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=number)
+    replicas = replicas_wanted(service["Spec"]) or 1
+    watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=replicas)
     autoscaled = policies_of(service).followed is not None
 
     def fetch() -> list[Task]:
-        newest = services.existing(name)
-        if not watch.up and container_of(newest) != container_of(service):
+        latest = services.existing(name)
+        if not watch.up and container_of(latest) != container_of(service):
             raise Overtaken(
                 f"{name} was changed or rolled back before its new replicas were up",
                 hint=f"`funker versions {name}` shows what runs now.",
             )
         if autoscaled:  # the autoscaler may remove some of the new replicas
-            watch.wanted = min(watch.wanted, replicas_wanted(newest["Spec"]) or 0)
+            watch.wanted = min(watch.wanted, replicas_wanted(latest["Spec"]) or 0)
         return services.tasks(service)
 
     def wait(ping: Ping) -> None:
@@ -132,12 +133,12 @@ def has_loaded(engine: Engine, service: Service) -> bool:
     """
     name = str(service["Spec"]["Name"])
     watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=0)
-    give_up = time.monotonic() + _SLOW_S
+    deadline = time.monotonic() + _SLOW_S
     with (
         contextlib.suppress(BackendError, CallError),
         contextlib.closing(open_relay(engine, service)) as relay,
     ):
-        while time.monotonic() < give_up:
+        while time.monotonic() < deadline:
             pong = relay.ping(name)
             watch.look(Services(engine).tasks(service), time.monotonic())
             if pong.state == "failed":
@@ -150,12 +151,13 @@ def has_loaded(engine: Engine, service: Service) -> bool:
 
 def wait_for_tasks(watch: TaskWatch, fetch: Callable[[], list[Task]]) -> None:
     """Poll the tasks until every slot has been up, and report the progress."""
-    shown = ""
+    last_summary = ""
     while True:
         tasks = fetch()
         done = watch.look(tasks, time.monotonic())
-        if (line := watch.summary(tasks)) != shown:
-            announce(shown := line)
+        if (summary := watch.summary(tasks)) != last_summary:
+            last_summary = summary
+            announce(summary)
         if done:
             return
         time.sleep(POLL)  # the swarm emits no task events
@@ -170,11 +172,11 @@ def _with_relay(
 ) -> T:
     """Call `wait` with a relay, and retry with a new one if the relay fails. Raises `Unverified`."""
     name = str(service["Spec"]["Name"])
-    give_up = math.inf
+    deadline = math.inf
     while True:
         try:
             with engine.errors():
-                if give_up < math.inf:  # a crash decides even without a relay
+                if deadline < math.inf:  # on a retry: a crash fails the deploy even without a relay
                     watch.look(fetch(), time.monotonic())
                     _require_no_end(watch, "before it is ready", only_crashes=True)
                 with contextlib.closing(open_relay(engine, service)) as relay:
@@ -185,8 +187,8 @@ def _with_relay(
             raise Unverified(watch.name, error.message, hint=error.hint) from error
         except (BackendError, CallError) as error:  # the relay has failed, not the function
             now = time.monotonic()
-            give_up = min(give_up, now + RELAY_RETRY_S)
-            if now >= give_up:
+            deadline = min(deadline, now + RELAY_RETRY_S)
+            if now >= deadline:
                 hint = "See `docker node ls` and `funker nodes`, and try again."
                 raise Unverified(watch.name, error.message, hint=hint) from error
             announce(f"{watch.name}: can't reach the new replica yet: {error.message}")
@@ -209,7 +211,8 @@ def _wait_for_handler(
     """
     started = time.monotonic()
     announce(f"{watch.name}: asking whether the handler is loaded")
-    heard = is_slow = False
+    has_replied = False
+    is_slow = False
     while watch.wanted:
         pong = ping()
         if not is_new(pong) or pong.state == "absent":  # old replicas may reply too
@@ -217,7 +220,7 @@ def _wait_for_handler(
             if takes_one_call and watch.has_served:
                 return None
         if is_new(pong):
-            heard = heard or pong.state != "absent"
+            has_replied = has_replied or pong.state != "absent"
             if pong.state in _LOADED:
                 return pong
             if pong.state == "failed":
@@ -230,14 +233,16 @@ def _wait_for_handler(
             is_slow = True
             announce(f"{watch.name}: still loading. {last_output()}".rstrip())
         # A replica that takes too long to load reports the failure itself, before this timeout.
-        if waited > (PATIENCE if heard else _FIRST_PONG_S):
-            problem = "is still loading its handler" if heard else "runs, but doesn't answer pings"
+        if waited > (PATIENCE if has_replied else _FIRST_PONG_S):
+            problem = (
+                "is still loading its handler" if has_replied else "runs, but doesn't answer pings"
+            )
             raise DeployFailed(
                 f"{watch.name} {problem} after {waited:.0f}s",
                 hint=f"See `funker logs {watch.name}`.",
             )
         time.sleep(POLL)
-    if not heard:
+    if not has_replied:
         _require_no_end(watch, "before it is ready")
     raise Unverified(watch.name, "it was scaled to zero meanwhile")
 
@@ -249,11 +254,11 @@ def _require_stable(
     if not seconds:
         return
     announce(f"{watch.name}: checking that it stays up for {seconds:g}s")
-    until = time.monotonic() + seconds
+    stable_at = time.monotonic() + seconds
     pong = first
     watch.ended.clear()
     # An unresponsive replica may be slow or dead, so only a pong ends the wait.
-    while time.monotonic() < until or pong.state not in _LOADED:
+    while time.monotonic() < stable_at or pong.state not in _LOADED:
         time.sleep(POLL)
         pong = ping()
         watch.look(fetch(), time.monotonic())
@@ -266,15 +271,17 @@ def _require_stable(
         )
         if is_restarted:
             raise DeployFailed(f"{watch.name} crashes after it is ready")
-        if time.monotonic() > until + _FIRST_PONG_S:
+        if time.monotonic() > stable_at + _FIRST_PONG_S:
             raise DeployFailed(f"{watch.name} stops answering pings after it is ready")
 
 
 def _require_no_end(watch: TaskWatch, when: str, *, only_crashes: bool = False) -> None:
     """Raise `DeployFailed` if a new task has failed. `only_crashes` ignores node failures."""
-    ends = {end for end in watch.ended.values() if "non-zero exit" in end or not only_crashes}
-    if ends:
-        causes = " ".join(sorted(ends)).strip() or "no reason is known"
+    errors = {
+        error for error in watch.ended.values() if "non-zero exit" in error or not only_crashes
+    }
+    if errors:
+        causes = " ".join(sorted(errors)).strip() or "no reason is known"
         raise DeployFailed(f"{watch.name} ends {when}: {causes}")
 
 
@@ -287,15 +294,15 @@ def _wait_for_old_versions(watch: TaskWatch, fetch: Callable[[], list[Task]]) ->
 
     The swarm stops idle replicas immediately. Busy ones finish their call, however long it takes.
     """
-    give_up = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + PATIENCE
     while True:
         tasks = fetch()
         now = time.monotonic()
         watch.look(tasks, now)
-        others = [task for task in tasks if task["ID"] not in watch.tasks]
-        others = [task for task in others if state_of(task) in ALIVE]
-        if all(task.get("DesiredState") not in ("running", "ready") for task in others):
-            give_up = min(give_up, now + _IDLE_STOP_S)
-        if not others or now > give_up:
+        old_tasks = [task for task in tasks if task["ID"] not in watch.tasks]
+        old_tasks = [task for task in old_tasks if state_of(task) in ALIVE]
+        if all(task.get("DesiredState") not in ("running", "ready") for task in old_tasks):
+            deadline = min(deadline, now + _IDLE_STOP_S)
+        if not old_tasks or now > deadline:
             return
         time.sleep(POLL)

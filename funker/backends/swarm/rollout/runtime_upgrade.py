@@ -39,20 +39,20 @@ def renew_runtime(engine: Engine, name: str, *, registry: str | None) -> Deploym
     engine.require_manager()
     service = Services(engine).function(name)
     name = service["Spec"]["Name"]
-    old = str(container_of(service)["Image"])
-    image = renew(old, name=name, docker=engine.client)
+    old_image = str(container_of(service)["Image"])
+    image = renew(old_image, name=name, docker=engine.client)
     if image is None:
         return None
     reference = image.id
-    shown = image.tag
-    home, _, called = repository_of(old.partition("@")[0]).rpartition("/")
-    if registry or ("@" in old and home):
-        image = image if registry else replace(image, name=called)
-        reference = push(image, registry or home, docker=engine.client)
-        shown = reference
+    display_name = image.tag
+    old_registry, _, repository = repository_of(old_image.partition("@")[0]).rpartition("/")
+    if registry or ("@" in old_image and old_registry):
+        image = image if registry else replace(image, name=repository)
+        reference = push(image, registry or old_registry, docker=engine.client)
+        display_name = reference
     if stack := stack_of(service):
         raise NameTaken(
-            f"{name} belongs to the stack {stack}, which has to name its new image: {shown}",
+            f"{name} belongs to the stack {stack}, which has to name its new image: {display_name}",
             hint="Write it as `image:` into the stack's file, and `docker stack deploy` that.",
         )
     spec = FunctionSpec(name=name, image=reference, image_name=image.tag)
@@ -60,8 +60,8 @@ def renew_runtime(engine: Engine, name: str, *, registry: str | None) -> Deploym
     about = About(message="the current runtime")
     with engine.errors():
         spec = deployment.begin(spec, running(engine, service), versions, about=about)
-        renewal = _Renewal(engine, spec)
-        return deployment.deploy(spec, renewal, versions, network=NETWORK)
+        rollout = _Renewal(engine, spec)
+        return deployment.deploy(spec, rollout, versions, network=NETWORK)
 
 
 class _Renewal(ServiceRollout):
@@ -76,11 +76,11 @@ class _Renewal(ServiceRollout):
         image = self._spec.image
         self._before = self._services.existing(name)
         change = self._change = ServiceEdit(self._engine, self._before)
-        wanted = change.wanted
-        wanted["Labels"] |= {**self._spec.labels, IMAGE_LABEL: self._spec.image_name}
-        container = wanted["TaskTemplate"]["ContainerSpec"]
+        desired_spec = change.wanted
+        desired_spec["Labels"] |= {**self._spec.labels, IMAGE_LABEL: self._spec.image_name}
+        container = desired_spec["TaskTemplate"]["ContainerSpec"]
         container["Image"] = image
-        variables = variables_of(wanted) | {IMAGE_VARIABLE: image}
+        variables = variables_of(desired_spec) | {IMAGE_VARIABLE: image}
         container["Env"] = [f"{key}={value}" for key, value in sorted(variables.items())]
         self._verify(change)
         change.write()

@@ -34,12 +34,14 @@ from funker.progress_log import announce
 class ServiceChange:
     """Creates or updates one service."""
 
-    def __init__(self, engine: Engine, before: Service | None, wanted: dict[str, Any]) -> None:
+    def __init__(
+        self, engine: Engine, before: Service | None, desired_spec: dict[str, Any]
+    ) -> None:
         """`before` is the service as the caller read it, or None to create the service."""
         self._engine = engine
         self._services = Services(engine)
         self.before = before
-        self.wanted = wanted
+        self.wanted = desired_spec
         #: The service after `write`.
         self.after: Service = {}
         #: Whether a replica of the desired spec has passed a preflight.
@@ -57,24 +59,27 @@ class ServiceChange:
         errors as `run_preflight`.
         """
         assert self.before is not None
-        wanted = self.wanted
+        desired_spec = self.wanted
         current = self.before["Spec"]
         is_of_stack = bool(stack_of(self.before))
         try:
-            pong = try_out(self._engine, wanted, stable_s=stable_s, is_of_stack=is_of_stack)
+            pong = try_out(self._engine, desired_spec, stable_s=stable_s, is_of_stack=is_of_stack)
         except NoNodeFits as error:
-            frees = counts_resources(wanted) and counts_resources(current)
-            is_full = frees and "insufficient resources" in error.message
+            frees_resources = counts_resources(desired_spec) and counts_resources(current)
+            is_full = frees_resources and "insufficient resources" in error.message
             if not (is_full and replicas_wanted(current)):
                 raise
             announce(f"{self.name}: no room for both versions: the old one stops first, calls wait")
-            wanted["UpdateConfig"] = UPDATE_IN_PLACE
+            desired_spec["UpdateConfig"] = UPDATE_IN_PLACE
             return
         self.is_verified = True
         if not (is_of_stack and has_health_check(self.before)):
-            check_health(self._engine, wanted, pong)
-        if any(same(wanted.get("UpdateConfig"), one) for one in (UPDATE_IN_PLACE, UPDATE_AT_ONCE)):
-            wanted["UpdateConfig"] = UPDATE  # these were for a single update
+            check_health(self._engine, desired_spec, pong)
+        if any(
+            same(desired_spec.get("UpdateConfig"), config)
+            for config in (UPDATE_IN_PLACE, UPDATE_AT_ONCE)
+        ):
+            desired_spec["UpdateConfig"] = UPDATE  # the other two apply to a single update only
 
     def write(self) -> None:
         if self.before is None:
@@ -101,10 +106,10 @@ class ServiceChange:
         Does nothing and returns False if the service has changed since `write`.
         """
         with self._engine.errors():
-            now = self._services.named(self.name)
-            if now is None or now["ID"] != self.after["ID"]:
+            current = self._services.named(self.name)
+            if current is None or current["ID"] != self.after["ID"]:
                 return False
-            if container_of(now) != container_of(self.after):
+            if container_of(current) != container_of(self.after):
                 return False
             if self.before is None:
                 self._engine.api.remove_service(self.after["ID"])
@@ -121,9 +126,9 @@ class ServiceChange:
         return bool((self.after["Spec"].get("UpdateConfig") or {}).get("Order") == "stop-first")
 
     def _restore(self, before: Service) -> None:
-        is_ours = self._stops_first and not stack_of(before)
-        order = {"UpdateConfig": UPDATE_IN_PLACE} if is_ours else {}
-        self._services.update(before["ID"], before["Spec"] | order)
+        is_in_place = self._stops_first and not stack_of(before)
+        overrides = {"UpdateConfig": UPDATE_IN_PLACE} if is_in_place else {}
+        self._services.update(before["ID"], before["Spec"] | overrides)
 
 
 class ServiceEdit(ServiceChange):
@@ -145,12 +150,12 @@ class ServiceEdit(ServiceChange):
 
     def write(self) -> None:
         """Raises `Overtaken` instead of overwriting a deploy that ran during the preflight."""
-        now = self._services.existing(self.name)
-        if any(now["Spec"][part] != self.before["Spec"][part] for part in _SETTINGS):
+        current = self._services.existing(self.name)
+        if any(current["Spec"][key] != self.before["Spec"][key] for key in _SETTINGS):
             raise Overtaken(
                 f"{self.name} was changed by another client in the meantime", hint="Try again."
             )
-        self.wanted["Mode"] = now["Spec"]["Mode"]
+        self.wanted["Mode"] = current["Spec"]["Mode"]
         with self._engine.errors():
             super().write()
 

@@ -79,9 +79,11 @@ class ServiceRollout:
             return None, self._spec
         _require_deployable(self._spec.name, before)
         spec = with_replicas(self._spec, replicas_wanted(before["Spec"]))
-        wanted, _ = without_gone(lambda gone: self._wanted(spec, info, gone))
+        desired_spec, _ = without_gone(
+            lambda removed_networks: self._wanted(spec, info, removed_networks)
+        )
         names = network_names(self._engine)
-        return spec_of(before, names), spec_of({"Spec": wanted}, names)
+        return spec_of(before, names), spec_of({"Spec": desired_spec}, names)
 
     def write(self) -> Written:
         """Create the service, or update it after a preflight of the new version."""
@@ -92,10 +94,12 @@ class ServiceRollout:
             _require_deployable(name, before)
         elif self._is_update:
             raise Removed(name)
-        present = None if before is None else replicas_wanted(before["Spec"])
-        spec = with_replicas(self._spec, present)
+        current_replicas = None if before is None else replicas_wanted(before["Spec"])
+        spec = with_replicas(self._spec, current_replicas)
         try:
-            outcome, restarted, warnings = without_gone(lambda gone: self._put(spec, info, gone))
+            outcome, restarted, warnings = without_gone(
+                lambda removed_networks: self._put(spec, info, removed_networks)
+            )
         except docker.errors.APIError as error:
             if before is None or self._services.named(name) is not None:
                 raise
@@ -130,52 +134,54 @@ class ServiceRollout:
         )
 
     def _put(
-        self, spec: FunctionSpec, info: dict[str, Any], gone: Collection[str]
+        self, spec: FunctionSpec, info: dict[str, Any], removed_networks: Collection[str]
     ) -> tuple[Outcome, bool, tuple[str, ...]]:
         """Apply the spec. Returns the outcome, whether tasks restart, and warnings."""
-        wanted, warnings = self._wanted(spec, info, gone)
-        change = self._change = ServiceChange(self._engine, self._before, wanted)
+        desired_spec, warnings = self._wanted(spec, info, removed_networks)
+        change = self._change = ServiceChange(self._engine, self._before, desired_spec)
         if self._before is None:
-            warnings += self._reach(wanted, info)
+            warnings += self._reach(desired_spec, info)
             with self._permit():
                 change.write()
             return "created", True, warnings
         current = self._before["Spec"]
-        if same(wanted["TaskTemplate"], current["TaskTemplate"]):  # so no task restarts
-            wanted["TaskTemplate"] = copy.deepcopy(current["TaskTemplate"])
-            wanted["UpdateConfig"] = current.get("UpdateConfig")
-        if same(wanted, current):
+        if same(desired_spec["TaskTemplate"], current["TaskTemplate"]):  # so no task restarts
+            desired_spec["TaskTemplate"] = copy.deepcopy(current["TaskTemplate"])
+            desired_spec["UpdateConfig"] = current.get("UpdateConfig")
+        if same(desired_spec, current):
             self._services.renew_login(self._before["ID"], spec.image)
             change.after = self._services.existing(spec.name)
             return "unchanged", False, warnings
-        restarted = not same(wanted["TaskTemplate"], current["TaskTemplate"])
+        restarted = not same(desired_spec["TaskTemplate"], current["TaskTemplate"])
         if restarted:
-            warnings += self._reach(wanted, info)
+            warnings += self._reach(desired_spec, info)
             self._verify(change)
         with self._permit():
             change.write()
         return "updated", restarted, warnings
 
-    def _reach(self, wanted: dict[str, Any], info: dict[str, Any]) -> tuple[str, ...]:
+    def _reach(self, desired_spec: dict[str, Any], info: dict[str, Any]) -> tuple[str, ...]:
         """Report and return a warning if some nodes can't pull the image."""
-        here = str(info["Swarm"]["NodeID"])
-        warning = image_pull_check.lacking(self._engine, wanted, here=here, label=TRIAL_LABEL)
+        local_node_id = str(info["Swarm"]["NodeID"])
+        warning = image_pull_check.lacking(
+            self._engine, desired_spec, here=local_node_id, label=TRIAL_LABEL
+        )
         if warning:
-            announce(f"{wanted['Name']}: {warning}")
+            announce(f"{desired_spec['Name']}: {warning}")
         return (warning,) if warning else ()
 
     def _wanted(
-        self, spec: FunctionSpec, info: dict[str, Any], gone: Collection[str]
+        self, spec: FunctionSpec, info: dict[str, Any], removed_networks: Collection[str]
     ) -> tuple[dict[str, Any], tuple[str, ...]]:
-        found = find_attachments(
+        resolved = find_attachments(
             self._engine,
             spec,
             info,
             self._before,
             subnet=self._subnet,
-            gone=gone,
+            gone=removed_networks,
         )
-        return service_spec(found.spec, found.swarm), found.warnings
+        return service_spec(resolved.spec, resolved.swarm), resolved.warnings
 
 
 class Rollback(ServiceRollout):
@@ -196,8 +202,8 @@ def running(engine: Engine, service: Service | None) -> Running | None:
         spec = spec_of(service, network_names(engine))
     except SpecError:  # manually edited
         return None
-    works = functools.partial(_is_verified, engine, service)
-    return Running(spec, unix_time(service["UpdatedAt"]), works)
+    is_verified = functools.partial(_is_verified, engine, service)
+    return Running(spec, unix_time(service["UpdatedAt"]), is_verified)
 
 
 def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> None:
