@@ -1,1 +1,20 @@
-"""Translates between function specs and Docker services."""
+"""Translates between function specs and Docker services.
+
+service_spec       builds a service spec from a function spec
+service_settings   writes and reads each setting of a task template
+service_reader     reads service specs, including those of stack files
+service_status     the status of functions and nodes
+function_services  lists, creates, updates, scales and removes services
+references         resolves the image, networks, secrets and configs that a spec refers to
+placement          evaluates placement constraints and platforms against nodes
+network            the `funker` overlay network
+update_config      the parallelism and order of rolling updates
+health_check       the health check that signals readiness to the swarm
+tasks              derives the state of replicas from tasks
+logs               reads a service's logs
+lint               finds settings that lose or delay calls
+temporary_service  short-lived services: preflights, checks, and jobs on each node
+components         finds the controller's services
+function_keys      the keys with which replicas authenticate to the router
+store              stores data as configs and secrets
+"""

@@ -1,4 +1,4 @@
-"""Finds the controller's services in the swarm, whatever their stack is called."""
+"""Finds the services of the controller's components, regardless of their stack's name."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.service_reader import Service, container_of, variables_of
 from funker.backends.swarm.services.tasks import state_of
 
-#: The label with the part's name, on the containers of each part.
+#: The container label whose value is the name of a controller component, such as `router`.
 PART_LABEL = "funker.control"
 ANCHOR_LABEL = f"{PART_LABEL}=anchor"
-#: The address of the registry from compose.registry.yaml on each node.
+#: The address of the built-in registry (compose.registry.yaml), the same on every node.
 OWN_REGISTRY = "127.0.0.1:5000"
 
 
@@ -24,18 +24,18 @@ def services(engine: Engine) -> list[Service]:
 
 
 def parts(engine: Engine) -> dict[str, Service]:
-    """Return the controller's services by part."""
+    """Return the controller's services by component name."""
     return {part(service): service for service in services(engine)}
 
 
 def part(service: Service) -> str:
-    """Like `router`. Empty: the service isn't the controller's."""
+    """Return the service's component name, such as `router`. Empty for any other service."""
     labels: Mapping[str, str] = container_of(service).get("Labels") or {}
     return labels.get(PART_LABEL, "")
 
 
 def registry(engine: Engine) -> str:
-    """The controller's registry, or the swarm's own, which may run without a controller."""
+    """Return the controller's registry. Without a controller, the built-in one if it is running."""
     found = parts(engine)
     if "reconciler" not in found:
         return OWN_REGISTRY if "registry" in found else ""
@@ -53,19 +53,19 @@ def published(service: Service) -> int:
 
 
 def https_port(engine: Engine) -> int:
-    """Return Caddy's port for HTTPS, or 0 without Caddy."""
+    """Return Caddy's HTTPS port, or 0 if Caddy isn't deployed."""
     caddy = parts(engine).get("caddy")
     return int(variables_of(caddy["Spec"])["FUNKER_HTTPS_PORT"]) if caddy else 0
 
 
 def variable(engine: Engine, part: str, name: str) -> str:
-    """Return a variable of a part of the controller, or nothing."""
+    """Return an environment variable of a controller component, or an empty string."""
     found = parts(engine).get(part)
     return variables_of(found["Spec"]).get(name, "") if found else ""
 
 
 def address(engine: Engine, name: str) -> str:
-    """Return the `host:port` of a part for callers outside of the network, or nothing."""
+    """Return a component's published `host:port`, or an empty string if it isn't reachable."""
     found = parts(engine).get(name)
     if found is None or not (port := published(found)):
         return ""
@@ -75,7 +75,7 @@ def address(engine: Engine, name: str) -> str:
         if running is None:
             return ""
         host = str(engine.api.inspect_node(running["NodeID"])["Status"].get("Addr") or "")
-        if host in ("", "0.0.0.0", "127.0.0.1"):  # noqa: S104 - the node doesn't know its address
+        if host in ("", "0.0.0.0", "127.0.0.1"):  # noqa: S104 - the node reports no usable address
             host = str(engine.api.info()["Swarm"]["NodeAddr"])
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
@@ -106,7 +106,7 @@ def no_anchor(engine: Engine) -> NoController:
 
 
 def run_in_anchor(engine: Engine, *command: str) -> bytes:
-    """Return the output of a command in this node's anchor. Raises `NoController`."""
+    """Run a command in this node's anchor, and return its stdout. Raises `NoController`."""
     with engine.errors():
         if not (containers := anchors(engine)):
             raise no_anchor(engine)

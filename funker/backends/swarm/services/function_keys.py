@@ -1,6 +1,7 @@
-"""The key with which a function's replicas join the router.
+"""The per-function keys with which replicas authenticate to the router.
 
-A secret contains the key file. Labels of the service list the valid keys and allowed calls.
+The key file is stored in a secret. The service's labels list the valid public keys, and the
+functions that it may call.
 """
 
 from __future__ import annotations
@@ -19,15 +20,14 @@ from funker.protocol.key_files import make_client_key, parse
 from funker.protocol.key_permissions import Key, function_key
 from funker.spec.labels import FUNCTION_LABEL, KEY_LABEL, read_may_call
 
-#: On the controller's secrets: the public half of the router's key.
+#: The label on the controller's secrets whose value is the router's public key.
 ROUTER_LABEL = "funker.router-key"
 
 
 def ensure(engine: Engine, function: str, router: str, *, another: bool = False) -> list[Item]:
-    """Return the secrets with the function's keys, newest first. Create the first if necessary.
+    """Return the secrets with the function's keys, newest first. Creates a key if there is none.
 
-    During a rotation the function has two keys: `another` creates the second.
-    `router` is the public half of the router's key.
+    During a rotation the function has two keys, and `add_second` creates the second one.
     """
     end = f"-funker-key-{hashlib.sha256(router.encode()).hexdigest()[:8]}"
     names = [item_name(function, end), item_name(function, f"{end}-2")]
@@ -51,25 +51,25 @@ def remove(engine: Engine, function: str, *, keep: str = "") -> None:
 
 
 def remove_unused(engine: Engine, functions: Collection[str], age: float) -> None:
-    """Remove keys older than `age` seconds, except those of `functions`.
+    """Remove keys that are older than `min_age_s` and belong to none of `functions`.
 
-    `docker service rm` leaves the key of the function behind.
+    `docker service rm` leaves a function's key behind.
     """
     store = SwarmStore(engine)
     for item in store.items("secret", KEY_LABEL):
         function = item.labels.get(FUNCTION_LABEL)
         if function and function not in functions and time.time() - item.created > age:
-            with contextlib.suppress(BackendError):  # a service may still hold the secret
+            with contextlib.suppress(BackendError):  # a service may still use the secret
                 store.remove(item)
 
 
 def label(keys: Sequence[Item]) -> str:
-    """Return the service's label `funker.key` for these valid keys."""
+    """Return the value of the service label `funker.key`, which lists these keys as valid."""
     return ",".join(item.labels[KEY_LABEL] for item in keys)
 
 
 def in_service(spec: Mapping[str, Any]) -> list[Key]:
-    """Return the function's own valid keys: two during a rotation, none with a shared key."""
+    """Return the function's valid keys: two during a rotation, none if it uses a shared key."""
     labels = spec.get("Labels") or {}
     halves = filter(None, labels.get(KEY_LABEL, "").split(","))
     return [function_key(spec["Name"], public, read_may_call(labels)) for public in halves]

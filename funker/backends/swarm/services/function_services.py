@@ -1,4 +1,4 @@
-"""Lists, creates, updates and removes the services of a swarm."""
+"""Lists, creates, updates, scales and removes the services of a swarm."""
 
 from __future__ import annotations
 
@@ -39,27 +39,27 @@ from funker.names import lookup
 from funker.progress_log import announce
 from funker.spec.labels import FUNCTION_LABEL, PINNED_LABEL, read_policies
 
-#: Attempts to write a service that other clients change at the same time.
+#: Attempts to write a service when concurrent updates cause version conflicts.
 _ATTEMPTS = 5
-#: Seconds beyond the grace period for the swarm to notice that a replica has stopped.
+#: Extra time after the stop grace period for the swarm to report that a replica has stopped.
 _REMOVAL_S = 30.0
-#: Seconds between reminders to end surplus replicas.
+#: Interval between attempts to make the swarm stop surplus replicas.
 _REMINDER_S = 2.0
-#: States of an update that the swarm, or a person, has to finish first.
+#: States of an unfinished update or rollback, which the swarm or an operator must complete first.
 _UPDATING = ("updating", "paused", "rollback_started", "rollback_paused")
 
 
 class Services:
-    """The services of a swarm. Updates are repeated if another client has changed the service."""
+    """The services of a swarm. Updates use optimistic concurrency, and retry on a conflict."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        #: The nodes that were down at the last call of `functions` or `tasks`. The swarm goes on to
-        #: report their tasks as running.
+        #: The nodes that were down at the last call of `functions` or `tasks`. The swarm still
+        #: reports their tasks as running.
         self.lost_nodes: Sequence[Node] = ()
 
     def functions(self) -> list[Service]:
-        """Return the functions with their numbers of replicas, without those on lost nodes."""
+        """Return the functions' services with replica counts, excluding replicas on down nodes."""
         with self._engine.errors():
             services: list[Service] = self._engine.api.services(
                 filters={"label": FUNCTION_LABEL}, status=True
@@ -84,7 +84,7 @@ class Services:
         return services[lookup.choose(name, stacks)]
 
     def named(self, name: str) -> Service | None:
-        """Return the service with exactly this name, function or not."""
+        """Return the service with exactly this name, whether or not it is a function."""
         with self._engine.errors():
             found: list[Service] = self._engine.api.services(filters={"name": name})
         return next((service for service in found if service["Spec"]["Name"] == name), None)
@@ -96,7 +96,7 @@ class Services:
         return service
 
     def tasks(self, service: Service) -> list[Task]:
-        """Return all tasks that the swarm remembers. Those on lost nodes are orphaned."""
+        """Return the service's task history. Tasks on nodes that are down are marked orphaned."""
         try:
             tasks: list[Task] = self._engine.api.tasks(filters={"service": service["ID"]})
         except docker.errors.NotFound as exc:
@@ -125,14 +125,14 @@ class Services:
             raise gone_network(exc) or exc from exc.__cause__
 
     def update(self, identity: str, wanted: dict[str, Any], *, restart: bool = False) -> None:
-        """Write a new spec, but keep the autoscaler's number of replicas within the new limits.
+        """Write a new spec, but keep the autoscaler's replica count, clamped to the new limits.
 
         With `restart`, all tasks are replaced, like `docker service update --force`.
         """
         policy = read_policies(wanted.get("Labels") or {}).followed
         for attempt in itertools.count(1):
             newest = self._newest(identity, wanted["Name"])
-            # A reset of this counter would restart all tasks.
+            # Resetting this counter would restart all tasks.
             force = newest["Spec"]["TaskTemplate"].get("ForceUpdate") or 0
             wanted["TaskTemplate"]["ForceUpdate"] = force + 1 if restart else force
             now = replicas_wanted(newest["Spec"])
@@ -156,7 +156,7 @@ class Services:
                     raise gone_network(exc) or exc from exc.__cause__
 
     def scale(self, service: Service, replicas: int) -> bool:
-        """Return whether the number has changed. Pins functions that are scaled by load."""
+        """Set the replica count, and return whether anything changed. Pins autoscaled functions."""
 
         def pin(newest: Service) -> None:
             _set_replicas(newest["Spec"], replicas)
@@ -166,9 +166,9 @@ class Services:
         return self._edit(service, pin)
 
     def autoscale(self, service: Service, replicas: int) -> bool:
-        """Like `scale`, but leaves functions alone that a person has pinned.
+        """Like `scale`, but skips functions that a user has pinned.
 
-        Removes no replicas from a function that was deployed again since `service` was read.
+        Doesn't scale down a function that was redeployed since `service` was read.
         """
 
         def choose(newest: Service) -> None:
@@ -181,9 +181,9 @@ class Services:
         return self._edit(service, choose, known=service)
 
     def put_back(self, service: Service, spec: Mapping[str, Any]) -> bool:
-        """Write an earlier spec, but keep the number of replicas.
+        """Restore an earlier spec, but keep the replica count.
 
-        Returns False if the function was deployed again since `service` was read.
+        Returns False if the function was redeployed since `service` was read.
         """
 
         def restore(newest: Service) -> None:
@@ -196,7 +196,7 @@ class Services:
         return self._edit(service, restore)
 
     def unpin(self, service: Service) -> bool:
-        """Return whether the function was pinned. Raises `NoPolicy`."""
+        """Resume autoscaling, and return whether the function was pinned. Raises `NoPolicy`."""
 
         def let_go(newest: Service) -> None:
             if policies_of(newest).scale is None:
@@ -206,8 +206,8 @@ class Services:
         return self._edit(service, let_go)
 
     def renew_login(self, identity: str, image: str) -> None:
-        """Give the swarm this machine's `docker login`: the earlier login may have expired."""
-        if "@" not in image:  # a local image, which comes from no registry
+        """Send this machine's registry credentials, because the stored ones may have expired."""
+        if "@" not in image:  # a local image, which has no registry
             return
         registry, _ = docker.auth.resolve_repository_name(image)
         if login := docker.auth.get_config_header(self._engine.api, registry):
@@ -229,10 +229,10 @@ class Services:
         known: Service | None = None,
         login: str = "",
     ) -> bool:
-        """Change the newest spec of a service, and return whether the change made a difference.
+        """Apply `change` to the service's latest spec, and return whether the spec was written.
 
-        The first attempt uses `known`, the service as the caller has read it. With a `login`, the
-        service is always written.
+        The first attempt uses `cached`, the service as the caller read it, to save a request. An
+        unchanged spec is only written if there is a `login` to send.
         """
         for attempt in itertools.count(1):
             newest = known or self._newest(service["ID"], service["Spec"]["Name"])
@@ -251,11 +251,11 @@ class Services:
         raise AssertionError  # unreachable
 
     def revive(self, service: Service) -> bool:
-        """Have the swarm fill dead slots, and return whether there were any. Live replicas go on.
+        """Make the swarm refill dead slots, and return whether it did. Live replicas keep running.
 
         A restart policy can leave a slot empty forever (condition `none`, or no attempts left), and
-        an update with the same spec changes nothing. But a rollback fills all slots, whatever
-        happened to their tasks, and a rollback to the same spec restarts no live replica.
+        an update with the same spec has no effect. But a rollback refills all slots, whatever
+        happened to their tasks, and a rollback to an identical spec restarts no live replica.
         """
         newest: Service = self._engine.api.inspect_service(service["ID"])
         if (newest.get("UpdateStatus") or {}).get("State") in _UPDATING:
@@ -276,13 +276,13 @@ class Services:
         return True
 
     def end_surplus(self, service: Service) -> None:
-        """Have the swarm end surplus replicas.
+        """Make the swarm stop surplus replicas, which two races in its orchestrator leave behind.
 
-        One-shot replicas end all the time. If a replica ends while the swarm is about to end it,
-        the swarm ends no surplus replica at all (the manager logs "failed to update task to REMOVE:
-        update out of sequence"). If a replica ends while the swarm updates its slot, the slot gets
-        two replicas. The swarm corrects both only when the service is written again. The same spec
-        is enough, and restarts nothing.
+        One-shot replicas exit all the time. If one exits just as the swarm is about to stop it, the
+        swarm stops none of the surplus replicas (the manager logs "failed to update task to REMOVE:
+        update out of sequence"). If one exits while the swarm updates its slot, the slot gets two
+        replicas. The swarm only corrects either when the service is written again. Writing the same
+        spec is enough, and restarts nothing.
         """
         newest: Service = self._engine.api.inspect_service(service["ID"])
         if (newest.get("UpdateStatus") or {}).get("State") in _UPDATING:
@@ -292,14 +292,14 @@ class Services:
         try:
             self._write(newest)
         except docker.errors.APIError as exc:
-            if not _is_outdated(exc):  # else another client has just written the service
+            if not _is_outdated(exc):  # a concurrent write has the same effect
                 raise
 
     def _write(self, service: Service, login: str = "", **options: str) -> None:
         """Write a spec that the API returned, with the caller's changes.
 
-        docker-py's `update_service` would drop fields that it doesn't know. Without a `login` the
-        swarm keeps the login it has.
+        docker-py's `update_service` would drop the fields that it doesn't support. Without a
+        `login`, the swarm keeps the service's registry credentials.
         """
         api = self._engine.api
         url = api._url("/services/{0}/update", service["ID"])
@@ -310,7 +310,7 @@ class Services:
         )
 
     def remove(self, service: Service, *, wait: bool = True, quietly: bool = False) -> None:
-        """With `wait`, return when the containers have stopped."""
+        """Remove the service. With `wait`, block until its containers have stopped."""
         with self._engine.errors():
             try:
                 tasks = self.tasks(service) if wait else []

@@ -1,8 +1,8 @@
-"""Health checks, by which a swarm learns that a replica has loaded its handler.
+"""Docker health checks, used as readiness probes: healthy means that the handler is loaded.
 
-Without a health check the swarm would stop the old replica when the new container runs, and callers
-would wait until the new replica has loaded. The replica's pong has the command of the check,
-because images may contain other runtimes or earlier versions. Replicas that stay recommend a check,
+Without a health check, the swarm stops the old replica as soon as the new container runs, and
+callers wait until the new replica has loaded. The check's command comes from the replica's pong,
+because images may contain other runtimes or older versions. Long-lived replicas recommend a check,
 and so do replicas that load slowly.
 """
 
@@ -18,19 +18,18 @@ from funker.backends.swarm.services.service_spec import NANOSECONDS, NO_HEALTH_C
 from funker.images.dockerfiles.runtime_dockerfile import AWAIT_READY, ENTRYPOINT_APART
 from funker.protocol.messages import Pong
 
-#: Seconds from a container's start to its first health check, which waits for the handler.
+#: Time from a container's start to its first health check, which blocks until the handler loads.
 _START_S = 0.5
-#: Seconds between two checks on engines without a separate interval for starting containers. Each
-#: check takes some 50 ms of computing time.
+#: Interval between checks on engines without `StartInterval`. A check uses about 50 ms of CPU time.
 _OLD_ENGINES_S = 15
-#: Seconds that mean never: a day.
+#: One day, used for intervals and timeouts that should never elapse.
 _NEVER_S = 86_400
-#: The first engine with an interval for starting containers in swarm mode.
+#: The first engine version that supports `StartInterval` in swarm mode.
 _KNOWS_INTERVAL = [25, 0, 1]
 
 
 def check_health(engine: Engine, wanted: dict[str, Any], pong: Pong) -> None:
-    """Set the health check that a replica recommends in its pong, or none."""
+    """Set the spec's health check to the one that the pong recommends, or disable it."""
     container = wanted["TaskTemplate"]["ContainerSpec"]
     container["Healthcheck"] = NO_HEALTH_CHECK
     test = ["CMD-SHELL", pong.health_check] if pong.health_check else []
@@ -43,7 +42,7 @@ def has_health_check(service: Service) -> bool:
 
 
 def _without_shell(engine: Engine, wanted: dict[str, Any]) -> list[str]:
-    """Return the health check for an image without a shell, if its runtime has its own Python."""
+    """Return a check that needs no shell if the image's runtime bundles Python, or else `[]`."""
     image = image_config(engine, wanted)
     return ["CMD", *AWAIT_READY] if image.get("Entrypoint") == ENTRYPOINT_APART else []
 
@@ -53,16 +52,16 @@ def _spec(test: list[str], *, interval_s: int) -> dict[str, Any]:
         "Test": test,
         "StartInterval": round(_START_S * NANOSECONDS),
         "Interval": interval_s * NANOSECONDS,
-        # The replica itself ends if its handler loads for too long.
+        # The replica exits by itself if its handler takes too long to load.
         "StartPeriod": _NEVER_S * NANOSECONDS,
         "Timeout": _NEVER_S * NANOSECONDS,
-        # An engine that fails to start a check must not end a healthy replica.
+        # A healthy replica must not be killed because the engine fails to start a check.
         "Retries": 1000,
     }
 
 
 def _interval(engine: Engine) -> int:
-    """Return the seconds between two checks of a healthy container, which needs no more checks."""
+    """Return the check interval in seconds. A container needs no checks once it is healthy."""
     versions = [node["Description"]["Engine"]["EngineVersion"] for node in engine.api.nodes()]
     parts = ([int(part) for part in re.findall(r"\d+", version)[:3]] for version in versions)
     return _NEVER_S if all(each >= _KNOWS_INTERVAL for each in parts) else _OLD_ENGINES_S

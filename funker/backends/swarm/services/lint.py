@@ -1,7 +1,7 @@
-"""Advice for services whose settings lose or delay calls, with lines for the stack file. Pure.
+"""Lints service specs for settings that lose or delay calls, and suggests stack file fixes. Pure.
 
-Services that `funker deploy` makes need no advice. Services from stack files and from `docker
-service create` often have Docker's defaults.
+Services created by `funker deploy` have no findings. Those from stack files and from
+`docker service create` often use Docker's defaults, which don't suit functions.
 """
 
 from __future__ import annotations
@@ -31,19 +31,21 @@ from funker.spec.function import GRACE
 from funker.spec.labels import PORT_LABEL, read_port
 from funker.spec.reserved_variables import PORT_VARIABLE
 
-#: Docker's default delay before a restart, in seconds.
+#: Docker's default for `restart_policy.delay`.
 _DEFAULT_DELAY = 5.0
 
-#: Seconds for which an update watches each new replica by default.
+#: Docker's default for `update_config.monitor`: how long an update watches each new task.
 _DEFAULT_MONITOR = 5.0
 
 
 @dataclass(frozen=True, slots=True)
 class Advice:
+    """A lint finding and its fix. The field names are JSON keys of `funker inspect`."""
+
     problem: str
-    #: YAML to merge into the service in its stack file.
+    #: The fix: YAML to merge into the service in its stack file, or a command.
     lines: str
-    #: Whether the setting loses or delays calls. `funker ls` shows such advice, too.
+    #: Whether the setting loses or delays calls. `funker ls` also shows such findings.
     serious: bool = False
 
 
@@ -63,7 +65,7 @@ def advise(spec: Mapping[str, Any]) -> list[Advice]:
 def advise_server(spec: Mapping[str, Any], image: Mapping[str, Any]) -> Iterator[Advice]:
     """Yield the advice for a web server in a stack file.
 
-    `image` is the configuration of its image, or empty if unknown.
+    `image` is the config of the service's image, or empty if it is unknown.
     """
     if not _is_of_a_stack(spec):
         return
@@ -106,7 +108,7 @@ def advise_server(spec: Mapping[str, Any], image: Mapping[str, Any]) -> Iterator
 def advise_joining(spec: Mapping[str, Any], networks: Collection[str]) -> list[Advice]:
     """Return the advice for a service whose replicas can't join the router.
 
-    `networks` has the IDs of the network `funker`.
+    `networks` are the IDs of the `funker` network.
     """
     if is_routed(spec, networks) or variables_of(spec).get("FUNKER_ROUTER") == "direct":
         return []
@@ -179,12 +181,12 @@ def _endpoint(endpoint: Mapping[str, Any]) -> Iterator[Advice]:
 def _update(spec: Mapping[str, Any]) -> Iterator[Advice]:
     update = spec.get("UpdateConfig") or {}
     if same(update, UPDATE_IN_PLACE):
-        return  # the swarm has no room for two versions
+        return  # chosen because the swarm lacks the capacity for two versions
     order = update.get("Order") or "stop-first"
     action = update.get("FailureAction") or "pause"
     lines = "deploy:\n  update_config:\n    order: start-first\n    failure_action: "
-    # If a replica ends that serves many calls, its version has failed. `funker deploy` tries new
-    # versions and needs no rollback.
+    # The exit of a long-lived replica means that its version has failed. `funker deploy` runs a
+    # preflight instead, and needs no automatic rollback.
     if _is_of_a_stack(spec) and isolation_of(spec) != "container":
         watched = (update.get("Monitor") or 0) / NANOSECONDS or _DEFAULT_MONITOR
         delay = (update.get("Delay") or 0) / NANOSECONDS

@@ -1,8 +1,8 @@
-"""Reads the log of a service, line by line.
+"""Reads the logs of a service, line by line.
 
-The API's stream consists of blocks with a stream number, a length and a line. Each line begins with
-the requested fields: a time stamp, and details about the task and the node. The engine itself
-writes to the third stream, for example if a node is away.
+The API returns a multiplexed stream of frames, each with a stream number, a length and one line. A
+line starts with the requested fields: a timestamp, and details about the task and the node. The
+engine writes its own errors to stream 3, for example if a node is unreachable.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from funker.backends.swarm.engine.client import TIMEOUT, Engine
 
 _TASK = "com.docker.swarm.task.id"
 _NODE = "com.docker.swarm.node.id"
-#: Streams 1 and 2 are the replica's stdout and stderr.
+#: The stream with the engine's own errors. Streams 1 and 2 are the replica's stdout and stderr.
 _ENGINES_STREAM = 3
 
 
@@ -33,7 +33,7 @@ def read(
     tail: int | None,
     since: float | None,
 ) -> Iterator[LogLine]:
-    """Yield the lines sorted by time, and with `follow` new lines as replicas write them."""
+    """Yield log lines sorted by time, or with `follow`, as the replicas write them."""
     wish = {
         "follow": "1" if follow else "0",
         "tail": "all" if tail is None else str(tail),
@@ -43,8 +43,8 @@ def read(
     if follow:
         yield from found
         return
-    # The engine returns the last lines of each task, one task after the other. Its own lines have
-    # no time, and come last.
+    # The engine returns the tail of each task in turn. Its own lines have no timestamp, and are
+    # sorted last.
     lines = sorted(found, key=lambda line: (not line.time, line.time))
     yield from lines if tail is None else lines[max(0, len(lines) - tail) :]
 
@@ -96,7 +96,7 @@ def parse(stream: int, data: bytes, names: _TaskNames) -> LogLine:
 
 
 class _TaskNames:
-    """Caches the readable names of tasks and nodes."""
+    """Caches the display names of tasks and nodes."""
 
     def __init__(self, engine: Engine, service: dict[str, Any]) -> None:
         #: The service's ID.
@@ -123,7 +123,7 @@ class _TaskNames:
         try:
             return question()
         except docker.errors.NotFound:
-            return ""  # the swarm forgets tasks before their output
+            return ""  # logs can outlive their task
 
 
 def _blocks(raw: Any) -> Iterator[tuple[int, bytes]]:

@@ -1,8 +1,8 @@
-"""The overlay network `funker`, on which callers reach functions.
+"""The `funker` overlay network, on which callers reach functions.
 
-The first deploy or the stack of compose.yaml creates the network. Containers of no service may
-join. The subnet is large, because each start of a replica takes an address and returns the old one
-a little later.
+The first deploy or the controller's stack creates it. It is attachable, so standalone containers
+can join. The subnet is large because every replica start allocates an address, and the previous one
+is only released a little later.
 """
 
 from __future__ import annotations
@@ -22,13 +22,14 @@ from funker.progress_log import announce
 from funker.spec import SpecError
 
 NETWORK = "funker"
-#: Outside of Docker's default pools, which begin at 10.0.0.0 and 172.17.0.0.
+#: Lies outside Docker's default address pools, which start at 10.0.0.0 and 172.17.0.0.
 DEFAULT_SUBNET = "10.213.0.0/16"
-#: The controller's stack. The network has the stack's label, so the stack adopts the network.
+#: The name of the controller's stack. The network carries this stack's label, so the stack adopts
+#: it.
 STACK = "funker"
 
 STACK_LABEL = "com.docker.stack.namespace"
-#: Subnets to suggest.
+#: Alternative subnets to suggest when the requested one overlaps with another.
 _CANDIDATES = [f"10.{second}.0.0/16" for second in (*range(213, 255), *range(100, 213))]
 
 Network = dict[str, Any]
@@ -54,9 +55,9 @@ def parse_subnet(text: str | None) -> ipaddress.IPv4Network:
 
 
 class NetworkGone(NetworkUnusable):
-    """Raised for a network that was removed from the swarm, but that the engine still lists.
+    """The network was removed from the swarm, but the engine still lists it.
 
-    A node keeps its part of a removed overlay until the last container has left.
+    A node keeps its local instance of a removed overlay network until the last container detaches.
     """
 
     def __init__(self, identity: str) -> None:
@@ -65,7 +66,7 @@ class NetworkGone(NetworkUnusable):
 
 
 def without_gone(attempt: Callable[[Collection[str]], T]) -> T:
-    """Call `attempt` with the IDs of removed networks until it raises no more `NetworkGone`."""
+    """Call `attempt` with the IDs of removed networks, retrying for each new `NetworkGone`."""
     gone: set[str] = set()
     while True:
         try:
@@ -77,7 +78,7 @@ def without_gone(attempt: Callable[[Collection[str]], T]) -> T:
 
 
 def gone_network(error: docker.errors.APIError) -> NetworkGone | None:
-    """Return the removed network for which the swarm refused a service, if any."""
+    """Return a `NetworkGone` if the API error is about a missing network, or else None."""
     match = re.search(r"network (\w+) not found", str(error.explanation))
     return NetworkGone(match[1]) if match else None
 
@@ -89,9 +90,9 @@ def ensure_network(
     without: Collection[str] = (),
     name: str = NETWORK,
 ) -> str:
-    """Return the ID of the network with this `name`, and create the network if necessary.
+    """Return the ID of the network with this `name`, creating the network if necessary.
 
-    `without` has IDs of removed networks.
+    Networks whose ID is in `removed_networks` are ignored.
     """
     wanted = parse_subnet(subnet)
     with engine.errors():
@@ -105,7 +106,7 @@ def ensure_network(
 
 
 def find_network(networks: Sequence[Network], name: str) -> Network | None:
-    """Return the network with this name or ID, preferably the swarm's rather than an engine's."""
+    """Return the network with this name or ID, preferring swarm scope to local scope."""
     same = [network for network in networks if network["Name"] == name or network["Id"] == name]
     same.sort(key=lambda network: network.get("Scope") != "swarm")
     return same[0] if same else None
@@ -116,7 +117,7 @@ def is_ours(network: Network) -> bool:
 
 
 def is_attachable(network: Network) -> bool:
-    """Whether containers of no service, like a relay, may join."""
+    """Whether this is an overlay network that standalone containers, such as relays, can join."""
     return bool(network.get("Driver") == "overlay" and network.get("Attachable"))
 
 
@@ -130,7 +131,7 @@ def our_network(networks: Sequence[Network]) -> str:
 
 
 def attachable_of(networks: Sequence[Network], identities: Sequence[str], *, function: str) -> str:
-    """Return the ID of the network on which a relay reaches a function, preferably `funker`."""
+    """Return the ID of an attachable network among `network_ids`, preferably `funker`."""
     joined = [network for network in networks if network["Id"] in identities]
     usable = [network for network in joined if is_attachable(network)]
     usable.sort(key=lambda network: (network["Name"] != NETWORK, identities.index(network["Id"])))
@@ -146,7 +147,7 @@ def attachable_of(networks: Sequence[Network], identities: Sequence[str], *, fun
 
 
 def _checked(network: Network) -> str:
-    """Return the network's ID. Raises `NetworkUnusable` if relays can't join."""
+    """Return the network's ID. Raises `NetworkUnusable` if it isn't attachable."""
     if is_attachable(network):
         return str(network["Id"])
     problem = "not attachable" if network.get("Driver") == "overlay" else "no overlay of the swarm"

@@ -1,7 +1,7 @@
-"""Decides on which nodes a function can run, and whether these nodes can get its image. Pure.
+"""Determines which nodes can run a function, and whether they can get its image. Pure.
 
-`place` ignores whether a node is up or drained now, so that tomorrow's deploy of the same spec
-gives the same service.
+`place` ignores whether a node is currently down or drained, so that the same function spec always
+results in the same service.
 """
 
 from __future__ import annotations
@@ -16,30 +16,29 @@ from funker.spec import FunctionSpec, Mount
 
 Node = Mapping[str, Any]
 
-#: The hint for an image that only one node has.
+#: The error hint for an image that exists on only one node.
 REGISTRY_HINT = (
     "Give a registry that all nodes reach: `--registry HOST[:PORT]`; or have the swarm run one: "
     "`funker up --with-registry`."
 )
 _NANO = 1_000_000_000
 
-#: Docker's names for architectures, by the kernel's names.
+#: Maps the kernel's architecture names to Docker's.
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "armhf": "arm"}
 
 
 @dataclass(frozen=True, slots=True)
 class Placement:
-    """`node` is the ID of the only node with the image, or nothing."""
+    """`node` is the ID of the node to pin the function to, or empty if it needs no pinning."""
 
     node: str = ""
     warning: str = ""
 
 
 def place(spec: FunctionSpec, nodes: Sequence[Node], *, builder: str, pinned: bool) -> Placement:
-    """Decide whether to bind the function to the node with its image.
+    """Decide whether to pin the function to the only node that has its image.
 
-    `builder` is the ID of the node with the image. `pinned`: the function is bound to that node
-    already.
+    `builder` is the ID of that node. `pinned` is whether the function is already pinned to it.
     """
     fitting = [node for node in nodes if fits(spec, node)]
     if not fitting:
@@ -68,7 +67,7 @@ def place(spec: FunctionSpec, nodes: Sequence[Node], *, builder: str, pinned: bo
 
 
 def own_volumes(mounts: Iterable[Mount]) -> list[str]:
-    """Return the names of volumes whose data each node has for itself."""
+    """Return the names of the node-local volumes, whose data isn't shared between nodes."""
     return [
         mount.source
         for mount in mounts
@@ -79,13 +78,13 @@ def own_volumes(mounts: Iterable[Mount]) -> list[str]:
 
 
 def is_shared(driver: str, options: Mapping[str, str]) -> bool:
-    """Whether all nodes see the same data, on an NFS server for example."""
+    """Whether a volume has the same data on all nodes, for example on an NFS server."""
     device = options.get("device", "")
     return driver not in ("", "local") or ":" in device or device.startswith("//")
 
 
 def last_node(tasks: Iterable[Mapping[str, Any]], nodes: Sequence[Node]) -> str:
-    """Return the name of the node with the newest of a function's tasks, or nothing."""
+    """Return the hostname of the node with the most recent of `tasks`, or an empty string."""
     names = {str(node["ID"]): hostname(node) for node in nodes}
     placed = [task for task in tasks if task.get("NodeID") in names]
     newest = max(placed, key=lambda task: str(task["CreatedAt"]), default=None)
@@ -95,10 +94,10 @@ def last_node(tasks: Iterable[Mapping[str, Any]], nodes: Sequence[Node]) -> str:
 def scattered(
     name: str, volumes: Sequence[str], nodes: Sequence[Node], *, had: str = "", here: str = ""
 ) -> str:
-    """Return a warning if a function can lose sight of its volumes' data. Empty: it can't.
+    """Return a warning if a function may be scheduled away from its volumes' data, or else "".
 
-    `nodes` can run the function from now on. `had` is the name of the node that ran the function
-    until now, and `here` of a node with such volumes, if any.
+    `nodes` are those that can run the function from now on. `previous_node` is the hostname of the
+    node that ran it until now, and `volume_node` of a node that has such volumes, if any.
     """
     names = sorted(map(hostname, nodes))
     if not volumes or names == [had] or (len(names) == 1 and not had):
@@ -119,7 +118,7 @@ def fits(spec: FunctionSpec, node: Node) -> bool:
 
 
 def able(template: Mapping[str, Any], nodes: Sequence[Node]) -> list[Node]:
-    """Return the nodes that can run tasks of this template now."""
+    """Return the nodes that are available and satisfy the task template's placement."""
     placement = template.get("Placement") or {}
     platforms = placement.get("Platforms") or []
     return [
@@ -132,14 +131,14 @@ def able(template: Mapping[str, Any], nodes: Sequence[Node]) -> list[Node]:
 
 
 def cores(template: Mapping[str, Any], nodes: Sequence[Node]) -> int:
-    """Return the CPU cores of the nodes that can run tasks of this template now; at least 1."""
+    """Return the total CPU cores of the nodes that can run this task template, at least 1."""
     described = (node.get("Description") or {} for node in able(template, nodes))
     counts = (int((each.get("Resources") or {}).get("NanoCPUs") or 0) for each in described)
     return max(1, sum(count // _NANO for count in counts))
 
 
 def node_state(node: Node) -> str:
-    """Return `ready`, or why no tasks start on the node: `down`, `drain`, `pause`."""
+    """Return `ready`, or why the node accepts no tasks, such as `down`, `drain` or `pause`."""
     state = str((node.get("Status") or {}).get("State") or "unknown")
     availability = str(node["Spec"].get("Availability") or "active")
     return state if state != "ready" or availability == "active" else availability
@@ -163,7 +162,7 @@ def _is_of(platform: Mapping[str, str], node: Node) -> bool:
 def _meets(constraint: str, node: Node) -> bool:
     match = re.fullmatch(r"\s*(\S+?)\s*(==|!=)\s*(.+?)\s*", constraint)
     if match is None:
-        return True  # the scheduler reports the mistake
+        return True  # the swarm's scheduler reports the invalid constraint
     key, operator, wanted = match.groups()
     actual = _property(key, node)
     if actual is None:
@@ -172,7 +171,7 @@ def _meets(constraint: str, node: Node) -> bool:
 
 
 def _property(key: str, node: Node) -> str | None:
-    """Return None for properties that only the scheduler knows."""
+    """Return the node attribute for a constraint's key, or None if only the scheduler has it."""
     spec = node.get("Spec") or {}
     description = node.get("Description") or {}
     lowered = key.lower()

@@ -1,4 +1,4 @@
-"""Finds what a spec names in a swarm: the image, networks, secrets, configs and nodes."""
+"""Resolves what a function spec refers to: its image, networks, secrets, configs and nodes."""
 
 from __future__ import annotations
 
@@ -23,14 +23,16 @@ from funker.images.dockerfiles.runtime_dockerfile import unprivileged_user
 from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, Secret
 
-#: The base of users' Dockerfiles. Every engine that has built a function has this image.
+#: The base image for users' Dockerfiles. Every engine that has built a function has it.
 RUNTIME_IMAGE = "funker-python:latest"
-#: The first version of the engine's API with `NoNewPrivileges` for services (Docker 25).
+#: The first API version that supports `NoNewPrivileges` for services (Docker 25).
 _PRIVILEGES_API = "1.44"
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
+    """A function spec completed with defaults and its key, and the swarm IDs that it refers to."""
+
     spec: FunctionSpec
     swarm: SwarmFacts
     warnings: tuple[str, ...]
@@ -45,10 +47,9 @@ def find_attachments(
     subnet: str | None,
     gone: Collection[str] = (),
 ) -> Found:
-    """Find everything that the function's service needs, and create the network `funker` if
-    necessary.
+    """Resolve everything that the function's service needs. Creates the `funker` network if needed.
 
-    `before` is the present service. `gone` has IDs of removed networks that the engine still lists.
+    `before` is the current service. `removed_networks` are IDs that the engine still lists.
     """
     api = engine.api
     spec, warnings = _with_image(engine, spec)
@@ -65,7 +66,7 @@ def find_attachments(
     nodes = api.nodes()
     pinned = before is not None and f"node.id=={builder}" in constraints_of(before["Spec"])
     where = placement.place(spec, nodes, builder=builder, pinned=pinned)
-    # Create the network only when nothing else is missing.
+    # Create the network only after all other checks have passed.
     networks = _networks(engine, spec, subnet=subnet, gone=gone)
     key = ""
     if joining != spec and (router := listed[CLIENT_SECRET].labels.get(ROUTER_LABEL)):
@@ -92,7 +93,7 @@ def find_attachments(
 
 
 def require_attachments(engine: Engine, spec: FunctionSpec, info: Mapping[str, Any]) -> None:
-    """Raise what `find_attachments` would raise for a new function, without creating anything."""
+    """Raise what `resolve_references` would raise for a new function, without creating anything."""
     spec, _ = _with_image(engine, spec)
     store = SwarmStore(engine)
     for secret in spec.secrets:
@@ -112,7 +113,7 @@ def _scattered(
     able: Sequence[placement.Node],
     builder: str,
 ) -> list[str]:
-    """Warn about volumes whose data the function may lose sight of on the nodes `able`."""
+    """Return a warning if the function may be scheduled away from the data in its volumes."""
     mounts = container_of(before).get("Mounts") or [] if before else []
     had = here = ""
     if before and {mount.get("Source") for mount in mounts} & {*volumes}:
@@ -149,12 +150,12 @@ def relay_image(engine: Engine, service: Service | None) -> str:
 
 
 def image_config(engine: Engine, spec: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the configuration of a service's image. Empty: the engine doesn't have the image."""
+    """Return the config of a service's image, or an empty mapping if this engine lacks it."""
     return _inspected(engine, container_of({"Spec": spec})["Image"]).get("Config") or {}
 
 
 def _with_user(spec: FunctionSpec, images: str) -> FunctionSpec:
-    """Add the image's user, unless that is root or unknown."""
+    """Default the spec's user to the image's, or to an unprivileged one for root or unknown."""
     return spec.changed(user=spec.user or unprivileged_user(images))
 
 
@@ -181,12 +182,12 @@ def _with_image(engine: Engine, spec: FunctionSpec) -> tuple[FunctionSpec, list[
 def with_key(
     spec: FunctionSpec, secrets: Collection[str], source: str = CLIENT_SECRET
 ) -> FunctionSpec:
-    """Add the secret `source`, unless the user has chosen another key or direct calls."""
+    """Mount the secret `source` as the key, unless the user chose another key or direct calls."""
     if CLIENT_SECRET not in secrets or spec.env.get("FUNKER_ROUTER") == "direct":
         return spec
     if any(secret.target in (CLIENT_SECRET, CLIENT_FILE) for secret in spec.secrets):
         return spec
-    # The API's default mode lets only root read the key.
+    # With the API's default mode, only root could read the key.
     key = Secret(source=source, target=CLIENT_SECRET, mode=0o444)
     return spec.changed(secrets=(*spec.secrets, key))
 
@@ -241,7 +242,7 @@ def _require(kind: str, name: str, existing: Mapping[str, Any]) -> None:
 
 
 def _inspected(engine: Engine, image: str) -> dict[str, Any]:
-    """Return the engine's description of an image. Empty: the engine doesn't have the image."""
+    """Return the result of inspecting an image, or an empty dict if this engine lacks the image."""
     try:
         found: dict[str, Any] = engine.api.inspect_image(image)
     except docker.errors.NotFound:

@@ -1,7 +1,7 @@
-"""Reads Docker services: which function a service is, and with which settings. Pure.
+"""Reads a function's identity and settings from its Docker service. Pure.
 
-A service may come from `funker deploy`, from an earlier release, or from a stack file, which leaves
-most settings out. `service_spec` writes services.
+A service may come from `funker deploy`, from an earlier release, or from a stack file, which omits
+most settings. `service_spec` is the inverse.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from funker.spec.settings_table import SETTINGS
 #: A service as the Docker API returns it.
 Service = dict[str, Any]
 
-#: Seconds that the engine gives a container to stop if the service has no grace period.
+#: Docker's default for `stop_grace_period`.
 _DEFAULT_GRACE = 10.0
 
 
@@ -66,7 +66,7 @@ def container_of(service: Service) -> dict[str, Any]:
 
 
 def image_of(service: Service) -> str:
-    """The image's readable name."""
+    """Return the image's display name."""
     if named := labels_of(service).get(IMAGE_LABEL):
         return named
     reference = str(container_of(service).get("Image") or "")
@@ -76,7 +76,7 @@ def image_of(service: Service) -> str:
 
 
 def policies_of(service: Service) -> Policies:
-    """The policies in the labels. Only replicated services can have a scale policy."""
+    """Return the policies in the labels. Only replicated services can have a scaling policy."""
     policies = read_policies(labels_of(service))
     if policies.scale is None or "Replicated" in service["Spec"]["Mode"]:
         return policies
@@ -90,7 +90,7 @@ def is_updating(service: Service) -> bool:
 
 
 def unix_time(text: str) -> float:
-    """Parse RFC 3339. The API sends nanoseconds, of which Python reads the microseconds."""
+    """Parse an RFC 3339 timestamp. The API's nanoseconds are truncated to microseconds."""
     return datetime.fromisoformat(text).timestamp()
 
 
@@ -98,35 +98,35 @@ def unix_time(text: str) -> float:
 
 
 def replicas_wanted(spec: Mapping[str, Any]) -> int | None:
-    """None for modes without a number, like `global`."""
+    """Return the desired replica count, or None for modes without one, such as `global`."""
     replicated = spec["Mode"].get("Replicated")
     return None if replicated is None else int(replicated.get("Replicas") or 0)
 
 
 def variables_of(spec: Mapping[str, Any]) -> dict[str, str]:
-    """The containers' environment as stored, with the swarm's templates."""
+    """Return the containers' environment as stored, with Go templates unexpanded."""
     pairs = (item.partition("=") for item in _container(spec).get("Env") or [])
     return {name: value for name, _, value in pairs}
 
 
 def given_variables(spec: Mapping[str, Any]) -> dict[str, str]:
-    """The containers' environment as the user wrote it."""
+    """Return the containers' environment as the user wrote it, with braces unescaped."""
     return {name: text.replace(TEXT_BRACES, "{{") for name, text in variables_of(spec).items()}
 
 
 def isolation_of(spec: Mapping[str, Any]) -> str:
-    """The isolation in the variables. A server's image has its isolation, `none`."""
+    """Return FUNKER_ISOLATION. It defaults to `none` for web servers, whose image sets that."""
     usual = "container" if read_port(spec.get("Labels") or {}) is None else "none"
     return variables_of(spec).get("FUNKER_ISOLATION") or usual
 
 
 def timeout_of(spec: Mapping[str, Any]) -> float:
-    """Seconds that a handler may run."""
+    """Return the handler's timeout in seconds."""
     return _duration(spec, "FUNKER_TIMEOUT", TIMEOUT_S)
 
 
 def longest_call(spec: Mapping[str, Any]) -> float:
-    """Seconds that a call may run, by the longest of the replicas' time limits."""
+    """Return the longest that a call may run, in seconds: the largest of a replica's timeouts."""
     limits = [each.variable for each in SETTINGS.values() if each.unit == "duration"]
     return max(timeout_of(spec), *(_duration(spec, variable, 0.0) for variable in limits))
 
@@ -136,11 +136,11 @@ def _duration(spec: Mapping[str, Any], variable: str, default: float) -> float:
     try:
         return parse_duration(text) if text else default
     except SpecError:
-        return default  # the replica refuses the value, and logs why
+        return default  # the replica rejects the value, and logs why
 
 
 def grace_of(spec: Mapping[str, Any]) -> float:
-    """Seconds between SIGTERM and SIGKILL."""
+    """Return the stop grace period: the seconds between SIGTERM and SIGKILL."""
     grace = _container(spec).get("StopGracePeriod")
     return _DEFAULT_GRACE if grace is None else grace / NANOSECONDS
 
@@ -150,7 +150,7 @@ def networks_of(spec: Mapping[str, Any]) -> list[str]:
 
 
 def aliases_by_network(spec: Mapping[str, Any]) -> dict[str, list[str]]:
-    # Old services have their networks outside of the task template.
+    # Older services list their networks outside the task template.
     attachments = (spec.get("TaskTemplate") or {}).get("Networks") or spec.get("Networks") or []
     return {str(each["Target"]): each.get("Aliases") or [] for each in attachments}
 
@@ -160,7 +160,7 @@ def network_aliases(spec: Mapping[str, Any]) -> set[str]:
 
 
 def aliases_of(spec: Mapping[str, Any]) -> set[str]:
-    """The aliases on networks and in FUNKER_ALIASES."""
+    """Return the network aliases and the names in FUNKER_ALIASES."""
     names = variables_of(spec).get("FUNKER_ALIASES", "").split(",")
     return network_aliases(spec) | {alias.strip() for alias in names if alias.strip()}
 
@@ -171,7 +171,7 @@ def constraints_of(spec: Mapping[str, Any]) -> list[str]:
 
 
 def counts_resources(spec: Mapping[str, Any]) -> bool:
-    """Whether replicas reserve units that nodes count, such as GPUs."""
+    """Whether replicas reserve generic resources, such as GPUs."""
     resources = (spec.get("TaskTemplate") or {}).get("Resources") or {}
     return bool((resources.get("Reservations") or {}).get("GenericResources"))
 
@@ -182,12 +182,12 @@ def has_key(spec: Mapping[str, Any]) -> bool:
 
 
 def is_key(secret: Mapping[str, Any]) -> bool:
-    """Whether a service's secret is the key with which replicas join the router."""
+    """Whether a secret reference is the key with which replicas authenticate to the router."""
     return (secret.get("File") or {}).get("Name") in (CLIENT_SECRET, CLIENT_FILE)
 
 
 def is_routed(spec: Mapping[str, Any], networks: Collection[str]) -> bool:
-    """Whether replicas can join the router. `networks` has the IDs of the network `funker`."""
+    """Whether replicas can join the router. `networks` are the IDs of the `funker` network."""
     forbidden = variables_of(spec).get("FUNKER_ROUTER") == "direct"
     return has_key(spec) and bool(set(networks_of(spec)) & set(networks)) and not forbidden
 
@@ -200,16 +200,16 @@ def _container(spec: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def spec_of(service: Service, networks: Mapping[str, str]) -> FunctionSpec:
-    """The spec from which a deploy would make the same service. `networks` maps IDs to names.
+    """Return the function spec that would deploy to this service. `networks` maps IDs to names.
 
-    Leaves out what a deploy adds by itself: the key, the network `funker`, the node of a local
-    image, and the default user. Raises `SpecError` for a service that no deploy could make.
+    Omits what a deploy adds automatically: the key, the `funker` network, the node constraint for a
+    local image, and the default user. Raises `SpecError` if no deploy could create the service.
     """
     image = str(container_of(service).get("Image") or "")
     joined = aliases_by_network(service["Spec"]).items()
     return FunctionSpec(
         **_settings(service),
-        # A stack file may name a tag, which has no digest.
+        # A stack file may refer to the image by tag, without a digest.
         image=image if "sha256:" in image else f"{image}@sha256:",
         image_name=image_of(service),
         platform=read_platform(service["Spec"]["TaskTemplate"].get("Placement") or {}),
@@ -222,7 +222,7 @@ def spec_of(service: Service, networks: Mapping[str, str]) -> FunctionSpec:
 
 
 def known_settings(service: Service) -> FunctionSettings:
-    """The service's settings, without networks and without values that no deploy accepts."""
+    """Return the service's settings, omitting networks and invalid values."""
     fields = _settings(service)
     try:
         return FunctionSettings(**fields)
@@ -264,7 +264,7 @@ def _settings(service: Service) -> dict[str, Any]:
         settings["user"] = ""
     if port is not None:
         settings |= {"port": port, "isolation": isolation_of(service["Spec"])}
-    elif "port" in settings:  # a variable of the user's
+    elif "port" in settings:  # an ordinary variable that the user has set
         settings["env"][PORT_VARIABLE] = settings.pop("port")
     if settings.get("writable"):  # then Landlock protects the other paths, not a read-only root
         settings["read_only"] = True

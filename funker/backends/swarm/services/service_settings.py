@@ -1,7 +1,7 @@
-"""A function's settings in the task template of Docker's API. Pure.
+"""Converts a function's settings to and from the fields of a Docker task template. Pure.
 
-Each setting is written and read here, next to each other. Replicas and the controller obey the
-other settings, which are in the service's variables and labels.
+Each setting's writer and reader are next to each other. The remaining settings are enforced by
+replicas and the controller, and are stored in the service's environment variables and labels.
 """
 
 from __future__ import annotations
@@ -15,29 +15,29 @@ from funker.spec.function import FunctionSettings
 from funker.spec.parse.values import check_constraint
 from funker.spec.settings_table import SETTINGS
 
-#: Docker counts in billionths of a CPU.
+#: Docker's API counts CPUs in billionths (`NanoCPUs`).
 CPU = 1_000_000_000
-#: Servers' programs may have this capability in their file, like Caddy's, and Linux starts such a
-#: program only if the container could have it. Unprivileged users still don't get it.
+#: Some server binaries, such as Caddy, have this file capability, and Linux only executes them if
+#: it is in the container's bounding set. Unprivileged users still don't gain it.
 PORTS_BELOW_1024 = "CAP_NET_BIND_SERVICE"
-#: Where functions may write if all else is read-only.
+#: The writable scratch mount of a container with a read-only root filesystem.
 _TMP = {"Type": "tmpfs", "Target": "/tmp"}  # noqa: S108 - in the container
 _NODE = "node.id=="
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SwarmFacts:
-    """The swarm's IDs for the names in a spec, and other facts about the swarm."""
+    """What a service spec needs from the swarm: IDs of named resources, and supported features."""
 
-    #: Network IDs by name, in the order in which replicas join.
+    #: Network IDs by name, in the order in which replicas attach to them.
     networks: Mapping[str, str]
     secrets: Mapping[str, str] = field(default_factory=dict)
     configs: Mapping[str, str] = field(default_factory=dict)
-    #: The only node with the image, or nothing.
+    #: The ID of the only node that has the image. Empty if the function needs no pinning.
     node: str = ""
-    #: The label of the function's own key, or nothing.
+    #: The value of the `funker.key` label. Empty if the function has no key of its own.
     key: str = ""
-    #: Whether the managers know `NoNewPrivileges`. Managers drop unknown fields.
+    #: Whether the managers support `NoNewPrivileges`. They silently drop unknown fields.
     knows_privileges: bool = True
 
 
@@ -47,7 +47,7 @@ def write_container(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
     if spec.user:
         container["User"] = spec.user
     if spec.cap_add:
-        # Users other than root get capabilities from a program's file, as a new privilege.
+        # Non-root users gain capabilities through file capabilities, which count as new privileges.
         container["CapabilityAdd"] = sorted(spec.cap_add)
     else:
         if spec.port is not None:
@@ -69,7 +69,7 @@ def write_container(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
 
 
 def read_container(container: Mapping[str, Any], *, port: int | None) -> dict[str, Any]:
-    """Return the fields of a spec. A `port` is that of a web server."""
+    """Return the `FunctionSpec` fields in a `ContainerSpec`. `port` is set for web servers."""
     capabilities = container.get("CapabilityAdd") or []
     is_usual = port is not None and capabilities == [PORTS_BELOW_1024]
     return {
@@ -146,7 +146,7 @@ def _read_mounts(container: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
 
 
 def write_resources(spec: FunctionSettings) -> dict[str, Any]:
-    """Return what a replica may use, and what a node must have free for the replica."""
+    """Return the resource limits and reservations of a replica."""
     resources: dict[str, Any] = {}
     for setting in SETTINGS.values():
         if setting.resource and (amount := getattr(spec, setting.field)):
@@ -162,8 +162,8 @@ def write_resources(spec: FunctionSettings) -> dict[str, Any]:
 
 
 def read_resources(resources: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields of a spec."""
-    fields: dict[str, Any] = {"limit_pids": 0}  # a service without a limit has none
+    """Return the `FunctionSpec` fields in a task template's `Resources`."""
+    fields: dict[str, Any] = {"limit_pids": 0}  # unlimited, unless the service sets a limit
     for setting in SETTINGS.values():
         kind, _, name = setting.resource.partition(".")
         if amount := (resources.get(kind) or {}).get(name):
@@ -187,7 +187,7 @@ def write_placement(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
 
 
 def read_constraints(placement: Mapping[str, Any], *, is_local: bool) -> list[str]:
-    """Leave out the node that a deploy adds if the image is local."""
+    """Return the constraints, except the node constraint that a deploy adds for a local image."""
     given = placement.get("Constraints") or []
     return [each for each in given if not (is_local and each.startswith(_NODE))]
 

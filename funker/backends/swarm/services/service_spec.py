@@ -1,18 +1,18 @@
-"""Writes a `FunctionSpec` as a service spec of Docker's API. Pure. `service_reader` reads services.
+"""Builds a Docker service spec from a `FunctionSpec`. Pure. `service_reader` is the inverse.
 
-The rules of a function's service, with their reasons:
+Every function's service follows these rules:
 
-- The same spec always gives the same task template, in the same order, so that a repeated deploy
-  restarts no task. Labels and replicas stand outside of the template and change without a restart.
-- Tasks restart after any end, at once and forever, because a replica exits after each call. (The
-  default delay is 5 s, and a small delay above zero costs a retry of 1 s.)
+- The task template is deterministic, including its order, so that repeating a deploy restarts no
+  task. Labels and the replica count are outside the template, and change without a restart.
+- Tasks always restart, immediately and without a limit, because a replica exits after each call.
+  (The default delay is 5 s, and even a small nonzero delay costs a retry of 1 s.)
 - The endpoint mode is `dnsrr`, because a virtual IP would send calls to busy replicas.
-- The image is a digest or an ID, because the swarm looks up a tag at every start of a task.
-- Volumes, log drivers and health checks make every start slower. So services have none, except
-  health checks that replicas recommend (`health_check`).
-- The stop grace period is long enough to finish a call and to deliver the outcome.
-- Replicas have no capabilities, no new privileges, a read-only root and a limit of processes,
-  unless the spec allows more.
+- The image is a digest or an ID, because the swarm resolves a tag every time a task starts.
+- Volumes, log drivers and health checks slow down every start. So services have none by default,
+  except for the health check that a replica recommends (see `health_check`).
+- The stop grace period is long enough to finish a call and deliver its outcome.
+- Replicas run with no capabilities, `no-new-privileges`, a read-only root filesystem and a PID
+  limit, unless the spec allows more.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ from funker.spec.replica_env import IMAGE_VARIABLE, environment
 
 NANOSECONDS = 1_000_000_000
 
-#: Templates that the swarm fills in for each replica.
+#: Environment variables that identify a replica, as Go templates that the swarm expands per task.
 IDENTITY = {
     "FUNKER_FUNCTION": "{{.Service.Name}}",
     "FUNKER_NODE": "{{.Node.Hostname}}",
     "FUNKER_REPLICA": "{{.Task.Name}}",
 }
 
-#: A template that the swarm fills in, or any other two braces.
+#: Matches a placeholder that the swarm expands (group 1), or any other `{{`.
 _BRACES = re.compile(
     r"""(\{\{-?\s*(?:
         \.(?:Service|Task)\.(?:ID|Name) | \.Task\.Slot
@@ -52,17 +52,17 @@ _BRACES = re.compile(
     )\s*-?\}\}) | \{\{""",
     re.VERBOSE,
 )
-#: Escapes two braces. The swarm refuses a service with other braces in its templates.
+#: A template that expands to a literal `{{`. The swarm rejects services with invalid templates.
 TEXT_BRACES = '{{"{{"}}'
 
-#: The secret with which replicas join the router, and functions call other functions.
+#: The secret with the key that replicas use to join the router and to call other functions.
 CLIENT_SECRET = CLIENT_FILE.rpartition("/")[2]
 
 NO_HEALTH_CHECK = {"Test": ["NONE"]}
 RESTART = {"Condition": "any", "Delay": 0, "MaxAttempts": 0}
 
-#: With ndots:1 the engine itself answers for names without a dot that no service has, in 0.1 ms.
-#: Docker's default, ndots:0, asks the node's resolver, which may be slow or dead.
+#: With ndots:1, the engine's embedded DNS server rejects unknown single-label names in 0.1 ms. With
+#: Docker's default, ndots:0, it forwards them to the node's resolver, which may be slow or down.
 DNS = {"Options": ["ndots:1"]}
 
 
@@ -85,7 +85,7 @@ def labels(spec: FunctionSpec) -> dict[str, str]:
 
 
 def task_template(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
-    """A change of the template restarts every task."""
+    """Return the task template. Any change to it restarts every task."""
     return {
         "ContainerSpec": _container(spec, swarm),
         "Resources": write_resources(spec),
@@ -96,7 +96,7 @@ def task_template(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
 
 
 def same(one: Any, other: Any) -> bool:
-    """Whether two specs mean the same. The engine adds and drops empty, zero and false values."""
+    """Whether two specs are equivalent. The engine adds and drops empty, zero and false values."""
     return bool(_bare(one) == _bare(other))
 
 
@@ -109,8 +109,8 @@ def _bare(value: Any) -> Any:
     return value
 
 
-#: Fields that the engine fills in. `ForceUpdate` counts restarts that people asked for. The health
-#: check follows from the image.
+#: Fields that are ignored when specs are compared. The engine fills in most of them. `ForceUpdate`
+#: counts forced restarts, and the health check is derived from the image.
 _ENGINES_OWN = {"Runtime", "Isolation", "ForceUpdate", "RollbackConfig", "Monitor", "Healthcheck"}
 
 
@@ -133,7 +133,7 @@ def _container(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
 
 
 def _template(value: str) -> str:
-    """Keep the swarm's own templates, and escape all other double braces."""
+    """Escape all double braces except the swarm's own template placeholders."""
     return _BRACES.sub(lambda match: match[1] or TEXT_BRACES, value)
 
 

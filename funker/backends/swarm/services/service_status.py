@@ -1,4 +1,4 @@
-"""The state of functions and nodes, from what the Docker API returns. Pure."""
+"""Derives the status of functions and nodes from Docker API objects. Pure."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ from funker.spec.replica_env import IMAGE_VARIABLE
 
 
 def deployed_function(service: Service) -> DeployedFunction:
-    """Return the function and its state, as far as known without tasks."""
+    """Return the function and as much of its status as is available without its tasks."""
     spec = service["Spec"]
     counts = service.get("ServiceStatus") or {}
     policies = policies_of(service)
@@ -82,11 +82,10 @@ def details_of(
     has_key: bool,
     image: Mapping[str, Any],
 ) -> dict[str, object]:
-    """Return all details of a function, ready for JSON.
+    """Return all details of a function as a JSON-serializable dict.
 
-    `known_networks` maps IDs to networks. `has_key`: the swarm has the key with which replicas join
-    the router. `image` is the configuration of the image, or empty
-    if unknown.
+    `has_key` is whether the swarm has the key with which replicas join the router. `image` is the
+    image's config, or empty if it is unknown.
     """
     row = deployed_function(service)
     names = {node["ID"]: hostname(node) for node in nodes}
@@ -168,7 +167,7 @@ def _task(task: dict[str, Any], name: str, nodes: Mapping[str, str]) -> dict[str
     }
 
 
-#: Runs on each node that can get the controller's image.
+#: The global component, which runs on every node that can get the controller's image.
 _EVERYWHERE = "anchor"
 
 

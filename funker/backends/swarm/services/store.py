@@ -1,4 +1,4 @@
-"""A swarm's configs and secrets as a `LabelledStore`. A swarm never changes either of them."""
+"""Implements `LabelledStore` with a swarm's configs and secrets, both of which are immutable."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class SwarmStore:
                 return ""
 
     def items(self, kind: Kind, label: str = "", value: str = "") -> list[Item]:
-        """Return the items newest first; without a `label`, all that the swarm has."""
+        """Return the matching items, newest first. Without a `label`, return all of this kind."""
         api = self._engine.api
         list_all = api.secrets if kind == "secret" else api.configs
         wanted = f"{label}={value}" if value else label
@@ -51,7 +51,7 @@ class SwarmStore:
             self.remove(item)
 
     def remove(self, item: Item) -> None:
-        """Raises `BackendError` if a service holds the item."""
+        """Raises `BackendError` if a service uses the item."""
         api = self._engine.api
         remove = api.remove_secret if item.kind == "secret" else api.remove_config
         with self._engine.errors(), contextlib.suppress(docker.errors.NotFound):

@@ -1,8 +1,8 @@
-"""Reads from tasks which replicas live, why others don't, and when a new version is up. Pure.
+"""Derives from tasks which replicas are alive, why others aren't, and when a version is up. Pure.
 
-A slot holds one replica after another, each a task of its own. When a task ends, the swarm starts
-another in its slot, unless the restart policy forbids that. Then the slot is dead: the swarm counts
-it as filled and never fills it again.
+A slot holds a sequence of replicas, each of which is a task. When a task exits, the swarm starts
+another in its slot, unless the restart policy forbids it. The slot is then dead: the swarm counts
+it as filled and never refills it.
 """
 
 from __future__ import annotations
@@ -18,43 +18,48 @@ from funker.backends.swarm.services.placement import REGISTRY_HINT
 from funker.backends.swarm.services.service_reader import replicas_wanted, unix_time
 from funker.backends.swarm.services.service_spec import same
 
-#: A task as the engine's API gives it.
+#: A task as the Docker API returns it.
 Task = dict[str, Any]
 
-#: Seconds between two requests for tasks.
+#: Interval for polling tasks, for which the swarm emits no events.
 POLL = 0.2
-#: Seconds for the next replica of a new version to come up. A node may have to pull the image.
+#: Progress deadline of a rollout: the time for the next replica to come up, including an image
+#: pull.
 PATIENCE = 300.0
-#: Seconds that the scheduler may find no node, because nodes come back.
+#: How long a task may be unschedulable before the rollout fails. Nodes may come back meanwhile.
 _SCHEDULING_S = 3.0
-#: Seconds that nodes may fail to pull an image before the image counts as missing. The swarm tries
-#: up to five times on a node, and then goes on to the next node.
+#: How long image pulls may fail before the image counts as missing. The swarm tries up to five
+#: times on one node, and then moves on to the next.
 _PULLING_S = 10.0
-#: Seconds in which handlers are loaded, unless FUNKER_LOAD_TIMEOUT allows more.
+#: A task that ran for longer than this had loaded its handler, unless FUNKER_LOAD_TIMEOUT allows
+#: more.
 _LOADED_S = 150.0
-#: The swarm replaces a failed task sooner. Otherwise somebody has scaled the function meanwhile.
+#: The swarm replaces a failed task within this time. A longer gap means that the function was
+#: scaled in between.
 _PAUSE_S = 3.0
-#: Failed tasks of a new version after which the version has failed, if no replica was up.
+#: Number of failed tasks at which a new version has failed, provided that no replica has been up.
 _ENDS = 3
-#: States of tasks that have ended, and the desired states of tasks that shall end.
+#: Terminal task states. As a desired state, each means that the task is being shut down.
 OVER = ("complete", "shutdown", "failed", "rejected", "remove", "orphaned")
-#: States of tasks whose replica was up, of tasks that failed, and of tasks that may run.
+#: States of tasks whose container is running or has exited successfully.
 _UP = ("running", "complete")
+#: States of tasks that have failed.
 _ENDED = ("failed", "rejected")
+#: States of tasks that are running or may yet run.
 ALIVE = ("new", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running")
 
 
 def dead_slots(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
-    """Return the number of wanted replicas that neither run nor will be started."""
+    """Return the number of desired replicas that aren't running and won't be started."""
     return max(0, (replicas_wanted(spec) or 0) - len(live_slots(tasks)))
 
 
 def surplus_replicas(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
-    """Return the number of running replicas beyond the wanted number.
+    """Return the number of running replicas beyond the desired count.
 
-    Surplus replicas have surplus slots or share a slot: if a replica ends while an update starts
-    another in the slot, the swarm also restarts the old one and keeps both. A replica that still
-    loads isn't surplus, because the other replica of its slot serves.
+    A surplus replica is in a surplus slot or shares its slot: if a replica exits while an update
+    starts another in its slot, the swarm also restarts the old one and keeps both. A replica that
+    is still loading isn't surplus, because the other replica in its slot is serving.
     """
     number = replicas_wanted(spec)
     if number is None:
@@ -64,12 +69,12 @@ def surplus_replicas(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
 
 
 def live_slots(tasks: Sequence[Task]) -> set[str]:
-    """Return the slots with a task that runs or that the swarm will start."""
+    """Return the slots with a task that is running or that the swarm will start."""
     return {_slot(task) for task in tasks if task.get("DesiredState") not in OVER}
 
 
 def orphaned(tasks: Sequence[Task], lost: Container[str]) -> list[Task]:
-    """Return the tasks with the state that the swarm gives those on `lost` nodes a day later."""
+    """Mark unfinished tasks on `down_nodes` as orphaned, which the swarm only does a day later."""
     return [
         {**task, "Status": {**task["Status"], "State": "orphaned"}}
         if task.get("NodeID") in lost and state_of(task) not in OVER
@@ -85,7 +90,7 @@ def leaving_tasks(tasks: Sequence[Task]) -> list[Task]:
 
 
 def why_missing(spec: dict[str, Any], tasks: Sequence[Task]) -> str:
-    """Return the swarm's reason for missing replicas. Empty: they are starting."""
+    """Return the swarm's reason for missing replicas, or an empty string if they are starting."""
     newest: dict[str, Task] = {}
     for task in sorted(tasks, key=lambda task: str(task["CreatedAt"])):
         newest[_slot(task)] = task
@@ -100,7 +105,7 @@ def why_missing(spec: dict[str, Any], tasks: Sequence[Task]) -> str:
 
 
 def why_ending(tasks: Sequence[Task]) -> str:
-    """Return the swarm's reason why replicas end again and again, or nothing."""
+    """Return the swarm's reason for a crash loop, or an empty string if there is none."""
     slots = collections.defaultdict(list)
     for task in sorted(tasks, key=lambda task: str(task["CreatedAt"]), reverse=True):
         slots[_slot(task)].append(task)
@@ -109,10 +114,10 @@ def why_ending(tasks: Sequence[Task]) -> str:
 
 
 def comparable(template: dict[str, Any]) -> dict[str, Any]:
-    """Return the parts of a task template that tell versions apart.
+    """Return the fields of a task template that identify a version.
 
-    Tasks and services describe networks differently. A change of placement alone restarts no task
-    whose node still fits.
+    Networks are omitted because tasks and services describe them differently. Placement is omitted
+    because changing it restarts no task whose node still satisfies it.
     """
     return {key: value for key, value in template.items() if key not in ("Networks", "Placement")}
 
@@ -130,9 +135,9 @@ def has_no_image(task: Task) -> bool:
 
 
 def _ended_again(slot: Sequence[Task]) -> list[Task]:
-    """Return the failed tasks that have followed one another in a slot until now, newest first.
+    """Return a slot's current run of consecutive failed tasks, newest first.
 
-    A single failed task proves nothing: its node may have been lost.
+    A single failed task doesn't count unless it was rejected, because its node may have gone down.
     """
     if any(state_of(task) == "running" for task in slot):
         return []
@@ -151,7 +156,7 @@ def _ended_again(slot: Sequence[Task]) -> list[Task]:
 
 
 def _last_end(tasks: Sequence[Task]) -> str:
-    """Return ": " and the most frequent error of failed tasks, or nothing."""
+    """Return ": " and the most frequent error of the failed tasks, or an empty string."""
     ends = collections.Counter(
         problem_of(task) for task in tasks if state_of(task) in _ENDED and problem_of(task)
     )
@@ -164,32 +169,37 @@ def _slot(task: Task) -> str:
 
 @dataclass(slots=True)
 class TaskWatch:
-    """Follows the tasks of one version until its replicas are up or have failed.
+    """Tracks the tasks of one version until its replicas are up or have failed.
 
-    A replica can answer a call and end between two looks. So a slot is up as soon as one of its
-    tasks was seen running or complete; the slots needn't be up at the same time.
+    A one-shot replica can serve a call and exit between two polls. So a slot counts as up once any
+    of its tasks was seen running or complete. The slots needn't be up at the same time.
     """
 
     name: str
     template: dict[str, Any]
     wanted: int
-    #: When the first look was, or the last slot came up.
+    #: The time of the first poll, or when the latest slot came up.
     started: float = 0.0
+    #: The slots that have been up.
     up: set[int] = field(default_factory=set)
     #: The IDs of all tasks of this version.
     tasks: set[str] = field(default_factory=set)
+    #: The error of each failed task, by task ID.
     ended: dict[str, str] = field(default_factory=dict)
-    #: Whether a replica has ended without an error, as one-shot replicas do after a call.
+    #: Whether a replica has exited successfully, as one-shot replicas do after a call.
     has_served: bool = False
-    #: The IDs of tasks that had ended before the first look, from an old deploy of this version.
+    #: IDs of tasks that had finished before the first poll, from an earlier deploy of this version.
     _history: set[str] | None = None
     _no_node_since: float | None = None
     _refused_since: float | None = None
-    #: The last error of a node that couldn't get the image.
+    #: The last error from a node that couldn't pull the image.
     _image_problem: str = ""
 
     def look(self, tasks: Sequence[Task], now: float) -> bool:
-        """Return whether all slots have been up. Raises `BackendError` if they won't be."""
+        """Record a poll, and return whether all slots have been up. Raises `BackendError` if not.
+
+        The error is raised only once the remaining slots can no longer be expected to come up.
+        """
         new = [task for task in tasks if same(comparable(task["Spec"]), comparable(self.template))]
         self.tasks |= {task["ID"] for task in new}
         if self._history is None:
@@ -204,7 +214,7 @@ class TaskWatch:
             elif state_of(task) in _ENDED and not has_no_image(task):
                 self.ended[task["ID"]] = problem_of(task)
         if self._image_problem and not self.wanted and not self.up:
-            # The autoscaler stops a failing function before `_PULLING_S` has passed.
+            # The autoscaler scales a failing function to zero before the pull timeout expires.
             problem = self._image_problem
             raise _no_image(self.name, problem, is_of_registry="@" in problem)
         if len(self.up) >= self.wanted:
@@ -221,7 +231,7 @@ class TaskWatch:
         return f"{self.name}: {min(len(self.up), self.wanted)} of {self.wanted} replicas up{more}"
 
     def _judge(self, new: Sequence[Task], now: float, *, makes_room: bool) -> None:
-        """`makes_room`: other replicas are stopping and will free resources."""
+        """Raise if the rollout has failed. Stopping replicas will free resources for new ones."""
         if refused := [problem_of(task) for task in new if has_no_image(task)]:
             if self._refused_since is None:
                 self._refused_since = now

@@ -1,7 +1,7 @@
-"""Runs a service for a moment: a trial, a check of the nodes, or a program on each node.
+"""Runs short-lived services: preflights, checks of nodes, and one-off programs on each node.
 
-A manager's API doesn't show which images, ports and volumes another node has, and never the content
-of a secret. A task on that node can tell.
+A manager's API doesn't show the images, ports and volumes of other nodes, or the content of any
+secret. A task on the node can report them.
 """
 
 from __future__ import annotations
@@ -19,16 +19,17 @@ from funker.backends.swarm.services.service_reader import Service, labels_of, st
 from funker.backends.swarm.services.tasks import OVER, PATIENCE, POLL, Task, state_of
 from funker.spec.parse.values import MAX_NAME
 
-#: For programs that run once: 256 MiB of memory.
+#: The resource limits of one-off programs: 256 MiB of memory.
 FEW_RESOURCES = {"Limits": {"MemoryBytes": 256 * 2**20}}
 
 
 @contextlib.contextmanager
 def running(engine: Engine, spec: dict[str, Any], *, wait: bool = False) -> Iterator[Service]:
-    """Create a service, and remove it at the end, even after an error.
+    """Create a service, and remove it when the block exits, even after an error.
 
-    Also removes the service that a killed command has left under this name. If a user's service
-    has the name, see `own_name`. With `wait`, each removal lasts until the containers have stopped.
+    First removes any service that a killed command has left under this name. If a user's service
+    has the name, `available_name` picks another. With `wait`, each removal blocks until the
+    containers have stopped.
     """
     services = Services(engine)
     name = own_name(engine, spec)
@@ -46,10 +47,10 @@ def running(engine: Engine, spec: dict[str, Any], *, wait: bool = False) -> Iter
 
 
 def own_name(engine: Engine, spec: Mapping[str, Any]) -> str:
-    """Return the first of the spec's name, `NAME-2`, ... that no user's service has.
+    """Return the first of `NAME`, `NAME-2`, ... that isn't taken by a user's service.
 
-    A leftover temporary service has the spec's labels, or the label of the controller's stack.
-    The services of users' stacks are named `STACK_SERVICE`, so they are never candidates.
+    A leftover temporary service is recognized by the spec's labels, or by a stack label. That can
+    only be the controller's, because services of users' stacks are named `STACK_SERVICE`.
     """
     name = str(spec["Name"])
     number = 1
@@ -64,19 +65,19 @@ def own_name(engine: Engine, spec: Mapping[str, Any]) -> str:
 def tasks_when(
     engine: Engine, service: Service, is_done: Callable[[Sequence[Task]], bool], seconds: float
 ) -> list[Task]:
-    """Return the service's tasks when they are done, or after `seconds`."""
+    """Poll the service's tasks, and return them once `is_done` holds or the timeout expires."""
     give_up = time.monotonic() + seconds
     while True:
-        time.sleep(POLL)  # the swarm sends no events about tasks
+        time.sleep(POLL)  # the swarm emits no task events
         tasks = Services(engine).tasks(service)
         if is_done(tasks) or time.monotonic() > give_up:
             return tasks
 
 
 def once_per_node(name: str, labels: Mapping[str, str], **template: Any) -> dict[str, Any]:
-    """Return the spec of a service that runs a container once on each node.
+    """Return the spec of a global job, which runs a container once on each node.
 
-    `template` has the fields of its `TaskTemplate`. The `Placement` limits the nodes.
+    `template` has the fields of the `TaskTemplate`. Its `Placement` restricts the nodes.
     """
     template["RestartPolicy"] = {"Condition": "none"}
     return {
@@ -97,8 +98,7 @@ def run_on_nodes(
 ) -> dict[str, str]:
     """Run a container once on one node, or on all nodes.
 
-    Returns the last line that each of the `nodes` has printed, by the node's ID. Nodes without
-    output are missing.
+    Returns the last line that each node has printed, by node ID. Nodes without output are omitted.
     """
     only = f"node.id=={nodes[0]['ID']}" if len(nodes) == 1 else "node.platform.os==linux"
     spec = once_per_node(

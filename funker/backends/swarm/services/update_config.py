@@ -1,18 +1,19 @@
-"""How an update replaces a function's replicas: how many at a time, and in which order."""
+"""The `UpdateConfig` of functions' services: the parallelism and order of a rolling update."""
 
 from __future__ import annotations
 
+#: The default rolling update.
 UPDATE = {
-    # More replicas at a time would compete for the engine.
+    # With more at a time, starting replicas would compete for the engine.
     "Parallelism": 4,
     "Delay": 0,
-    # A replica that ends after a call during the update would count as failed.
+    # A one-shot replica that exits after its call during the update would count as a failure.
     "FailureAction": "continue",
     "MaxFailureRatio": 0,
-    # New replicas are up before old replicas stop, so that calls go on.
+    # New replicas start before old ones stop, so that there is no downtime.
     "Order": "start-first",
 }
-#: An update without room for two versions.
+#: For a swarm that lacks the capacity to run two versions side by side.
 UPDATE_IN_PLACE = UPDATE | {"Parallelism": 1, "Order": "stop-first"}
-#: An update that stops all old replicas together, so that no more calls start in the old version.
+#: Stops all old replicas at once, so that no more calls start in the old version.
 UPDATE_AT_ONCE = UPDATE | {"Parallelism": 0, "Order": "stop-first"}
