@@ -36,10 +36,10 @@ def part(service: Service) -> str:
 
 def registry(engine: Engine) -> str:
     """Return the controller's registry. Without a controller, the built-in one if it is running."""
-    found = parts(engine)
-    if "reconciler" not in found:
-        return OWN_REGISTRY if "registry" in found else ""
-    return variables_of(found["reconciler"]["Spec"]).get("FUNKER_REGISTRY", "")
+    by_component = parts(engine)
+    if "reconciler" not in by_component:
+        return OWN_REGISTRY if "registry" in by_component else ""
+    return variables_of(by_component["reconciler"]["Spec"]).get("FUNKER_REGISTRY", "")
 
 
 def ports(service: Service) -> list[int]:
@@ -58,19 +58,19 @@ def https_port(engine: Engine) -> int:
     return int(variables_of(caddy["Spec"])["FUNKER_HTTPS_PORT"]) if caddy else 0
 
 
-def variable(engine: Engine, part: str, name: str) -> str:
+def variable(engine: Engine, component: str, name: str) -> str:
     """Return an environment variable of a controller component, or an empty string."""
-    found = parts(engine).get(part)
-    return variables_of(found["Spec"]).get(name, "") if found else ""
+    service = parts(engine).get(component)
+    return variables_of(service["Spec"]).get(name, "") if service else ""
 
 
 def address(engine: Engine, name: str) -> str:
     """Return a component's published `host:port`, or an empty string if it isn't reachable."""
-    found = parts(engine).get(name)
-    if found is None or not (port := published(found)):
+    service = parts(engine).get(name)
+    if service is None or not (port := published(service)):
         return ""
     with engine.errors():
-        tasks = engine.api.tasks(filters={"service": found["ID"], "desired-state": "running"})
+        tasks = engine.api.tasks(filters={"service": service["ID"], "desired-state": "running"})
         running = next((task for task in tasks if state_of(task) == "running"), None)
         if running is None:
             return ""
@@ -89,11 +89,11 @@ def anchors(engine: Engine) -> list[dict[str, Any]]:
 
 def anchor_starts(engine: Engine) -> bool:
     """Whether this node's anchor is about to start."""
-    wanted = parts(engine).get("anchor")
-    if wanted is None or anchors(engine):
+    service = parts(engine).get("anchor")
+    if service is None or anchors(engine):
         return False
     with engine.errors():
-        tasks = engine.api.tasks(filters={"service": wanted["ID"], "desired-state": "running"})
+        tasks = engine.api.tasks(filters={"service": service["ID"], "desired-state": "running"})
         node = engine.api.info()["Swarm"]["NodeID"]
     # A new service has no tasks yet.
     return not tasks or any(task.get("NodeID") == node for task in tasks)

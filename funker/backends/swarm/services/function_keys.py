@@ -24,22 +24,25 @@ from funker.spec.labels import FUNCTION_LABEL, KEY_LABEL, read_may_call
 ROUTER_LABEL = "funker.router-key"
 
 
-def ensure(engine: Engine, function: str, router: str, *, another: bool = False) -> list[Item]:
+def ensure(
+    engine: Engine, function: str, router_public_key: str, *, another: bool = False
+) -> list[Item]:
     """Return the secrets with the function's keys, newest first. Creates a key if there is none.
 
     During a rotation the function has two keys, and `add_second` creates the second one.
     """
-    end = f"-funker-key-{hashlib.sha256(router.encode()).hexdigest()[:8]}"
-    names = [item_name(function, end), item_name(function, f"{end}-2")]
+    suffix = f"-funker-key-{hashlib.sha256(router_public_key.encode()).hexdigest()[:8]}"
+    names = [item_name(function, suffix), item_name(function, f"{suffix}-2")]
     store = SwarmStore(engine)
-    found = store.items("secret", FUNCTION_LABEL, function)
-    free = [name for name in names if name not in {item.name for item in found}]
-    if free == names or (another and free):
-        file = make_client_key(router, serves=True)
+    existing = store.items("secret", FUNCTION_LABEL, function)
+    unused_names = [name for name in names if name not in {item.name for item in existing}]
+    if unused_names == names or (another and unused_names):
+        file = make_client_key(router_public_key, serves=True)
         labels = {FUNCTION_LABEL: function, KEY_LABEL: parse(file)["CLIENT_PUBLIC"]}
-        store.put("secret", free[0], file.encode(), labels)  # unless another deploy was first
-        found = store.items("secret", FUNCTION_LABEL, function)
-    return [item for item in found if item.name in names]
+        # Has no effect if a concurrent deploy has just created the secret.
+        store.put("secret", unused_names[0], file.encode(), labels)
+        existing = store.items("secret", FUNCTION_LABEL, function)
+    return [item for item in existing if item.name in names]
 
 
 def remove(engine: Engine, function: str, *, keep: str = "") -> None:
@@ -50,7 +53,7 @@ def remove(engine: Engine, function: str, *, keep: str = "") -> None:
             store.remove(item)
 
 
-def remove_unused(engine: Engine, functions: Collection[str], age: float) -> None:
+def remove_unused(engine: Engine, functions: Collection[str], min_age_s: float) -> None:
     """Remove keys that are older than `min_age_s` and belong to none of `functions`.
 
     `docker service rm` leaves a function's key behind.
@@ -58,7 +61,7 @@ def remove_unused(engine: Engine, functions: Collection[str], age: float) -> Non
     store = SwarmStore(engine)
     for item in store.items("secret", KEY_LABEL):
         function = item.labels.get(FUNCTION_LABEL)
-        if function and function not in functions and time.time() - item.created > age:
+        if function and function not in functions and time.time() - item.created > min_age_s:
             with contextlib.suppress(BackendError):  # a service may still use the secret
                 store.remove(item)
 
@@ -71,5 +74,5 @@ def label(keys: Sequence[Item]) -> str:
 def in_service(spec: Mapping[str, Any]) -> list[Key]:
     """Return the function's valid keys: two during a rotation, none if it uses a shared key."""
     labels = spec.get("Labels") or {}
-    halves = filter(None, labels.get(KEY_LABEL, "").split(","))
-    return [function_key(spec["Name"], public, read_may_call(labels)) for public in halves]
+    public_keys = filter(None, labels.get(KEY_LABEL, "").split(","))
+    return [function_key(spec["Name"], public, read_may_call(labels)) for public in public_keys]

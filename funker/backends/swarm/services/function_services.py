@@ -72,22 +72,22 @@ class Services:
                 if state_of(task) == "running"
             )
         for service in services:
-            if number := lost[service["ID"]]:
+            if lost_count := lost[service["ID"]]:
                 counts = service["ServiceStatus"]
-                counts["RunningTasks"] = max(0, counts["RunningTasks"] - number)
+                counts["RunningTasks"] = max(0, counts["RunningTasks"] - lost_count)
         return [service for service in services if is_function(service)]
 
     def function(self, name: str) -> Service:
         """Return the function with this full or short name."""
         services = {service["Spec"]["Name"]: service for service in self.functions()}
-        stacks = {full: stack_of(service) for full, service in services.items()}
+        stacks = {full_name: stack_of(service) for full_name, service in services.items()}
         return services[lookup.choose(name, stacks)]
 
     def named(self, name: str) -> Service | None:
         """Return the service with exactly this name, whether or not it is a function."""
         with self._engine.errors():
-            found: list[Service] = self._engine.api.services(filters={"name": name})
-        return next((service for service in found if service["Spec"]["Name"] == name), None)
+            candidates: list[Service] = self._engine.api.services(filters={"name": name})
+        return next((service for service in candidates if service["Spec"]["Name"] == name), None)
 
     def existing(self, name: str) -> Service:
         service = self.named(name)
@@ -107,48 +107,51 @@ class Services:
     def _find_lost_nodes(self) -> None:
         self.lost_nodes = [node for node in self._engine.api.nodes() if is_down(node)]
 
-    def create(self, wanted: dict[str, Any]) -> None:
+    def create(self, desired_spec: dict[str, Any]) -> None:
         try:
             self._engine.api.create_service(
-                wanted["TaskTemplate"],
-                name=wanted["Name"],
-                labels=wanted["Labels"],
-                mode=wanted["Mode"],
-                update_config=wanted.get("UpdateConfig"),
-                endpoint_spec=wanted.get("EndpointSpec"),
+                desired_spec["TaskTemplate"],
+                name=desired_spec["Name"],
+                labels=desired_spec["Labels"],
+                mode=desired_spec["Mode"],
+                update_config=desired_spec.get("UpdateConfig"),
+                endpoint_spec=desired_spec.get("EndpointSpec"),
             )
         except docker.errors.APIError as exc:
             if "name conflicts" in str(exc.explanation):
                 raise NameTaken(
-                    f"{wanted['Name']} was just created by another deploy", hint="Deploy again."
+                    f"{desired_spec['Name']} was just created by another deploy",
+                    hint="Deploy again.",
                 ) from exc
             raise gone_network(exc) or exc from exc.__cause__
 
-    def update(self, identity: str, wanted: dict[str, Any], *, restart: bool = False) -> None:
+    def update(
+        self, service_id: str, desired_spec: dict[str, Any], *, restart: bool = False
+    ) -> None:
         """Write a new spec, but keep the autoscaler's replica count, clamped to the new limits.
 
         With `restart`, all tasks are replaced, like `docker service update --force`.
         """
-        policy = read_policies(wanted.get("Labels") or {}).followed
+        policy = read_policies(desired_spec.get("Labels") or {}).followed
         for attempt in itertools.count(1):
-            newest = self._newest(identity, wanted["Name"])
+            latest = self._newest(service_id, desired_spec["Name"])
             # Resetting this counter would restart all tasks.
-            force = newest["Spec"]["TaskTemplate"].get("ForceUpdate") or 0
-            wanted["TaskTemplate"]["ForceUpdate"] = force + 1 if restart else force
-            now = replicas_wanted(newest["Spec"])
-            if policy and now is not None and policies_of(newest).followed:
-                wanted["Mode"] = {"Replicated": {"Replicas": max(1, policy.clamp(now))}}
+            force = latest["Spec"]["TaskTemplate"].get("ForceUpdate") or 0
+            desired_spec["TaskTemplate"]["ForceUpdate"] = force + 1 if restart else force
+            replicas = replicas_wanted(latest["Spec"])
+            if policy and replicas is not None and policies_of(latest).followed:
+                desired_spec["Mode"] = {"Replicated": {"Replicas": max(1, policy.clamp(replicas))}}
             try:
                 self._engine.api.update_service(
-                    identity,
-                    newest["Version"]["Index"],
-                    task_template=wanted["TaskTemplate"],
-                    name=wanted["Name"],
-                    labels=wanted.get("Labels") or {},
-                    mode=wanted["Mode"],
-                    update_config=wanted.get("UpdateConfig"),
-                    rollback_config=wanted.get("RollbackConfig"),
-                    endpoint_spec=wanted.get("EndpointSpec"),
+                    service_id,
+                    latest["Version"]["Index"],
+                    task_template=desired_spec["TaskTemplate"],
+                    name=desired_spec["Name"],
+                    labels=desired_spec.get("Labels") or {},
+                    mode=desired_spec["Mode"],
+                    update_config=desired_spec.get("UpdateConfig"),
+                    rollback_config=desired_spec.get("RollbackConfig"),
+                    endpoint_spec=desired_spec.get("EndpointSpec"),
                 )
                 return
             except docker.errors.APIError as exc:
@@ -158,10 +161,10 @@ class Services:
     def scale(self, service: Service, replicas: int) -> bool:
         """Set the replica count, and return whether anything changed. Pins autoscaled functions."""
 
-        def pin(newest: Service) -> None:
-            _set_replicas(newest["Spec"], replicas)
-            if policies_of(newest).scale is not None:
-                newest["Spec"]["Labels"][PINNED_LABEL] = "true"
+        def pin(latest: Service) -> None:
+            _set_replicas(latest["Spec"], replicas)
+            if policies_of(latest).scale is not None:
+                latest["Spec"]["Labels"][PINNED_LABEL] = "true"
 
         return self._edit(service, pin)
 
@@ -171,14 +174,14 @@ class Services:
         Doesn't scale down a function that was redeployed since `service` was read.
         """
 
-        def choose(newest: Service) -> None:
-            is_deployed = container_of(newest) != container_of(service)
-            if is_deployed and replicas < (replicas_wanted(newest["Spec"]) or 0):
+        def apply(latest: Service) -> None:
+            is_redeployed = container_of(latest) != container_of(service)
+            if is_redeployed and replicas < (replicas_wanted(latest["Spec"]) or 0):
                 return
-            if policies_of(newest).followed is not None:
-                _set_replicas(newest["Spec"], replicas)
+            if policies_of(latest).followed is not None:
+                _set_replicas(latest["Spec"], replicas)
 
-        return self._edit(service, choose, known=service)
+        return self._edit(service, apply, known=service)
 
     def put_back(self, service: Service, spec: Mapping[str, Any]) -> bool:
         """Restore an earlier spec, but keep the replica count.
@@ -186,41 +189,43 @@ class Services:
         Returns False if the function was redeployed since `service` was read.
         """
 
-        def restore(newest: Service) -> None:
-            if container_of(newest) != container_of(service):
+        def restore(latest: Service) -> None:
+            if container_of(latest) != container_of(service):
                 return
-            force = newest["Spec"]["TaskTemplate"].get("ForceUpdate", 0)
-            newest["Spec"] = {**copy.deepcopy(dict(spec)), "Mode": newest["Spec"]["Mode"]}
-            newest["Spec"]["TaskTemplate"]["ForceUpdate"] = force
+            force = latest["Spec"]["TaskTemplate"].get("ForceUpdate", 0)
+            latest["Spec"] = {**copy.deepcopy(dict(spec)), "Mode": latest["Spec"]["Mode"]}
+            latest["Spec"]["TaskTemplate"]["ForceUpdate"] = force
 
         return self._edit(service, restore)
 
     def unpin(self, service: Service) -> bool:
         """Resume autoscaling, and return whether the function was pinned. Raises `NoPolicy`."""
 
-        def let_go(newest: Service) -> None:
-            if policies_of(newest).scale is None:
-                raise NoPolicy(newest["Spec"]["Name"], stack=stack_of(newest))
-            newest["Spec"]["Labels"].pop(PINNED_LABEL, None)
+        def remove_pin(latest: Service) -> None:
+            if policies_of(latest).scale is None:
+                raise NoPolicy(latest["Spec"]["Name"], stack=stack_of(latest))
+            latest["Spec"]["Labels"].pop(PINNED_LABEL, None)
 
-        return self._edit(service, let_go)
+        return self._edit(service, remove_pin)
 
-    def renew_login(self, identity: str, image: str) -> None:
+    def renew_login(self, service_id: str, image: str) -> None:
         """Send this machine's registry credentials, because the stored ones may have expired."""
         if "@" not in image:  # a local image, which has no registry
             return
         registry, _ = docker.auth.resolve_repository_name(image)
         if login := docker.auth.get_config_header(self._engine.api, registry):
             self._edit(
-                {"ID": identity, "Spec": {"Name": identity}}, lambda _: None, login=login.decode()
+                {"ID": service_id, "Spec": {"Name": service_id}},
+                lambda _: None,
+                login=login.decode(),
             )
 
-    def _newest(self, identity: str, name: str) -> Service:
+    def _newest(self, service_id: str, name: str) -> Service:
         try:
-            newest: Service = self._engine.api.inspect_service(identity)
+            latest: Service = self._engine.api.inspect_service(service_id)
         except docker.errors.NotFound as exc:
             raise Removed(name) from exc
-        return newest
+        return latest
 
     def _edit(
         self,
@@ -235,15 +240,15 @@ class Services:
         unchanged spec is only written if there is a `login` to send.
         """
         for attempt in itertools.count(1):
-            newest = known or self._newest(service["ID"], service["Spec"]["Name"])
-            newest = copy.deepcopy(newest)
+            latest = known or self._newest(service["ID"], service["Spec"]["Name"])
+            latest = copy.deepcopy(latest)
             known = None
-            before = copy.deepcopy(newest["Spec"])
-            change(newest)
-            if newest["Spec"] == before and not login:
+            before = copy.deepcopy(latest["Spec"])
+            change(latest)
+            if latest["Spec"] == before and not login:
                 return False
             try:
-                self._write(newest, login)
+                self._write(latest, login)
                 return True
             except docker.errors.APIError as exc:
                 if not _is_outdated(exc) or attempt == _ATTEMPTS:
@@ -257,18 +262,18 @@ class Services:
         an update with the same spec has no effect. But a rollback refills all slots, whatever
         happened to their tasks, and a rollback to an identical spec restarts no live replica.
         """
-        newest: Service = self._engine.api.inspect_service(service["ID"])
-        if (newest.get("UpdateStatus") or {}).get("State") in _UPDATING:
+        latest: Service = self._engine.api.inspect_service(service["ID"])
+        if (latest.get("UpdateStatus") or {}).get("State") in _UPDATING:
             return False
-        if not dead_slots(newest["Spec"], self.tasks(service)):
+        if not dead_slots(latest["Spec"], self.tasks(service)):
             return False
         try:
-            if newest.get("PreviousSpec") != newest["Spec"]:
-                self._write(newest)
-                newest = self._engine.api.inspect_service(service["ID"])
-                if newest.get("PreviousSpec") != newest["Spec"]:
+            if latest.get("PreviousSpec") != latest["Spec"]:
+                self._write(latest)
+                latest = self._engine.api.inspect_service(service["ID"])
+                if latest.get("PreviousSpec") != latest["Spec"]:
                     return False  # another client has just changed the service
-            self._write(newest, rollback="previous")
+            self._write(latest, rollback="previous")
         except docker.errors.APIError as exc:
             if _is_outdated(exc):
                 return False
@@ -284,13 +289,13 @@ class Services:
         replicas. The swarm only corrects either when the service is written again. Writing the same
         spec is enough, and restarts nothing.
         """
-        newest: Service = self._engine.api.inspect_service(service["ID"])
-        if (newest.get("UpdateStatus") or {}).get("State") in _UPDATING:
+        latest: Service = self._engine.api.inspect_service(service["ID"])
+        if (latest.get("UpdateStatus") or {}).get("State") in _UPDATING:
             return
-        if not surplus_replicas(newest["Spec"], self.tasks(service)):
+        if not surplus_replicas(latest["Spec"], self.tasks(service)):
             return
         try:
-            self._write(newest)
+            self._write(latest)
         except docker.errors.APIError as exc:
             if not _is_outdated(exc):  # a concurrent write has the same effect
                 raise
@@ -340,18 +345,23 @@ class Services:
         self._wait_for_stops(service, "scaled", count_surplus)
 
     def _wait_for_stops(
-        self, service: Service, done: str, count_left: Callable[[], int], *, quietly: bool = False
+        self,
+        service: Service,
+        action: str,
+        count_remaining: Callable[[], int],
+        *,
+        quietly: bool = False,
     ) -> None:
         name = service["Spec"]["Name"]
-        give_up = time.monotonic() + grace_of(service["Spec"]) + _REMOVAL_S
-        shown = 0
-        while count := count_left():
-            if count != shown and not quietly:
+        deadline = time.monotonic() + grace_of(service["Spec"]) + _REMOVAL_S
+        last_count = 0
+        while count := count_remaining():
+            if count != last_count and not quietly:
                 announce(f"{name}: {count} replica{'' if count == 1 else 's'} finishing")
-            shown = count
-            if time.monotonic() > give_up:
+            last_count = count
+            if time.monotonic() > deadline:
                 raise BackendError(
-                    f"{name} is {done}, but {shown} of its replicas haven't stopped in time",
+                    f"{name} is {action}, but {last_count} of its replicas haven't stopped in time",
                     hint="See `docker node ls` for nodes that are down.",
                 )
             time.sleep(POLL)

@@ -28,12 +28,14 @@ _NEVER_S = 86_400
 _KNOWS_INTERVAL = [25, 0, 1]
 
 
-def check_health(engine: Engine, wanted: dict[str, Any], pong: Pong) -> None:
+def check_health(engine: Engine, desired_spec: dict[str, Any], pong: Pong) -> None:
     """Set the spec's health check to the one that the pong recommends, or disable it."""
-    container = wanted["TaskTemplate"]["ContainerSpec"]
+    container = desired_spec["TaskTemplate"]["ContainerSpec"]
     container["Healthcheck"] = NO_HEALTH_CHECK
     test = ["CMD-SHELL", pong.health_check] if pong.health_check else []
-    if test or (isolation_of(wanted) != "container" and (test := _without_shell(engine, wanted))):
+    if test or (
+        isolation_of(desired_spec) != "container" and (test := _without_shell(engine, desired_spec))
+    ):
         container["Healthcheck"] = _spec(test, interval_s=_interval(engine))
 
 
@@ -41,9 +43,9 @@ def has_health_check(service: Service) -> bool:
     return container_of(service).get("Healthcheck") not in (None, NO_HEALTH_CHECK)
 
 
-def _without_shell(engine: Engine, wanted: dict[str, Any]) -> list[str]:
+def _without_shell(engine: Engine, desired_spec: dict[str, Any]) -> list[str]:
     """Return a check that needs no shell if the image's runtime bundles Python, or else `[]`."""
-    image = image_config(engine, wanted)
+    image = image_config(engine, desired_spec)
     return ["CMD", *AWAIT_READY] if image.get("Entrypoint") == ENTRYPOINT_APART else []
 
 
@@ -63,5 +65,11 @@ def _spec(test: list[str], *, interval_s: int) -> dict[str, Any]:
 def _interval(engine: Engine) -> int:
     """Return the check interval in seconds. A container needs no checks once it is healthy."""
     versions = [node["Description"]["Engine"]["EngineVersion"] for node in engine.api.nodes()]
-    parts = ([int(part) for part in re.findall(r"\d+", version)[:3]] for version in versions)
-    return _NEVER_S if all(each >= _KNOWS_INTERVAL for each in parts) else _OLD_ENGINES_S
+    parsed_versions = (
+        [int(number) for number in re.findall(r"\d+", version)[:3]] for version in versions
+    )
+    return (
+        _NEVER_S
+        if all(version >= _KNOWS_INTERVAL for version in parsed_versions)
+        else _OLD_ENGINES_S
+    )

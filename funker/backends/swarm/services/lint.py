@@ -70,15 +70,17 @@ def advise_server(spec: Mapping[str, Any], image: Mapping[str, Any]) -> Iterator
     if not _is_of_a_stack(spec):
         return
     port = read_port(spec.get("Labels") or {})
-    given = variables_of(spec)
-    in_image = dict(each.split("=", 1) for each in image.get("Env") or [])
-    found = in_image | given
+    service_env = variables_of(spec)
+    image_env = dict(entry.split("=", 1) for entry in image.get("Env") or [])
+    env = image_env | service_env
     if port is None:
-        stays = in_image.get("FUNKER_ISOLATION") == "none" and "FUNKER_ISOLATION" not in given
-        if stays and found.get(PORT_VARIABLE):
+        is_long_lived = (
+            image_env.get("FUNKER_ISOLATION") == "none" and "FUNKER_ISOLATION" not in service_env
+        )
+        if is_long_lived and env.get(PORT_VARIABLE):
             yield Advice(
                 "the web server is scaled as if each replica took a single request",
-                f'deploy:\n  labels:\n    {PORT_LABEL}: "{found[PORT_VARIABLE]}"',
+                f'deploy:\n  labels:\n    {PORT_LABEL}: "{env[PORT_VARIABLE]}"',
             )
         return
     if image and not has_runtime(image):
@@ -88,7 +90,7 @@ def advise_server(spec: Mapping[str, Any], image: Mapping[str, Any]) -> Iterator
             f"image: ${{IMAGE}}  # IMAGE=$(funker build --image {name} --port {port})",
             serious=True,
         )
-    elif image and found.get(PORT_VARIABLE) != str(port):
+    elif image and env.get(PORT_VARIABLE) != str(port):
         yield Advice(
             f"no variable tells the replicas that the server's port is {port}",
             f'environment:\n  {PORT_VARIABLE}: "{port}"\n  FUNKER_ISOLATION: none',
@@ -123,14 +125,15 @@ def advise_joining(spec: Mapping[str, Any], networks: Collection[str]) -> list[A
         ]
         lines = f"docker service update {' '.join(flags)} {spec.get('Name')}"
     else:
-        own, top = [], ["# and at the end of the file"]
+        service_lines = []
+        top_level_lines = ["# and at the end of the file"]
         if lacks_network:
-            own.append(f"networks: [{NETWORK}]")
-            top.append(f"networks:\n  {NETWORK}:\n    external: true")
+            service_lines.append(f"networks: [{NETWORK}]")
+            top_level_lines.append(f"networks:\n  {NETWORK}:\n    external: true")
         if lacks_key:
-            own.append(f"secrets: [{CLIENT_SECRET}]")
-            top.append(f"secrets:\n  {CLIENT_SECRET}:\n    external: true")
-        lines = "\n".join([*own, *top])
+            service_lines.append(f"secrets: [{CLIENT_SECRET}]")
+            top_level_lines.append(f"secrets:\n  {CLIENT_SECRET}:\n    external: true")
+        lines = "\n".join([*service_lines, *top_level_lines])
     return [Advice(problem, lines)]
 
 
@@ -139,13 +142,13 @@ def _is_of_a_stack(spec: Mapping[str, Any]) -> bool:
 
 
 def _grace(spec: Mapping[str, Any]) -> Iterator[Advice]:
-    wanted = longest_call(spec) + GRACE
+    required = longest_call(spec) + GRACE
     grace = grace_of(spec)
-    if grace < wanted:
+    if grace < required:
         yield Advice(
             f"stop_grace_period is {grace:g}s: an update or a drain kills calls that may run "
-            f"for {wanted - GRACE:g}s",
-            f"stop_grace_period: {wanted:g}s",
+            f"for {required - GRACE:g}s",
+            f"stop_grace_period: {required:g}s",
             serious=True,
         )
 
@@ -188,9 +191,9 @@ def _update(spec: Mapping[str, Any]) -> Iterator[Advice]:
     # The exit of a long-lived replica means that its version has failed. `funker deploy` runs a
     # preflight instead, and needs no automatic rollback.
     if _is_of_a_stack(spec) and isolation_of(spec) != "container":
-        watched = (update.get("Monitor") or 0) / NANOSECONDS or _DEFAULT_MONITOR
+        monitor = (update.get("Monitor") or 0) / NANOSECONDS or _DEFAULT_MONITOR
         delay = (update.get("Delay") or 0) / NANOSECONDS
-        if (order, action) != ("start-first", "rollback") or min(watched, delay) <= FAILED_S:
+        if (order, action) != ("start-first", "rollback") or min(monitor, delay) <= FAILED_S:
             yield Advice(
                 f"the update order is {order}, the failure action {action} and the delay "
                 f"{delay:g}s: a broken version can replace the working version",
@@ -216,8 +219,8 @@ def _container(container: Mapping[str, Any]) -> Iterator[Advice]:
 
 def _health(container: Mapping[str, Any], isolation: str) -> Iterator[Advice]:
     test = (container.get("Healthcheck") or {}).get("Test") or ["NONE"]
-    is_ours = "funker-ready" in test[-1]  # replicas have recommended this check to a deploy
-    if test != ["NONE"] and isolation == "container" and not is_ours:
+    is_readiness_check = "funker-ready" in test[-1]  # set by a deploy, as recommended by a replica
+    if test != ["NONE"] and isolation == "container" and not is_readiness_check:
         yield Advice(
             "a health check delays each start of a replica, and each call needs one",
             "healthcheck:\n  disable: true",
@@ -227,14 +230,14 @@ def _health(container: Mapping[str, Any], isolation: str) -> Iterator[Advice]:
 def _names(spec: Mapping[str, Any]) -> Iterator[Advice]:
     environment = variables_of(spec)
     aliases = network_aliases(spec)
-    known = {alias.strip() for alias in environment.get("FUNKER_ALIASES", "").split(",")}
+    declared = {alias.strip() for alias in environment.get("FUNKER_ALIASES", "").split(",")}
     # A replica of `shop_add` derives the alias `add` from its name.
-    known |= {alias for alias in aliases if str(spec.get("Name") or "").endswith(f"_{alias}")}
+    declared |= {alias for alias in aliases if str(spec.get("Name") or "").endswith(f"_{alias}")}
     lines = [f'  {name}: "{value}"' for name, value in IDENTITY.items() if name not in environment]
-    if aliases - known:
+    if aliases - declared:
         lines.append(f'  FUNKER_ALIASES: "{",".join(sorted(aliases))}"')
     if lines:
         yield Advice(
-            "replicas don't know their names" + (" and aliases" if aliases - known else ""),
+            "replicas don't know their names" + (" and aliases" if aliases - declared else ""),
             "\n".join(["environment:", *lines]),
         )

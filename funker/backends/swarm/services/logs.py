@@ -34,18 +34,18 @@ def read(
     since: float | None,
 ) -> Iterator[LogLine]:
     """Yield log lines sorted by time, or with `follow`, as the replicas write them."""
-    wish = {
+    query = {
         "follow": "1" if follow else "0",
         "tail": "all" if tail is None else str(tail),
         "since": "0" if since is None else f"{since:.9f}",
     }
-    found = _stream(engine, _TaskNames(engine, service), wish)
+    unsorted = _stream(engine, _TaskNames(engine, service), query)
     if follow:
-        yield from found
+        yield from unsorted
         return
     # The engine returns the tail of each task in turn. Its own lines have no timestamp, and are
     # sorted last.
-    lines = sorted(found, key=lambda line: (not line.time, line.time))
+    lines = sorted(unsorted, key=lambda line: (not line.time, line.time))
     yield from lines if tail is None else lines[max(0, len(lines) - tail) :]
 
 
@@ -54,14 +54,14 @@ def tail(engine: Engine, service: dict[str, Any], lines: int) -> str:
     return "\n".join(line.text for line in read_lines if line.task)
 
 
-def _stream(engine: Engine, names: _TaskNames, wish: dict[str, str]) -> Iterator[LogLine]:
+def _stream(engine: Engine, names: _TaskNames, query: dict[str, str]) -> Iterator[LogLine]:
     with engine.errors():
         api = engine.api
         response = api.get(
             f"{api.base_url}/v{api.api_version}/services/{names.service}/logs",
-            params={"stdout": "1", "stderr": "1", "details": "1", "timestamps": "1", **wish},
+            params={"stdout": "1", "stderr": "1", "details": "1", "timestamps": "1", **query},
             stream=True,
-            timeout=(TIMEOUT, None if wish["follow"] == "1" else TIMEOUT),
+            timeout=(TIMEOUT, None if query["follow"] == "1" else TIMEOUT),
         )
         with response:
             if not response.ok:
@@ -77,9 +77,9 @@ def parse(stream: int, data: bytes, names: _TaskNames) -> LogLine:
     text = data.decode(errors="replace").rstrip("\n")
     if stream == _ENGINES_STREAM:
         return LogLine(text=text, stream="stderr")
-    moment, _, text = text.partition(" ")
-    written, _, text = text.partition(" ")
-    details = dict(_pair(item) for item in written.split(","))
+    timestamp, _, text = text.partition(" ")
+    encoded_details, _, text = text.partition(" ")
+    details = dict(_pair(item) for item in encoded_details.split(","))
     task = details.get(_TASK, "")
     node = details.get(_NODE, "")
     kind: Literal["stdout", "stderr"] = "stderr" if stream == 2 else "stdout"
@@ -90,7 +90,7 @@ def parse(stream: int, data: bytes, names: _TaskNames) -> LogLine:
             replica=names.replica(task),
             task=task,
             node=names.node(node),
-            time=moment,
+            time=timestamp,
         )
     )
 
@@ -113,15 +113,15 @@ class _TaskNames:
 
     def node(self, node: str) -> str:
         if node and node not in self._known:
-            found = self._ask(
+            hostname = self._ask(
                 lambda: str(self._engine.api.inspect_node(node)["Description"]["Hostname"]),
             )
-            self._known[node] = found or node
+            self._known[node] = hostname or node
         return self._known.get(node, "")
 
-    def _ask(self, question: Callable[[], str]) -> str:
+    def _ask(self, request: Callable[[], str]) -> str:
         try:
-            return question()
+            return request()
         except docker.errors.NotFound:
             return ""  # logs can outlive their task
 

@@ -60,21 +60,21 @@ class NetworkGone(NetworkUnusable):
     A node keeps its local instance of a removed overlay network until the last container detaches.
     """
 
-    def __init__(self, identity: str) -> None:
-        super().__init__(f"the network {identity} was removed meanwhile", hint="Deploy again.")
-        self.identity = identity
+    def __init__(self, network_id: str) -> None:
+        super().__init__(f"the network {network_id} was removed meanwhile", hint="Deploy again.")
+        self.identity = network_id
 
 
 def without_gone(attempt: Callable[[Collection[str]], T]) -> T:
     """Call `attempt` with the IDs of removed networks, retrying for each new `NetworkGone`."""
-    gone: set[str] = set()
+    removed_networks: set[str] = set()
     while True:
         try:
-            return attempt(gone)
+            return attempt(removed_networks)
         except NetworkGone as error:
-            if error.identity in gone:
+            if error.identity in removed_networks:
                 raise
-            gone.add(error.identity)
+            removed_networks.add(error.identity)
 
 
 def gone_network(error: docker.errors.APIError) -> NetworkGone | None:
@@ -94,22 +94,22 @@ def ensure_network(
 
     Networks whose ID is in `removed_networks` are ignored.
     """
-    wanted = parse_subnet(subnet)
+    requested = parse_subnet(subnet)
     with engine.errors():
-        found = [network for network in engine.api.networks() if network["Id"] not in without]
-        if (ours := find_network(found, name)) is not None:
-            return _checked(ours)
-        taken = [*_subnets(found), *_addresses_of_nodes(engine)]
-        _check_free(name, wanted, taken)
-        announce(f"creating the network {name} ({wanted})")
-        return _create(engine, name, wanted)
+        networks = [network for network in engine.api.networks() if network["Id"] not in without]
+        if (existing := find_network(networks, name)) is not None:
+            return _checked(existing)
+        taken = [*_subnets(networks), *_addresses_of_nodes(engine)]
+        _check_free(name, requested, taken)
+        announce(f"creating the network {name} ({requested})")
+        return _create(engine, name, requested)
 
 
 def find_network(networks: Sequence[Network], name: str) -> Network | None:
     """Return the network with this name or ID, preferring swarm scope to local scope."""
-    same = [network for network in networks if network["Name"] == name or network["Id"] == name]
-    same.sort(key=lambda network: network.get("Scope") != "swarm")
-    return same[0] if same else None
+    matches = [network for network in networks if network["Name"] == name or network["Id"] == name]
+    matches.sort(key=lambda network: network.get("Scope") != "swarm")
+    return matches[0] if matches else None
 
 
 def is_ours(network: Network) -> bool:
@@ -130,11 +130,11 @@ def our_network(networks: Sequence[Network]) -> str:
     return _checked(network)
 
 
-def attachable_of(networks: Sequence[Network], identities: Sequence[str], *, function: str) -> str:
+def attachable_of(networks: Sequence[Network], network_ids: Sequence[str], *, function: str) -> str:
     """Return the ID of an attachable network among `network_ids`, preferably `funker`."""
-    joined = [network for network in networks if network["Id"] in identities]
+    joined = [network for network in networks if network["Id"] in network_ids]
     usable = [network for network in joined if is_attachable(network)]
-    usable.sort(key=lambda network: (network["Name"] != NETWORK, identities.index(network["Id"])))
+    usable.sort(key=lambda network: (network["Name"] != NETWORK, network_ids.index(network["Id"])))
     if usable:
         return str(usable[0]["Id"])
     names = ", ".join(network["Name"] for network in joined) or "none"
@@ -160,7 +160,7 @@ def _checked(network: Network) -> str:
 
 def _create(engine: Engine, name: str, subnet: ipaddress.IPv4Network) -> str:
     try:
-        made = engine.api.create_network(
+        created = engine.api.create_network(
             name,
             driver="overlay",
             attachable=True,
@@ -168,35 +168,40 @@ def _create(engine: Engine, name: str, subnet: ipaddress.IPv4Network) -> str:
             labels={STACK_LABEL: STACK},
             ipam=IPAMConfig(pool_configs=[IPAMPool(subnet=str(subnet))]),
         )
-        return str(made["Id"])
+        return str(created["Id"])
     except docker.errors.APIError as exc:
         message = str(exc.explanation)
         if "already exists" in message or "name conflicts" in message:  # another deploy was faster
-            if (ours := find_network(engine.api.networks(), name)) is not None:
-                return _checked(ours)
+            if (existing := find_network(engine.api.networks(), name)) is not None:
+                return _checked(existing)
         elif "overlap" in message:
             raise _clash(name, subnet, "a network of another node", []) from exc
         raise
 
 
 def _check_free(
-    name: str, wanted: ipaddress.IPv4Network, taken: Sequence[tuple[ipaddress.IPv4Network, str]]
+    name: str, requested: ipaddress.IPv4Network, taken: Sequence[tuple[ipaddress.IPv4Network, str]]
 ) -> None:
     for other, owner in taken:
-        if wanted.overlaps(other):
-            raise _clash(name, wanted, f"{owner} ({other})", [subnet for subnet, _ in taken])
+        if requested.overlaps(other):
+            raise _clash(name, requested, f"{owner} ({other})", [subnet for subnet, _ in taken])
 
 
 def _clash(
-    name: str, wanted: ipaddress.IPv4Network, owner: str, taken: Sequence[ipaddress.IPv4Network]
+    name: str, requested: ipaddress.IPv4Network, owner: str, taken: Sequence[ipaddress.IPv4Network]
 ) -> SubnetClash:
-    free = (ipaddress.IPv4Network(text) for text in _CANDIDATES)
+    candidates = (ipaddress.IPv4Network(text) for text in _CANDIDATES)
     suggestion = next(
-        (s for s in free if not s.overlaps(wanted) and not any(map(s.overlaps, taken))), None
+        (
+            subnet
+            for subnet in candidates
+            if not subnet.overlaps(requested) and not any(map(subnet.overlaps, taken))
+        ),
+        None,
     )
     setting = "--subnet " if name == NETWORK else "FUNKER_REGISTRY_SUBNET="
     return SubnetClash(
-        f"the network {name} would have {wanted}, which overlaps with {owner}",
+        f"the network {name} would have {requested}, which overlaps with {owner}",
         hint=f"Choose another: `{setting}{suggestion or 'CIDR'}`.",
     )
 

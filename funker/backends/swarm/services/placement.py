@@ -40,28 +40,28 @@ def place(spec: FunctionSpec, nodes: Sequence[Node], *, builder: str, pinned: bo
 
     `builder` is the ID of that node. `pinned` is whether the function is already pinned to it.
     """
-    fitting = [node for node in nodes if fits(spec, node)]
-    if not fitting:
-        wishes = [*spec.constraints, *([spec.platform] if spec.platform else [])]
+    eligible = [node for node in nodes if fits(spec, node)]
+    if not eligible:
+        requirements = [*spec.constraints, *([spec.platform] if spec.platform else [])]
         raise NoNodeFits(
-            f"no node of the swarm is {' and '.join(wishes) or 'there'}",
+            f"no node of the swarm is {' and '.join(requirements) or 'there'}",
             hint="Compare with `docker node inspect NODE`; node labels are set with "
             "`docker node update --label-add NAME=VALUE NODE`.",
         )
-    if "@" in spec.image or (len(fitting) == 1 and fitting[0]["ID"] == builder and not pinned):
+    if "@" in spec.image or (len(eligible) == 1 and eligible[0]["ID"] == builder and not pinned):
         return Placement()
-    names = ", ".join(sorted(hostname(node) for node in fitting))
-    here = next((hostname(node) for node in nodes if node["ID"] == builder), builder)
-    if builder not in {node["ID"] for node in fitting}:
+    names = ", ".join(sorted(hostname(node) for node in eligible))
+    builder_name = next((hostname(node) for node in nodes if node["ID"] == builder), builder)
+    if builder not in {node["ID"] for node in eligible}:
         raise ImageMissing(
-            f"the image is on {here} alone, and {spec.name} may only run on {names}",
+            f"the image is on {builder_name} alone, and {spec.name} may only run on {names}",
             hint=REGISTRY_HINT,
         )
-    if len(fitting) == 1:
+    if len(eligible) == 1:
         return Placement(node=builder)
     return Placement(
         node=builder,
-        warning=f"{spec.name} runs on {here} only, which has its image; "
+        warning=f"{spec.name} runs on {builder_name} only, which has its image; "
         f"with --registry, or after `funker up --with-registry`, it could run on {names}",
     )
 
@@ -102,10 +102,10 @@ def scattered(
     names = sorted(map(hostname, nodes))
     if not volumes or names == [had] or (len(names) == 1 and not had):
         return ""
-    home = had or (here if here in names else names[0])
+    data_node = had or (here if here in names else names[0])
     return (
         f"each node has a volume {' and '.join(volumes)} of its own, and {name} can run on "
-        f"{', '.join(names)}; `--constraint node.hostname=={home}` keeps {name} with its data"
+        f"{', '.join(names)}; `--constraint node.hostname=={data_node}` keeps {name} with its data"
     )
 
 
@@ -132,8 +132,11 @@ def able(template: Mapping[str, Any], nodes: Sequence[Node]) -> list[Node]:
 
 def cores(template: Mapping[str, Any], nodes: Sequence[Node]) -> int:
     """Return the total CPU cores of the nodes that can run this task template, at least 1."""
-    described = (node.get("Description") or {} for node in able(template, nodes))
-    counts = (int((each.get("Resources") or {}).get("NanoCPUs") or 0) for each in described)
+    descriptions = (node.get("Description") or {} for node in able(template, nodes))
+    counts = (
+        int((description.get("Resources") or {}).get("NanoCPUs") or 0)
+        for description in descriptions
+    )
     return max(1, sum(count // _NANO for count in counts))
 
 
@@ -163,11 +166,11 @@ def _meets(constraint: str, node: Node) -> bool:
     match = re.fullmatch(r"\s*(\S+?)\s*(==|!=)\s*(.+?)\s*", constraint)
     if match is None:
         return True  # the swarm's scheduler reports the invalid constraint
-    key, operator, wanted = match.groups()
+    key, operator, expected = match.groups()
     actual = _property(key, node)
     if actual is None:
         return True
-    return (actual.lower() == wanted.lower()) == (operator == "==")
+    return (actual.lower() == expected.lower()) == (operator == "==")
 
 
 def _property(key: str, node: Node) -> str | None:
@@ -180,12 +183,12 @@ def _property(key: str, node: Node) -> str | None:
     if lowered.startswith("engine.labels."):
         labels = (description.get("Engine") or {}).get("Labels") or {}
         return str(labels.get(key[len("engine.labels.") :], ""))
-    simple = {
+    attributes = {
         "node.id": node.get("ID"),
         "node.hostname": description.get("Hostname"),
         "node.role": spec.get("Role"),
     }
-    return simple.get(lowered)
+    return attributes.get(lowered)
 
 
 def hostname(node: Node) -> str:

@@ -56,7 +56,7 @@ def find_attachments(
     store = SwarmStore(engine)
     listed = {item.name: item for item in store.items("secret")}
     secrets = {name: item.id for name, item in listed.items()}
-    joining = with_key(spec, secrets)
+    keyed_spec = with_key(spec, secrets)
     configs = {item.name: item.id for item in store.items("config")} if spec.configs else {}
     for secret in spec.secrets:
         _require("secret", secret.source, secrets)
@@ -65,31 +65,31 @@ def find_attachments(
     builder = str(info["Swarm"]["NodeID"])
     nodes = api.nodes()
     pinned = before is not None and f"node.id=={builder}" in constraints_of(before["Spec"])
-    where = placement.place(spec, nodes, builder=builder, pinned=pinned)
+    pinning = placement.place(spec, nodes, builder=builder, pinned=pinned)
     # Create the network only after all other checks have passed.
     networks = _networks(engine, spec, subnet=subnet, gone=gone)
     key = ""
-    if joining != spec and (router := listed[CLIENT_SECRET].labels.get(ROUTER_LABEL)):
-        own = function_keys.ensure(engine, spec.name, router)
-        newest = own[0]
-        key = function_keys.label(own)
+    if keyed_spec != spec and (router := listed[CLIENT_SECRET].labels.get(ROUTER_LABEL)):
+        keys = function_keys.ensure(engine, spec.name, router)
+        newest = keys[0]
+        key = function_keys.label(keys)
         secrets[newest.name] = newest.id
-        joining = with_key(spec, secrets, newest.name)
+        keyed_spec = with_key(spec, secrets, newest.name)
     swarm = SwarmFacts(
         networks=networks,
         secrets=secrets,
         configs=configs,
-        node=where.node,
+        node=pinning.node,
         key=key,
         knows_privileges=utils.version_gte(api.api_version, _PRIVILEGES_API),
     )
-    if where.warning:
-        warnings.append(where.warning)
+    if pinning.warning:
+        warnings.append(pinning.warning)
     if volumes := placement.own_volumes(spec.mounts):
-        able = [node for node in nodes if where.node in ("", node["ID"])]
-        able = [node for node in able if placement.fits(spec, node)]
-        warnings += _scattered(engine, spec.name, volumes, before, nodes, able, builder)
-    return Found(joining, swarm, tuple(warnings))
+        eligible = [node for node in nodes if pinning.node in ("", node["ID"])]
+        eligible = [node for node in eligible if placement.fits(spec, node)]
+        warnings += _scattered(engine, spec.name, volumes, before, nodes, eligible, builder)
+    return Found(keyed_spec, swarm, tuple(warnings))
 
 
 def require_attachments(engine: Engine, spec: FunctionSpec, info: Mapping[str, Any]) -> None:
@@ -110,39 +110,44 @@ def _scattered(
     volumes: Sequence[str],
     before: Service | None,
     nodes: Sequence[placement.Node],
-    able: Sequence[placement.Node],
+    eligible: Sequence[placement.Node],
     builder: str,
 ) -> list[str]:
     """Return a warning if the function may be scheduled away from the data in its volumes."""
     mounts = container_of(before).get("Mounts") or [] if before else []
-    had = here = ""
+    previous_node = ""
+    volume_node = ""
     if before and {mount.get("Source") for mount in mounts} & {*volumes}:
-        had = placement.last_node(engine.api.tasks(filters={"service": before["ID"]}), nodes)
-    there = {each["Name"]: each for each in engine.api.volumes()["Volumes"] or ()}
-    for volume in [each for each in volumes if each in there]:
-        if placement.is_shared(there[volume]["Driver"], there[volume]["Options"] or {}):
-            volumes = [each for each in volumes if each != volume]
+        previous_node = placement.last_node(
+            engine.api.tasks(filters={"service": before["ID"]}), nodes
+        )
+    local_volumes = {volume["Name"]: volume for volume in engine.api.volumes()["Volumes"] or ()}
+    for volume in [source for source in volumes if source in local_volumes]:
+        if placement.is_shared(
+            local_volumes[volume]["Driver"], local_volumes[volume]["Options"] or {}
+        ):
+            volumes = [source for source in volumes if source != volume]
         else:
-            here = next(placement.hostname(node) for node in nodes if node["ID"] == builder)
-    warning = placement.scattered(name, volumes, able, had=had, here=here)
+            volume_node = next(placement.hostname(node) for node in nodes if node["ID"] == builder)
+    warning = placement.scattered(name, volumes, eligible, had=previous_node, here=volume_node)
     return [warning] if warning else []
 
 
 def relay_image(engine: Engine, service: Service | None) -> str:
     """Return an image on this engine that can run a relay."""
-    own = str(container_of(service).get("Image") or "") if service else ""
-    for image in (RUNTIME_IMAGE, own):
+    function_image = str(container_of(service).get("Image") or "") if service else ""
+    for image in (RUNTIME_IMAGE, function_image):
         if image and _inspected(engine, image):
             return image
-    if "@" in own:
+    if "@" in function_image:
         try:
-            engine.client.images.pull(own)
+            engine.client.images.pull(function_image)
         except docker.errors.APIError as exc:
             raise ImageMissing(
-                f"{engine.host} can't pull {own}: {exc.explanation}",
+                f"{engine.host} can't pull {function_image}: {exc.explanation}",
                 hint="Log in to the registry (`docker login`).",
             ) from exc
-        return own
+        return function_image
     raise ImageMissing(
         f"{engine.host} has no image that can run a relay to functions",
         hint="Build a function there (`funker build PATH`), which also builds such an image.",
@@ -154,9 +159,9 @@ def image_config(engine: Engine, spec: Mapping[str, Any]) -> Mapping[str, Any]:
     return _inspected(engine, container_of({"Spec": spec})["Image"]).get("Config") or {}
 
 
-def _with_user(spec: FunctionSpec, images: str) -> FunctionSpec:
+def _with_user(spec: FunctionSpec, image_user: str) -> FunctionSpec:
     """Default the spec's user to the image's, or to an unprivileged one for root or unknown."""
-    return spec.changed(user=spec.user or unprivileged_user(images))
+    return spec.changed(user=spec.user or unprivileged_user(image_user))
 
 
 def _with_image(engine: Engine, spec: FunctionSpec) -> tuple[FunctionSpec, list[str]]:
@@ -193,8 +198,8 @@ def with_key(
 
 
 def has_client_key(engine: Engine) -> bool:
-    found = engine.api.secrets(filters={"name": CLIENT_SECRET})
-    return any(secret["Spec"]["Name"] == CLIENT_SECRET for secret in found)
+    candidates = engine.api.secrets(filters={"name": CLIENT_SECRET})
+    return any(secret["Spec"]["Name"] == CLIENT_SECRET for secret in candidates)
 
 
 def _networks(
@@ -204,13 +209,13 @@ def _networks(
     subnet: str | None,
     gone: Collection[str],
 ) -> dict[str, str]:
-    ours = ensure_network(engine, subnet=subnet, without=gone)
-    return {NETWORK: ours, **_own_networks(engine, spec, gone=gone)}
+    funker_network = ensure_network(engine, subnet=subnet, without=gone)
+    return {NETWORK: funker_network, **_own_networks(engine, spec, gone=gone)}
 
 
 def _own_networks(engine: Engine, spec: FunctionSpec, *, gone: Collection[str]) -> dict[str, str]:
     """Return the IDs of the networks that the spec names, by name."""
-    found = {}
+    network_ids = {}
     listed: Sequence[Network] = engine.api.networks() if spec.networks else []
     existing = [network for network in listed if network["Id"] not in gone]
     usable = {network["Name"]: network for network in existing if network["Scope"] == "swarm"}
@@ -224,8 +229,8 @@ def _own_networks(engine: Engine, spec: FunctionSpec, *, gone: Collection[str]) 
                 hint=f"Make it an overlay: `docker network create -d overlay {name}`.",
             )
         else:
-            found[name] = str(network["Id"])
-    return found
+            network_ids[name] = str(network["Id"])
+    return network_ids
 
 
 def _require(kind: str, name: str, existing: Mapping[str, Any]) -> None:
@@ -244,7 +249,7 @@ def _require(kind: str, name: str, existing: Mapping[str, Any]) -> None:
 def _inspected(engine: Engine, image: str) -> dict[str, Any]:
     """Return the result of inspecting an image, or an empty dict if this engine lacks the image."""
     try:
-        found: dict[str, Any] = engine.api.inspect_image(image)
+        details: dict[str, Any] = engine.api.inspect_image(image)
     except docker.errors.NotFound:
         return {}
-    return found
+    return details

@@ -67,8 +67,8 @@ def container_of(service: Service) -> dict[str, Any]:
 
 def image_of(service: Service) -> str:
     """Return the image's display name."""
-    if named := labels_of(service).get(IMAGE_LABEL):
-        return named
+    if name := labels_of(service).get(IMAGE_LABEL):
+        return name
     reference = str(container_of(service).get("Image") or "")
     if reference.startswith("sha256:"):
         return reference[len("sha256:") :][:12]
@@ -116,8 +116,8 @@ def given_variables(spec: Mapping[str, Any]) -> dict[str, str]:
 
 def isolation_of(spec: Mapping[str, Any]) -> str:
     """Return FUNKER_ISOLATION. It defaults to `none` for web servers, whose image sets that."""
-    usual = "container" if read_port(spec.get("Labels") or {}) is None else "none"
-    return variables_of(spec).get("FUNKER_ISOLATION") or usual
+    default = "container" if read_port(spec.get("Labels") or {}) is None else "none"
+    return variables_of(spec).get("FUNKER_ISOLATION") or default
 
 
 def timeout_of(spec: Mapping[str, Any]) -> float:
@@ -127,7 +127,7 @@ def timeout_of(spec: Mapping[str, Any]) -> float:
 
 def longest_call(spec: Mapping[str, Any]) -> float:
     """Return the longest that a call may run, in seconds: the largest of a replica's timeouts."""
-    limits = [each.variable for each in SETTINGS.values() if each.unit == "duration"]
+    limits = [setting.variable for setting in SETTINGS.values() if setting.unit == "duration"]
     return max(timeout_of(spec), *(_duration(spec, variable, 0.0) for variable in limits))
 
 
@@ -152,7 +152,9 @@ def networks_of(spec: Mapping[str, Any]) -> list[str]:
 def aliases_by_network(spec: Mapping[str, Any]) -> dict[str, list[str]]:
     # Older services list their networks outside the task template.
     attachments = (spec.get("TaskTemplate") or {}).get("Networks") or spec.get("Networks") or []
-    return {str(each["Target"]): each.get("Aliases") or [] for each in attachments}
+    return {
+        str(attachment["Target"]): attachment.get("Aliases") or [] for attachment in attachments
+    }
 
 
 def network_aliases(spec: Mapping[str, Any]) -> set[str]:
@@ -188,8 +190,8 @@ def is_key(secret: Mapping[str, Any]) -> bool:
 
 def is_routed(spec: Mapping[str, Any], networks: Collection[str]) -> bool:
     """Whether replicas can join the router. `networks` are the IDs of the `funker` network."""
-    forbidden = variables_of(spec).get("FUNKER_ROUTER") == "direct"
-    return has_key(spec) and bool(set(networks_of(spec)) & set(networks)) and not forbidden
+    is_direct = variables_of(spec).get("FUNKER_ROUTER") == "direct"
+    return has_key(spec) and bool(set(networks_of(spec)) & set(networks)) and not is_direct
 
 
 def _container(spec: Mapping[str, Any]) -> dict[str, Any]:
@@ -206,7 +208,7 @@ def spec_of(service: Service, networks: Mapping[str, str]) -> FunctionSpec:
     local image, and the default user. Raises `SpecError` if no deploy could create the service.
     """
     image = str(container_of(service).get("Image") or "")
-    joined = aliases_by_network(service["Spec"]).items()
+    attachments = aliases_by_network(service["Spec"]).items()
     return FunctionSpec(
         **_settings(service),
         # A stack file may refer to the image by tag, without a digest.
@@ -214,9 +216,9 @@ def spec_of(service: Service, networks: Mapping[str, str]) -> FunctionSpec:
         image_name=image_of(service),
         platform=read_platform(service["Spec"]["TaskTemplate"].get("Placement") or {}),
         networks=tuple(
-            Network(name=networks.get(identity, identity), aliases=tuple(aliases))
-            for identity, aliases in joined
-            if aliases or networks.get(identity) != NETWORK
+            Network(name=networks.get(network_id, network_id), aliases=tuple(aliases))
+            for network_id, aliases in attachments
+            if aliases or networks.get(network_id) != NETWORK
         ),
     )
 
@@ -237,11 +239,13 @@ def known_settings(service: Service) -> FunctionSettings:
 def _settings(service: Service) -> dict[str, Any]:
     template = service["Spec"]["TaskTemplate"]
     labels = labels_of(service)
-    runs = container_of(service)
+    container = container_of(service)
     port = read_port(labels)
     policies = policies_of(service)
-    own = {"Secrets": [each for each in runs.get("Secrets") or [] if not is_key(each)]}
-    is_local = "@" not in str(runs.get("Image") or "")
+    without_key = {
+        "Secrets": [secret for secret in container.get("Secrets") or [] if not is_key(secret)]
+    }
+    is_local = "@" not in str(container.get("Image") or "")
     settings: dict[str, Any] = {
         "name": service["Spec"]["Name"],
         "replicas": replicas_wanted(service["Spec"]) or 0,
@@ -255,7 +259,7 @@ def _settings(service: Service) -> dict[str, Any]:
             if not name.startswith(("funker.", "com.docker."))
         },
         **read_settings(labels),
-        **read_container(runs | own, port=port),
+        **read_container(container | without_key, port=port),
         **read_resources(template.get("Resources") or {}),
         "constraints": read_constraints(template.get("Placement") or {}, is_local=is_local),
         **settings_of(given_variables(service["Spec"])),

@@ -71,14 +71,14 @@ def write_container(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
 def read_container(container: Mapping[str, Any], *, port: int | None) -> dict[str, Any]:
     """Return the `FunctionSpec` fields in a `ContainerSpec`. `port` is set for web servers."""
     capabilities = container.get("CapabilityAdd") or []
-    is_usual = port is not None and capabilities == [PORTS_BELOW_1024]
+    is_default = port is not None and capabilities == [PORTS_BELOW_1024]
     return {
         "user": str(container.get("User") or ""),
-        "cap_add": [] if is_usual else capabilities,
+        "cap_add": [] if is_default else capabilities,
         "read_only": bool(container.get("ReadOnly")),
         "mounts": list(_read_mounts(container)),
-        "secrets": [_read_file("Secret", each) for each in container.get("Secrets") or []],
-        "configs": [_read_file("Config", each) for each in container.get("Configs") or []],
+        "secrets": [_read_file("Secret", secret) for secret in container.get("Secrets") or []],
+        "configs": [_read_file("Config", config) for config in container.get("Configs") or []],
     }
 
 
@@ -95,10 +95,10 @@ def _write_files(
     ]
 
 
-def _read_file(kind: str, given: Mapping[str, Any]) -> dict[str, Any]:
-    file = given.get("File") or {}
+def _read_file(kind: str, reference: Mapping[str, Any]) -> dict[str, Any]:
+    file = reference.get("File") or {}
     return {
-        "source": given[f"{kind}Name"],
+        "source": reference[f"{kind}Name"],
         "target": file.get("Name"),
         "uid": file.get("UID") or "0",
         "gid": file.get("GID") or "0",
@@ -107,21 +107,21 @@ def _read_file(kind: str, given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _write_mount(mount: Mount) -> dict[str, Any]:
-    made: dict[str, Any] = {"Type": mount.type, "Target": mount.target}
+    fields: dict[str, Any] = {"Type": mount.type, "Target": mount.target}
     if mount.source:
-        made["Source"] = mount.source
+        fields["Source"] = mount.source
     if mount.read_only:
-        made["ReadOnly"] = True
+        fields["ReadOnly"] = True
     match mount.type:
         case "tmpfs" if mount.tmpfs_size is not None or mount.tmpfs_mode is not None:
             options = {"SizeBytes": mount.tmpfs_size, "Mode": mount.tmpfs_mode}
-            made["TmpfsOptions"] = {k: v for k, v in options.items() if v is not None}
+            fields["TmpfsOptions"] = {k: v for k, v in options.items() if v is not None}
         case "volume" if mount.volume_driver or mount.volume_options or mount.volume_nocopy:
             driver = {"Name": mount.volume_driver, "Options": mount.volume_options}
-            made["VolumeOptions"] = {"NoCopy": mount.volume_nocopy, "DriverConfig": driver}
+            fields["VolumeOptions"] = {"NoCopy": mount.volume_nocopy, "DriverConfig": driver}
         case "bind" if mount.bind_propagation:
-            made["BindOptions"] = {"Propagation": mount.bind_propagation}
-    return made
+            fields["BindOptions"] = {"Propagation": mount.bind_propagation}
+    return fields
 
 
 def _read_mounts(container: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
@@ -168,9 +168,9 @@ def read_resources(resources: Mapping[str, Any]) -> dict[str, Any]:
         kind, _, name = setting.resource.partition(".")
         if amount := (resources.get(kind) or {}).get(name):
             fields[setting.field] = amount / CPU if name == "NanoCPUs" else amount
-    counted = (resources.get("Reservations") or {}).get("GenericResources") or []
-    units = [each.get("DiscreteResourceSpec") for each in counted]
-    return {**fields, "generic_resources": {each["Kind"]: each["Value"] for each in units if each}}
+    generic = (resources.get("Reservations") or {}).get("GenericResources") or []
+    units = [resource.get("DiscreteResourceSpec") for resource in generic]
+    return {**fields, "generic_resources": {unit["Kind"]: unit["Value"] for unit in units if unit}}
 
 
 def write_placement(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
@@ -188,8 +188,10 @@ def write_placement(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
 
 def read_constraints(placement: Mapping[str, Any], *, is_local: bool) -> list[str]:
     """Return the constraints, except the node constraint that a deploy adds for a local image."""
-    given = placement.get("Constraints") or []
-    return [each for each in given if not (is_local and each.startswith(_NODE))]
+    constraints = placement.get("Constraints") or []
+    return [
+        constraint for constraint in constraints if not (is_local and constraint.startswith(_NODE))
+    ]
 
 
 def read_platform(placement: Mapping[str, Any]) -> str:

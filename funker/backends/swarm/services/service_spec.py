@@ -78,10 +78,10 @@ def service_spec(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
 
 
 def labels(spec: FunctionSpec) -> dict[str, str]:
-    own = {FUNCTION_LABEL: "true", **write_policies(spec)}
+    funker_labels = {FUNCTION_LABEL: "true", **write_policies(spec)}
     if spec.image_name:
-        own[IMAGE_LABEL] = spec.image_name
-    return dict(sorted({**spec.labels, **own}.items()))
+        funker_labels[IMAGE_LABEL] = spec.image_name
+    return dict(sorted({**spec.labels, **funker_labels}.items()))
 
 
 def task_template(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
@@ -95,15 +95,15 @@ def task_template(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
     }
 
 
-def same(one: Any, other: Any) -> bool:
+def same(left: Any, right: Any) -> bool:
     """Whether two specs are equivalent. The engine adds and drops empty, zero and false values."""
-    return bool(_bare(one) == _bare(other))
+    return bool(_bare(left) == _bare(right))
 
 
 def _bare(value: Any) -> Any:
     if isinstance(value, Mapping):
-        bare = {key: _bare(item) for key, item in value.items() if key not in _ENGINES_OWN}
-        return {key: item for key, item in bare.items() if item not in (None, "", 0, {}, [])}
+        normalized = {key: _bare(item) for key, item in value.items() if key not in _ENGINES_OWN}
+        return {key: item for key, item in normalized.items() if item not in (None, "", 0, {}, [])}
     if isinstance(value, list | tuple):
         return [_bare(item) for item in value]
     return value
@@ -116,8 +116,8 @@ _ENGINES_OWN = {"Runtime", "Isolation", "ForceUpdate", "RollbackConfig", "Monito
 
 def _container(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
     variables = environment(spec) | IDENTITY | {IMAGE_VARIABLE: spec.image}
-    if not swarm.key and (own_names := own_names_of(spec.labels)):
-        variables |= own_names.variable()
+    if not swarm.key and (named_environment := own_names_of(spec.labels)):
+        variables |= named_environment.variable()
     container: dict[str, Any] = {
         "Image": spec.image,
         "Env": [f"{name}={_template(value)}" for name, value in sorted(variables.items())],
@@ -140,8 +140,8 @@ def _template(value: str) -> str:
 def _networks(spec: FunctionSpec, swarm: SwarmFacts) -> list[dict[str, Any]]:
     aliases = {network.name: sorted(network.aliases) for network in spec.networks}
     attachments = []
-    for name, identity in swarm.networks.items():
-        attachment: dict[str, Any] = {"Target": identity}
+    for name, network_id in swarm.networks.items():
+        attachment: dict[str, Any] = {"Target": network_id}
         if aliases.get(name):
             attachment["Aliases"] = aliases[name]
         attachments.append(attachment)

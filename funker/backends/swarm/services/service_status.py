@@ -77,7 +77,7 @@ def details_of(
     service: Service,
     tasks: Sequence[dict[str, Any]],
     nodes: Sequence[Node],
-    known_networks: Mapping[str, dict[str, Any]],
+    networks_by_id: Mapping[str, dict[str, Any]],
     *,
     has_key: bool,
     image: Mapping[str, Any],
@@ -87,64 +87,66 @@ def details_of(
     `has_key` is whether the swarm has the key with which replicas join the router. `image` is the
     image's config, or empty if it is unknown.
     """
-    row = deployed_function(service)
+    function = deployed_function(service)
     names = {node["ID"]: hostname(node) for node in nodes}
     newest_first = sorted(tasks, key=lambda task: str(task["CreatedAt"]), reverse=True)
-    joined = [
-        known_networks.get(identity, {"Name": identity})
-        for identity in networks_of(service["Spec"])
+    attached = [
+        networks_by_id.get(network_id, {"Name": network_id})
+        for network_id in networks_of(service["Spec"])
     ]
-    warnings = list(row.warnings)
-    if not any(is_attachable(network) for network in joined):
+    warnings = list(function.warnings)
+    if not any(is_attachable(network) for network in attached):
         warnings.append("no attachable network: it can be called from its own networks only")
-    ours = [identity for identity, each in known_networks.items() if is_ours(each)]
-    volumes = own_volumes(row.spec.mounts)
-    fitting = able(service["Spec"]["TaskTemplate"], nodes)
-    if warning := scattered(row.name, volumes, fitting, had=last_node(tasks, nodes)):
+    funker_networks = [
+        network_id for network_id, network in networks_by_id.items() if is_ours(network)
+    ]
+    volumes = own_volumes(function.spec.mounts)
+    eligible = able(service["Spec"]["TaskTemplate"], nodes)
+    if warning := scattered(function.name, volumes, eligible, had=last_node(tasks, nodes)):
         warnings.append(warning)
-    advices = [*lint.advise(service["Spec"]), *lint.advise_server(service["Spec"], image)]
+    findings = [*lint.advise(service["Spec"]), *lint.advise_server(service["Spec"], image)]
     if has_key:
-        advices += lint.advise_joining(service["Spec"], ours)
+        findings += lint.advise_joining(service["Spec"], funker_networks)
     return {
-        "name": row.name,
+        "name": function.name,
         "id": service["ID"],
-        "stack": row.stack,
-        "image": row.image,
-        "replicas": {"wanted": row.wanted, "running": row.running},
-        **row.policies(),
+        "stack": function.stack,
+        "image": function.image,
+        "replicas": {"wanted": function.wanted, "running": function.running},
+        **function.policies(),
         "created": service["CreatedAt"],
         "updated": service["UpdatedAt"],
-        "networks": [network["Name"] for network in joined],
-        "routed": is_routed(service["Spec"], ours),
+        "networks": [network["Name"] for network in attached],
+        "routed": is_routed(service["Spec"], funker_networks),
         "settings": _settings(service),
-        "tasks": [_task(task, row.name, names) for task in newest_first],
+        "tasks": [_task(task, function.name, names) for task in newest_first],
         "warnings": warnings,
-        "advice": [asdict(advice) for advice in advices],
+        "advice": [asdict(advice) for advice in findings],
     }
 
 
 def _settings(service: Service) -> dict[str, object]:
     spec = service["Spec"]
     template = spec["TaskTemplate"]
-    runs = container_of(service)
-    limits = template.get("Resources") or {}
+    container = container_of(service)
+    resources = template.get("Resources") or {}
     placement = template.get("Placement") or {}
     return {
-        "image": runs.get("Image"),
+        "image": container.get("Image"),
         "timeout": timeout_of(spec),
         "stop_grace_period": grace_of(spec),
         "env": given_variables(spec),
-        "secrets": [item["SecretName"] for item in runs.get("Secrets") or []],
-        "configs": [item["ConfigName"] for item in runs.get("Configs") or []],
-        "mounts": runs.get("Mounts") or [],
-        "read_only": bool(runs.get("ReadOnly")),
+        "secrets": [item["SecretName"] for item in container.get("Secrets") or []],
+        "configs": [item["ConfigName"] for item in container.get("Configs") or []],
+        "mounts": container.get("Mounts") or [],
+        "read_only": bool(container.get("ReadOnly")),
         "constraints": constraints_of(spec),
         "platforms": [
             f"{item.get('OS')}/{item.get('Architecture')}"
             for item in placement.get("Platforms") or []
         ],
-        "limits": limits.get("Limits") or {},
-        "reservations": limits.get("Reservations") or {},
+        "limits": resources.get("Limits") or {},
+        "reservations": resources.get("Reservations") or {},
         "restart_policy": template.get("RestartPolicy") or {},
         "update_config": spec.get("UpdateConfig") or {},
         "endpoint_mode": (spec.get("EndpointSpec") or {}).get("Mode", "vip"),
@@ -154,14 +156,14 @@ def _settings(service: Service) -> dict[str, object]:
 
 def _task(task: dict[str, Any], name: str, nodes: Mapping[str, str]) -> dict[str, object]:
     node = str(task.get("NodeID") or "")
-    state = task.get("Status") or {}
+    status = task.get("Status") or {}
     return {
         "id": task["ID"],
         "replica": f"{name}.{task.get('Slot') or node}",
         "node": nodes.get(node, node),
         "state": state_of(task),
         "wanted": task.get("DesiredState"),
-        "since": state.get("Timestamp"),
+        "since": status.get("Timestamp"),
         "error": problem_of(task),
         "image": (task["Spec"].get("ContainerSpec") or {}).get("Image"),
     }
@@ -175,38 +177,47 @@ def node_reports(
     nodes: Sequence[Node], services: Iterable[Service], tasks: Iterable[Task]
 ) -> list[NodeReport]:
     services = list(services)
-    functions = {each["ID"]: each["Spec"]["Name"] for each in services if is_function(each)}
-    parts = {each["ID"]: part(each) for each in services if part(each)}
+    functions = {
+        service["ID"]: service["Spec"]["Name"] for service in services if is_function(service)
+    }
+    components = {service["ID"]: part(service) for service in services if part(service)}
     running: defaultdict[str, Counter[str]] = defaultdict(Counter)
-    refused: defaultdict[str, set[str]] = defaultdict(set)
-    has_anchor = set()
+    missing_images: defaultdict[str, set[str]] = defaultdict(set)
+    anchor_nodes = set()
     for task in tasks:
-        place = str(task.get("NodeID") or "")
-        name = functions.get(task["ServiceID"]) or parts.get(task["ServiceID"], "")
+        node_id = str(task.get("NodeID") or "")
+        name = functions.get(task["ServiceID"]) or components.get(task["ServiceID"], "")
         if task.get("DesiredState") == "running":
-            running[place][name] += state_of(task) == "running"
+            if state_of(task) == "running":
+                running[node_id][name] += 1
             if name == _EVERYWHERE:
-                has_anchor.add(place)
+                anchor_nodes.add(node_id)
         elif has_no_image(task) and name:
-            refused[place].add(name)
-    found = []
+            missing_images[node_id].add(name)
+    reports = []
     for node in nodes:
-        here = running[node["ID"]]
+        counts = running[node["ID"]]
         state = node_state(node)
-        lacks = [f"the image of {name}" for name in sorted(refused[node["ID"]]) if not here[name]]
-        if state == "ready" and parts and node["ID"] not in has_anchor:
+        lacks = [
+            f"the image of {name}"
+            for name in sorted(missing_images[node["ID"]])
+            if not counts[name]
+        ]
+        if state == "ready" and components and node["ID"] not in anchor_nodes:
             lacks.append("the controller's image")
-        found.append(
+        reports.append(
             NodeReport(
                 name=hostname(node),
                 state=state,
                 role=_role(node),
-                functions={name: here[name] for name in sorted(functions.values()) if here[name]},
-                controller=tuple(name for name in sorted(parts.values()) if here[name]),
+                functions={
+                    name: counts[name] for name in sorted(functions.values()) if counts[name]
+                },
+                controller=tuple(name for name in sorted(components.values()) if counts[name]),
                 lacks=tuple(lacks),
             )
         )
-    return sorted(found, key=lambda report: report.name)
+    return sorted(reports, key=lambda report: report.name)
 
 
 def _role(node: Node) -> str:

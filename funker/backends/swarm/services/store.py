@@ -37,11 +37,11 @@ class SwarmStore:
         """Return the matching items, newest first. Without a `label`, return all of this kind."""
         api = self._engine.api
         list_all = api.secrets if kind == "secret" else api.configs
-        wanted = f"{label}={value}" if value else label
+        label_filter = f"{label}={value}" if value else label
         with self._engine.errors():
-            found = list_all(filters={"label": wanted} if wanted else None)
-        found.sort(key=lambda each: int(each["Version"]["Index"]), reverse=True)
-        return [_item(kind, each) for each in found]
+            resources = list_all(filters={"label": label_filter} if label_filter else None)
+        resources.sort(key=lambda resource: int(resource["Version"]["Index"]), reverse=True)
+        return [_item(kind, resource) for resource in resources]
 
     def replace(self, kind: Kind, name: str, content: bytes, label: str, value: str) -> None:
         replaced = self.items(kind, label, value)
@@ -61,10 +61,10 @@ class SwarmStore:
         with self._engine.errors():
             containers = [container_of(service) for service in self._engine.api.services()]
         return "\n".join(
-            held[f"{kind}Name"]
+            reference[f"{kind}Name"]
             for container in containers
             for kind in ("Secret", "Config")
-            for held in container.get(f"{kind}s") or ()
+            for reference in container.get(f"{kind}s") or ()
         )
 
 

@@ -61,11 +61,15 @@ def surplus_replicas(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
     starts another in its slot, the swarm also restarts the old one and keeps both. A replica that
     is still loading isn't surplus, because the other replica in its slot is serving.
     """
-    number = replicas_wanted(spec)
-    if number is None:
+    desired = replicas_wanted(spec)
+    if desired is None:
         return 0
-    up = [t for t in tasks if state_of(t) == "running" and t.get("DesiredState") not in OVER]
-    return max(0, len(live_slots(tasks)) - number) + len(up) - len(live_slots(up))
+    up = [
+        task
+        for task in tasks
+        if state_of(task) == "running" and task.get("DesiredState") not in OVER
+    ]
+    return max(0, len(live_slots(tasks)) - desired) + len(up) - len(live_slots(up))
 
 
 def live_slots(tasks: Sequence[Task]) -> set[str]:
@@ -73,11 +77,11 @@ def live_slots(tasks: Sequence[Task]) -> set[str]:
     return {_slot(task) for task in tasks if task.get("DesiredState") not in OVER}
 
 
-def orphaned(tasks: Sequence[Task], lost: Container[str]) -> list[Task]:
+def orphaned(tasks: Sequence[Task], down_nodes: Container[str]) -> list[Task]:
     """Mark unfinished tasks on `down_nodes` as orphaned, which the swarm only does a day later."""
     return [
         {**task, "Status": {**task["Status"], "State": "orphaned"}}
-        if task.get("NodeID") in lost and state_of(task) not in OVER
+        if task.get("NodeID") in down_nodes and state_of(task) not in OVER
         else task
         for task in tasks
     ]
@@ -97,10 +101,10 @@ def why_missing(spec: dict[str, Any], tasks: Sequence[Task]) -> str:
     for task in newest.values():
         if state_of(task) == "pending" and problem_of(task):
             return problem_of(task)
-    last = _last_end(tasks)
-    if number := dead_slots(spec, tasks):
-        verb = "replica has" if number == 1 else "replicas have"
-        return f"{number} {verb} ended, and the restart policy starts none{last}"
+    error_suffix = _last_end(tasks)
+    if dead := dead_slots(spec, tasks):
+        verb = "replica has" if dead == 1 else "replicas have"
+        return f"{dead} {verb} ended, and the restart policy starts none{error_suffix}"
     return why_ending(tasks)
 
 
@@ -109,8 +113,8 @@ def why_ending(tasks: Sequence[Task]) -> str:
     slots = collections.defaultdict(list)
     for task in sorted(tasks, key=lambda task: str(task["CreatedAt"]), reverse=True):
         slots[_slot(task)].append(task)
-    last = _last_end([task for slot in slots.values() for task in _ended_again(slot)])
-    return f"replicas end{last}" if last else ""
+    error_suffix = _last_end([task for slot in slots.values() for task in _ended_again(slot)])
+    return f"replicas end{error_suffix}" if error_suffix else ""
 
 
 def comparable(template: dict[str, Any]) -> dict[str, Any]:
@@ -141,26 +145,30 @@ def _ended_again(slot: Sequence[Task]) -> list[Task]:
     """
     if any(state_of(task) == "running" for task in slot):
         return []
-    ends: list[Task] = []
-    followed_at = -math.inf
+    failures: list[Task] = []
+    next_created_at = -math.inf
     for task in slot:
-        began_at = unix_time(str(task["CreatedAt"]))
+        created_at = unix_time(str(task["CreatedAt"]))
         if state_of(task) in OVER:
             ended_at = unix_time(str(task["Status"]["Timestamp"]))
-            was_up = state_of(task) not in _ENDED or ended_at - began_at > _LOADED_S
-            if was_up or followed_at - ended_at > _PAUSE_S:
+            was_up = state_of(task) not in _ENDED or ended_at - created_at > _LOADED_S
+            if was_up or next_created_at - ended_at > _PAUSE_S:
                 break
-            ends.append(task)
-        followed_at = began_at
-    return ends if len(ends) > 1 or any(state_of(task) == "rejected" for task in ends) else []
+            failures.append(task)
+        next_created_at = created_at
+    return (
+        failures
+        if len(failures) > 1 or any(state_of(task) == "rejected" for task in failures)
+        else []
+    )
 
 
 def _last_end(tasks: Sequence[Task]) -> str:
     """Return ": " and the most frequent error of the failed tasks, or an empty string."""
-    ends = collections.Counter(
+    errors = collections.Counter(
         problem_of(task) for task in tasks if state_of(task) in _ENDED and problem_of(task)
     )
-    return f": {ends.most_common(1)[0][0]}" if ends else ""
+    return f": {errors.most_common(1)[0][0]}" if errors else ""
 
 
 def _slot(task: Task) -> str:
@@ -206,7 +214,7 @@ class TaskWatch:
             self._history = {task["ID"] for task in new if state_of(task) not in ALIVE}
             self.started = now
         new = [task for task in new if task["ID"] not in self._history]
-        count = len(self.up)
+        previously_up = len(self.up)
         for task in new:
             self.has_served |= state_of(task) == "complete"
             if state_of(task) in _UP:
@@ -219,26 +227,26 @@ class TaskWatch:
             raise _no_image(self.name, problem, is_of_registry="@" in problem)
         if len(self.up) >= self.wanted:
             return True
-        if len(self.up) > count:  # the swarm replaces a few at a time, and each may load for long
+        if len(self.up) > previously_up:  # each batch of replicas gets the full timeout
             self.started = now
         self._judge(new, now, makes_room=bool(leaving_tasks(tasks)))
         return False
 
     def summary(self, tasks: Sequence[Task]) -> str:
         new = [task for task in tasks if task["ID"] in self.tasks and state_of(task) not in OVER]
-        slow = sorted({state_of(task) for task in new if state_of(task) not in _UP})
-        more = f" ({', '.join(slow)})" if slow else ""
-        return f"{self.name}: {min(len(self.up), self.wanted)} of {self.wanted} replicas up{more}"
+        pending_states = sorted({state_of(task) for task in new if state_of(task) not in _UP})
+        suffix = f" ({', '.join(pending_states)})" if pending_states else ""
+        return f"{self.name}: {min(len(self.up), self.wanted)} of {self.wanted} replicas up{suffix}"
 
     def _judge(self, new: Sequence[Task], now: float, *, makes_room: bool) -> None:
         """Raise if the rollout has failed. Stopping replicas will free resources for new ones."""
-        if refused := [problem_of(task) for task in new if has_no_image(task)]:
+        if pull_errors := [problem_of(task) for task in new if has_no_image(task)]:
             if self._refused_since is None:
                 self._refused_since = now
-            self._image_problem = refused[0]
-            is_of_registry = "@" in refused[0]
+            self._image_problem = pull_errors[0]
+            is_of_registry = "@" in pull_errors[0]
             if now - self._refused_since >= (_PULLING_S if is_of_registry else 0):
-                raise _no_image(self.name, refused[0], is_of_registry=is_of_registry)
+                raise _no_image(self.name, pull_errors[0], is_of_registry=is_of_registry)
         stuck = [task for task in new if state_of(task) == "pending" and problem_of(task)]
         if stuck and not makes_room:
             if self._no_node_since is None:
@@ -253,10 +261,10 @@ class TaskWatch:
                 hint=f"See `funker logs {self.name}`.",
             )
         if now - self.started > PATIENCE:
-            last = next(reversed(self.ended.values()), "")
+            last_error = next(reversed(self.ended.values()), "")
             raise DeployFailed(
                 f"only {len(self.up)} of {self.wanted} replicas of {self.name} came up, and none "
-                f"in {PATIENCE:g}s{': ' + last if last else ''}",
+                f"in {PATIENCE:g}s{': ' + last_error if last_error else ''}",
                 hint=f"See `docker service ps --no-trunc {self.name}`.",
             )
 

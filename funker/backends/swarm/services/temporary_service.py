@@ -63,14 +63,14 @@ def own_name(engine: Engine, spec: Mapping[str, Any]) -> str:
 
 
 def tasks_when(
-    engine: Engine, service: Service, is_done: Callable[[Sequence[Task]], bool], seconds: float
+    engine: Engine, service: Service, is_done: Callable[[Sequence[Task]], bool], timeout_s: float
 ) -> list[Task]:
     """Poll the service's tasks, and return them once `is_done` holds or the timeout expires."""
-    give_up = time.monotonic() + seconds
+    deadline = time.monotonic() + timeout_s
     while True:
         time.sleep(POLL)  # the swarm emits no task events
         tasks = Services(engine).tasks(service)
-        if is_done(tasks) or time.monotonic() > give_up:
+        if is_done(tasks) or time.monotonic() > deadline:
             return tasks
 
 
@@ -100,12 +100,12 @@ def run_on_nodes(
 
     Returns the last line that each node has printed, by node ID. Nodes without output are omitted.
     """
-    only = f"node.id=={nodes[0]['ID']}" if len(nodes) == 1 else "node.platform.os==linux"
+    constraint = f"node.id=={nodes[0]['ID']}" if len(nodes) == 1 else "node.platform.os==linux"
     spec = once_per_node(
         name,
         labels,
         ContainerSpec=container,
-        Placement={"Constraints": [only]},
+        Placement={"Constraints": [constraint]},
         Resources=FEW_RESOURCES,
         # The output must be readable, whatever the engine's default log driver is.
         LogDriver={"Name": "json-file"},
@@ -117,6 +117,6 @@ def run_on_nodes(
 
     with running(engine, spec) as service:
         tasks = tasks_when(engine, service, have_ended, PATIENCE)
-        places = {task["ID"]: str(task.get("NodeID") or "") for task in tasks}
+        node_by_task = {task["ID"]: str(task.get("NodeID") or "") for task in tasks}
         lines = logs.read(engine, service, follow=False, tail=None, since=None)
-        return {places[line.task]: line.text for line in lines if line.task in places}
+        return {node_by_task[line.task]: line.text for line in lines if line.task in node_by_task}
