@@ -204,9 +204,9 @@ class TaskWatch:
     _image_problem: str = ""
 
     def look(self, tasks: Sequence[Task], now: float) -> bool:
-        """Record a poll, and return whether all slots have been up. Raises `BackendError` if not.
+        """Record a poll of the tasks, and return whether all slots have been up.
 
-        The error is raised only once the remaining slots can no longer be expected to come up.
+        Raises `BackendError` if the remaining slots can no longer be expected to come up.
         """
         new = [task for task in tasks if same(comparable(task["Spec"]), comparable(self.template))]
         self.tasks |= {task["ID"] for task in new}
