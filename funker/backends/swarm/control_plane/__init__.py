@@ -1,20 +1,19 @@
-"""The control plane of a swarm: `funker up`, `funker down` and the controller's keys.
+"""The control plane on a swarm: `funker up`, `funker down` and the controller's keys.
 
-stack             brings the stack `funker` up and takes it down
-compose           turns compose.yaml into service specs
-components        finds the controller's services
-current_settings  reads from the services how the controller was brought up
-service_writer    compares services with their new specs, and tries their ports
-rolling_update    creates and updates the services in order, and rolls back after a failure
+stack             deploys and removes the `funker` stack
+compose           converts compose.yaml to service specs
+current_settings  recovers the settings of `funker up` from the running services
+saved_settings    settings that outlive the services
+service_writer    diffs services against their new specs, and checks that ports are free
+rolling_update    creates and updates the services in order, and rolls back on failure
 component_update  updates one service, one replica at a time
-update_progress   reads from tasks how far that update is
-node_hold         keeps a service on its nodes during its update
-own_registry      a registry for swarms that have none
-registry_auth     the reconciler's login for private registries
-jobs_node         chooses the node that runs the jobs' process
-jobs_volumes      reads the jobs' volumes on all nodes
-memory            settings that outlive the services
-readiness         waits until the controller works
+update_progress   derives the progress of that update from tasks
+node_hold         pins a service to its nodes during its update
+readiness         readiness checks of the controller's components
+builtin_registry  an image registry for swarms that have none
+registry_auth     the reconciler's credentials for private registries
+jobs_node         chooses the node that runs the job service
+jobs_volumes      inspects the job store's volume on every node
 secrets           the controller's keys
-first_keys        keys that release 0.1.0 made
+migrate_0_1       migrates the keys that release 0.1.0 created
 """

@@ -1,6 +1,6 @@
-"""A registry for swarms that have none: compose.registry.yaml.
+"""The built-in image registry, for swarms that have none (compose.registry.yaml).
 
-All nodes reach the registry at the same local address, which Docker trusts without a certificate.
+Every node reaches it at the same loopback address, which Docker trusts without a certificate.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.progress_log import announce
 
 NETWORK = "funker-registry"
-#: The registry, and a forwarder to the registry on each node.
+#: The registry, and the proxy (`registry-door`) that forwards to it on each node.
 PARTS = ("registry", "registry-door")
 
 _IMAGE = "registry:3"
-#: Seconds for a running registry to listen.
+#: Timeout for a started registry to respond.
 _PATIENCE = 30.0
 
 
 def up(engine: Engine, base: str, before: Sequence[Service]) -> list[str]:
-    """Return when this node's engine can push images.
+    """Deploy the registry, and wait until this node's engine can push to it.
 
-    `base` is the base of images, `before` the controller's services. Returns a line for each
-    change.
+    `base` is the base image, and `before` are the controller's current services. Returns a line for
+    each change.
     """
     runs = next((each for each in before if components.part(each) == "registry"), None)
     images = {
@@ -64,7 +64,7 @@ def up(engine: Engine, base: str, before: Sequence[Service]) -> list[str]:
 
 
 def users(services: Sequence[Service]) -> list[str]:
-    """Return the names of services with images from the registry, without the controller's."""
+    """Return the names of non-controller services whose image is in the built-in registry."""
     return [
         service["Spec"]["Name"]
         for service in services
@@ -74,13 +74,13 @@ def users(services: Sequence[Service]) -> list[str]:
 
 
 def _image(runs: Service | None) -> str:
-    """Keep the present image, unless it is local."""
+    """Return the registry's current image, or the default if there is none or it is local."""
     image = str(container_of(runs)["Image"]) if runs else ""
     return image if "@" in image else _IMAGE
 
 
 def _placement(engine: Engine, runs: Service | None) -> str:
-    """Stay on the node whose disk has the images."""
+    """Return the placement constraint that keeps the registry on the node with its data."""
     if chosen := os.environ.get("FUNKER_REGISTRY_PLACEMENT"):
         return chosen
     if runs is not None:
@@ -96,7 +96,7 @@ def _wait_until_it_answers(engine: Engine) -> None:
             engine.api.inspect_distribution(f"{components.OWN_REGISTRY}/none:none")
         except docker.errors.APIError as error:
             problem = str(error.explanation)
-        if "unknown" in problem:  # the registry answers that it has no such image
+        if "unknown" in problem:  # the registry has responded that there is no such image
             return
         if time.monotonic() > give_up:
             raise ControllerFailed(

@@ -1,8 +1,8 @@
-"""Updates one running component, one replica at a time, and waits until the new replicas work.
+"""Updates one running component, one replica at a time, gated on each new replica's readiness.
 
-The swarm counts a container as up once it has started, and then stops the next replica. So an
-update of several replicas is written with a long delay between replicas. Each further write of the
-service ends that delay, and happens only after the new replica has passed its health check.
+The swarm considers a container up as soon as it starts, and then stops the next replica. So an
+update of several replicas is written with a long `UpdateConfig.Delay`. Writing the service again
+cuts that delay short, which is only done after the new replica has passed its health check.
 """
 
 from __future__ import annotations
@@ -23,11 +23,12 @@ from funker.backends.swarm.services.service_spec import NANOSECONDS, same
 from funker.backends.swarm.services.tasks import POLL, problem_of
 from funker.progress_log import announce
 
-#: Seconds for each replica to be replaced and to pass its health check. Its node has the image.
+#: Timeout for each replica to be replaced and pass its health check. The image is already pulled.
 REPLICA_TIMEOUT_S = 90.0
-#: Seconds after which the swarm replaces the next replica by itself, if `funker up` was killed.
+#: The update's delay between replicas. After it, the swarm continues by itself if `funker up` was
+#: killed.
 REPLICA_DELAY_S = 120
-#: Seconds for which the swarm may find no node for a replica.
+#: How long a replica may be unschedulable before the update fails.
 _SCHEDULING_TIMEOUT_S = 5.0
 
 
@@ -43,9 +44,9 @@ def write(engine: Engine, service: Service, spec: Mapping[str, Any]) -> None:
 def update(
     engine: Engine, service: Service, spec: Mapping[str, Any], nodes: Collection[str]
 ) -> None:
-    """Return when all replicas of `spec` work. Raises `ControllerFailed`.
+    """Update the service, and wait until all replicas are ready. Raises `ControllerFailed`.
 
-    New replicas start only on the `nodes` with these IDs, or anywhere without any.
+    New replicas only start on the nodes with the IDs in `nodes`, or anywhere if that is empty.
     """
     with node_hold.holding(engine, components.part(service), nodes):
         if (replicas_wanted(service["Spec"]) or 1) == 1:
@@ -68,7 +69,7 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_pa
     last_progress_at = time.monotonic()
     unschedulable_since = math.inf
     while True:
-        time.sleep(POLL)  # the swarm sends no events about tasks
+        time.sleep(POLL)  # the swarm emits no task events
         state = progress(service["Spec"], services.tasks(service), engine.api.nodes())
         for task in state.running:
             if task["ID"] not in probed and readiness.is_listening(engine, service, task):
@@ -96,6 +97,6 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_pa
 
 
 def _paced(spec: Mapping[str, Any], step: int) -> dict[str, Any]:
-    """Add the delay between replicas. It differs by step: the swarm ignores an unchanged spec."""
+    """Add the delay between replicas. It varies by step, as the swarm ignores an unchanged spec."""
     delay = REPLICA_DELAY_S * NANOSECONDS + step
     return {**spec, "UpdateConfig": {**spec["UpdateConfig"], "Delay": delay}}

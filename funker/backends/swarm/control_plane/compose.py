@@ -1,8 +1,8 @@
-"""Turns the controller's stack files into service specs, as `docker stack deploy` does. Pure.
+"""Converts the controller's stack files to service specs, as `docker stack deploy` does. Pure.
 
-This module knows only the part of the compose format that compose.yaml uses, and raises an error
-for all others. The specs equal those of Docker's own command, down to the order of lists, so that
-neither restarts the other's services.
+Supports only the subset of the Compose format that compose.yaml uses, and raises an error for other
+keys. The specs are identical to those of the Docker CLI, down to the order of lists, so that
+alternating between the two restarts no service.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from funker.backends.swarm.services.service_spec import NANOSECONDS
 from funker.spec import SpecError
 from funker.spec.parse.values import parse_duration, parse_size
 
-#: Docker's label for the image's name in the stack file.
+#: The label in which Docker records the image name from the stack file.
 IMAGE_LABEL = "com.docker.stack.image"
 
 _VARIABLE = re.compile(r"\$(?:(\$)|\{([A-Za-z_]\w*)(?::-([^}]*))?\})")
@@ -32,12 +32,14 @@ File = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Identities:
+    """The IDs of the networks and secrets that a stack file refers to, by name."""
+
     networks: Mapping[str, str]
     secrets: Mapping[str, str]
 
 
 def load(texts: Sequence[str], variables: Mapping[str, str]) -> dict[str, Any]:
-    """Merge stack files and fill in `${NAME:-default}`. Later files add to earlier files."""
+    """Merge stack files in order, and interpolate `${NAME:-default}`."""
     merged: dict[str, Any] = {}
     for text in texts:
         merged = _merged(merged, _parsed(text))
@@ -56,13 +58,13 @@ def service_specs(stack: File, name: str, identities: Identities) -> list[dict[s
 
 
 def specs_by_part(stack: File, name: str) -> dict[str, dict[str, Any]]:
-    """Return the service specs by their short names, without the IDs of networks and secrets."""
+    """Return the service specs by component name, with empty IDs for networks and secrets."""
     nothing = Identities(networks=defaultdict(str), secrets=defaultdict(str))
     return dict(zip(stack["services"], service_specs(stack, name, nothing), strict=True))
 
 
 def volume_names(stack: File, name: str) -> list[str]:
-    """Return the names of the volumes in memory."""
+    """Return the names of the tmpfs volumes, which are the ones with driver options."""
     volumes = stack.get("volumes") or {}
     return [f"{name}_{short}" for short, volume in volumes.items() if volume]
 
@@ -152,7 +154,7 @@ _CONTAINER_KEYS = (
 )
 
 
-#: Docker's command writes this for every container. Without it the swarm would restart containers.
+#: The Docker CLI sets this on every container. Omitting it would change the spec and restart tasks.
 _PRIVILEGES = {"CredentialSpec": None, "NoNewPrivileges": False, "SELinuxContext": None}
 
 
@@ -178,7 +180,7 @@ def _container(
 
 
 def _secrets(entries: Sequence[str | File], ids: Mapping[str, str]) -> list[dict[str, Any]]:
-    """Each entry is the name of a secret, or has its `source` and `target`."""
+    """Convert secrets in the short syntax (a name) or the long syntax (`source` and `target`)."""
     files = [
         (entry, entry) if isinstance(entry, str) else (entry["source"], entry["target"])
         for entry in entries

@@ -1,10 +1,11 @@
-"""Reads from the controller's services how `funker up` configured them. Pure.
+"""Recovers the settings of `funker up` from the controller's running services. Pure.
 
-A setting stays until a user changes it, so that `funker up` without options upgrades the controller
-and changes nothing else. Labels and networks that an operator gave the gateway with Docker's
-commands, for a proxy, stay as well.
+A setting persists until a user changes it, so `funker up` without options upgrades the controller
+and changes nothing else. Labels and networks that an operator has added to the gateway with the
+Docker CLI, for example for a reverse proxy, persist too.
 
-All settings are variables of compose.yaml. `memory` keeps them when the services are gone.
+All settings are variables of compose.yaml. `saved_settings` keeps them after the services are
+removed.
 """
 
 from __future__ import annotations
@@ -24,14 +25,14 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.images.controller_image import NAME
 
-#: The label with the gateway's number of replicas, as `up` has set it.
+#: The label that records the gateway's replica count as set by `up`, to detect manual scaling.
 GATEWAYS_LABEL = "funker.gateways"
-#: The default constraints of compose.yaml, in all releases.
+#: The default placement constraints in compose.yaml, across all releases.
 _ANYWHERE = ("node.platform.os==linux", "node.role==manager")
 
 
 def read_settings(services: Iterable[Service]) -> dict[str, str]:
-    """Return the variables that configured the services. Empty: the default."""
+    """Return the variables that configured the services. An empty value means the default."""
     parts = {part(service): service for service in services}
     found = {
         name: value
@@ -66,10 +67,10 @@ def read_settings(services: Iterable[Service]) -> dict[str, str]:
 
 
 def as_operated(wanted: dict[str, Any], current: Mapping[str, Any]) -> dict[str, Any]:
-    """Keep the labels, networks and replicas that an operator gave the gateway's service."""
+    """Merge in the labels, networks and replica count that an operator has set on the gateway."""
     template = wanted["TaskTemplate"]
     ours = {network["Target"]: network for network in template["Networks"]}
-    # In the service's order, because another order would restart the gateway.
+    # Keep the current order, because reordering networks would restart the gateway.
     networks = {
         network["Target"]: ours.get(network["Target"], network)
         for network in current["TaskTemplate"].get("Networks") or ()
@@ -89,14 +90,14 @@ def _port(service: Service) -> str:
 
 
 def _placement(router: Service) -> str:
-    """Return FUNKER_PLACEMENT, but not the node that `up` chose for a local image."""
+    """Return FUNKER_PLACEMENT, ignoring the node constraint that `up` adds for a local image."""
     given = constraints_of(router["Spec"])[0]
     is_ours = given.startswith("node.id==") and "@" not in container_of(router)["Image"]
     return "" if given in _ANYWHERE or is_ours else given
 
 
 def _jobs_placement(jobs: Service) -> str:
-    """Return FUNKER_JOBS_PLACEMENT. Jobs on a disk stay with the disk."""
+    """Return FUNKER_JOBS_PLACEMENT. Empty if the job service is only tied to its volume's node."""
     constraints = constraints_of(jobs["Spec"])
     if CONSTRAINT not in constraints and not in_database(jobs["Spec"]):
         return ""
@@ -105,6 +106,6 @@ def _jobs_placement(jobs: Service) -> str:
 
 
 def _registry_of(service: Service) -> str:
-    """Derive the registry from the image, for releases that didn't tell the reconciler."""
+    """Derive the registry from the image, for releases that didn't set FUNKER_REGISTRY."""
     name, _, digest = str(container_of(service)["Image"]).partition("@")
     return name.removesuffix(f"/{NAME}") if digest and name.endswith(f"/{NAME}") else ""

@@ -1,9 +1,9 @@
-"""Chooses the node for the jobs' process: the node whose disk has the jobs.
+"""Chooses the node for the job service: the one whose volume has the job store.
 
-That node has the label `funker.jobs`, which compose.yaml requires. So the process starts on no
-other node, whoever deploys the stack, and even if a node is lost. `funker up` sets the label. For
-stacks that were deployed by hand, the reconciler does. With jobs in PostgreSQL, all suitable nodes
-have the label.
+That node gets the label `funker.jobs`, which a constraint in compose.yaml requires. So the service
+never starts on another node, however the stack is deployed, even if the node is lost. `funker up`
+sets the label, and the reconciler does for manually deployed stacks. If jobs are stored in
+PostgreSQL, all eligible nodes get the label.
 """
 
 from __future__ import annotations
@@ -50,9 +50,9 @@ CONSTRAINT = f"node.labels.{LABEL}=={_HERE}"
 
 #: States of tasks whose container may have run.
 _HAS_RUN = ("running", "complete", "shutdown", "failed", "orphaned")
-#: The exit status of a jobs' process without a store (`funker.jobs.server`).
+#: The exit code of the job service when it finds no store (see `funker.jobs.server`).
 _NO_STORE = 3
-#: Seconds after which a running process must have found its store.
+#: A job service that has been running for this long must have found its store.
 _LASTING_S = 5.0
 
 Spec = Mapping[str, Any]
@@ -60,37 +60,38 @@ Spec = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wish:
-    """The user's choice of jobs."""
+    """The user's choice of job store."""
 
-    #: Use the jobs of this node, given by host name or ID.
+    #: Use the store on this node, given by hostname or ID.
     node: str = ""
     #: Start with an empty store.
     new: bool = False
-    #: Use the latest jobs if several nodes have some.
+    #: Use the most recent store if several nodes have jobs.
     latest: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Facts:
-    """The facts for `choose`."""
+    """The state of the swarm on which `choose` bases its decision."""
 
     nodes: Sequence[Node]
-    #: The stores by node ID, for all nodes that answered. None: the node has no store.
+    #: The store of each node that responded, by node ID. None if the node has no store.
     stores: Mapping[str, JobsVolume | None]
-    #: IDs of nodes on which the process has run, the latest last.
+    #: IDs of the nodes on which the job service has run, the most recent last.
     ran: Sequence[str] = ()
-    #: Nodes that can have a new store, the best first.
+    #: Nodes that are eligible for a new store, in order of preference.
     fitting: Sequence[Node] = ()
-    #: ID and host name of the node that had the jobs last.
+    #: The ID of the node that last had the store, from the saved settings.
     home: str = ""
+    #: The hostname of that node.
     hostname: str = ""
 
 
 def label_node(engine: Engine, specs: Mapping[str, Spec], wish: Wish) -> list[str]:
-    """Label the node whose volume has the jobs. Create an empty store for the first jobs.
+    """Label the node whose volume has the job store. Creates an empty store on first use.
 
-    `specs` has the specs of the controller's services by part. Returns a line for each change if
-    there are several nodes.
+    `specs` are the controller's service specs by component. Returns a line that names the newly
+    labelled node, if the swarm has several nodes or a new store was requested.
     """
     jobs = specs["jobs"]
     with engine.errors():
@@ -115,7 +116,7 @@ def label_node(engine: Engine, specs: Mapping[str, Spec], wish: Wish) -> list[st
 
 
 def label_node_unattended(engine: Engine) -> None:
-    """Label the node for a stack that was deployed without `funker up`. Errors are logged."""
+    """Label the node for a stack that was deployed without `funker up`. Only logs errors."""
     specs = {part: service["Spec"] for part, service in components.parts(engine).items()}
     if specs.keys() >= {"jobs", "reconciler", "router"}:
         try:
@@ -125,7 +126,7 @@ def label_node_unattended(engine: Engine) -> None:
 
 
 def choose(facts: Facts, wish: Wish) -> Node:
-    """Choose the node with the jobs to use, or a node for an empty store. Pure."""
+    """Choose the node with the store to use, or a node for a new store. Pure."""
     if wish.node:
         return _named(facts, wish)
     if wish.new:
@@ -136,7 +137,7 @@ def choose(facts: Facts, wish: Wish) -> Node:
         return _home(facts)
     by_id = {node["ID"]: node for node in facts.nodes}
     found = {store.node: store for store in facts.stores.values() if store is not None}
-    # A node that doesn't answer may have jobs if the process has run there.
+    # A node that didn't respond may have jobs if the job service has run there.
     away = {id: JobsVolume(node=id) for id in facts.ran if id in by_id and id not in facts.stores}
     used = {id: store for id, store in found.items() if store.jobs != 0} | away
     if len(used) > 1 and not wish.latest:
@@ -149,7 +150,7 @@ def choose(facts: Facts, wish: Wish) -> Node:
 
 
 def problem(engine: Engine) -> BackendError | None:
-    """Return why the jobs' process doesn't run, if it should run."""
+    """Return the error that keeps the job service from running, or None."""
     with engine.errors():
         if (service := components.parts(engine).get("jobs")) is None:
             return None
@@ -164,7 +165,7 @@ def why_waiting(
     tasks = sorted(tasks, key=lambda task: str(task["CreatedAt"]))
     labelled = [node for node in nodes if _has_label(node)]
     names = ", ".join(map(hostname, labelled))
-    # For a node that is down, the swarm reports the last state.
+    # For tasks on a node that is down, the swarm reports the last known state.
     down = {node["ID"] for node in nodes if is_down(node)}
     runs = any(state_of(task) == "running" and task.get("NodeID") not in down for task in tasks)
     if _has_no_store(tasks[-2:], now):
@@ -189,7 +190,7 @@ def why_waiting(
     return None
 
 
-# -- facts about the swarm -------------------------------------------------------------------
+# -- the state of the swarm ------------------------------------------------------------------
 
 
 def _facts(engine: Engine, specs: Mapping[str, Spec], nodes: Sequence[Node], here: str) -> Facts:
@@ -232,7 +233,7 @@ def _has_label(node: Node) -> bool:
 
 
 def _has_no_store(last: Sequence[Task], now: float) -> bool:
-    """Whether the process has ended for lack of a store and hasn't found one since."""
+    """Whether the job service has exited for lack of a store, and hasn't found one since."""
     codes = [(task["Status"].get("ContainerStatus") or {}).get("ExitCode") for task in last]
     lasting = any(
         state_of(task) == "running" and now - unix_time(task["Status"]["Timestamp"]) > _LASTING_S
@@ -301,7 +302,7 @@ def _has_jobs(nodes: Iterable[Node]) -> BackendError:
 
 
 def _check(jobs: Spec, node: Node, here: str) -> None:
-    """Raise an error if the node can't run the jobs' process, unless the node is down."""
+    """Raise an error if the node can't run the job service. Skips a node that is unavailable."""
     if not able({}, [node]):
         return
     name = hostname(node)
@@ -319,14 +320,14 @@ def _check(jobs: Spec, node: Node, here: str) -> None:
 
 
 def _remember(engine: Engine, node: Node) -> None:
-    """Store the node, which may leave the swarm and lose its label."""
+    """Save the node's ID and hostname, because it loses its label if it leaves the swarm."""
     saved_settings.keep(engine, {"jobs": {"node": node["ID"], "hostname": hostname(node)}})
 
 
 def _set_labels(engine: Engine, nodes: Sequence[Node], wanted: Sequence[Node]) -> None:
     """Label these nodes and no others."""
     chosen = {node["ID"] for node in wanted}
-    # The new node first: the swarm stops the process on a node that loses the label.
+    # Label the new node first, because the swarm stops the service on a node that loses the label.
     for node in sorted(nodes, key=lambda node: node["ID"] not in chosen):
         if _has_label(node) != (node["ID"] in chosen):
             spec = {**node["Spec"], "Labels": dict(node["Spec"].get("Labels") or {})}

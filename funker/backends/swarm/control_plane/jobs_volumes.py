@@ -1,7 +1,7 @@
-"""Reads the jobs' volumes on all nodes, and creates an empty store.
+"""Inspects the job store's volume on every node, and creates an empty store.
 
-A manager's API shows only the manager's own volumes. So each node runs `funker.jobs.volume` once,
-in a container like the jobs' own.
+A manager's API only lists its own volumes. So each node runs `funker.jobs.volume` once, in a
+container with the job service's image, user and mounts.
 """
 
 from __future__ import annotations
@@ -17,33 +17,36 @@ from funker.backends.swarm.services.placement import Node, able, hostname
 from funker.backends.swarm.services.temporary_service import run_on_nodes
 from funker.progress_log import announce
 
-#: The temporary service that reads the volumes.
+#: The name of the temporary service that inspects the volumes.
 NAME = "funker-jobs-volumes"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobsVolume:
-    """The jobs' store in a node's volume. The numbers are None if the store couldn't be read."""
+    """The job store in a node's volume. The counts are None if the store couldn't be read.
+
+    The field names match the JSON that `funker.jobs.volume` prints.
+    """
 
     #: The node's ID.
     node: str
     jobs: int | None = None
-    #: Jobs that have yet to run.
+    #: The number of unfinished jobs.
     open: int | None = None
-    #: A Unix time in seconds.
+    #: The time of the last modification, in Unix seconds.
     changed: float = 0.0
 
 
 def look(
     engine: Engine, jobs: Mapping[str, Any], nodes: Sequence[Node]
 ) -> dict[str, JobsVolume | None]:
-    """Return the store of each node that answered, by node ID. None: the node has no store."""
+    """Return the store of each node that responded, by node ID. None if a node has no store."""
     announce("looking for jobs on all nodes")
     return _run(engine, jobs, able({}, nodes), [])
 
 
 def make(engine: Engine, jobs: Mapping[str, Any], node: Node) -> JobsVolume:
-    """Create a store on the node unless there is one."""
+    """Create an empty store on the node, unless it has one."""
     announce(f"making the jobs' store on {hostname(node)}")
     if store := _run(engine, jobs, [node], ["--new"]).get(node["ID"]):
         return store

@@ -1,8 +1,8 @@
-"""Adds the labels of this release to the controller's secrets from release 0.1.0.
+"""Migrates the labels of the controller's secrets from release 0.1.0.
 
-Both secrets need the router's public key as a label; release 0.1.0 wrote a digest instead. Since
-the API never shows a secret, a container with the secret prints the key. All of this is needed
-until 0.3.
+Both secrets need the router's public key as a label, where release 0.1.0 wrote a digest. The API
+never returns a secret's content, so a container that mounts the secret prints the key. This module
+can be removed in 0.3.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from funker.backends.swarm.services.network import STACK, STACK_LABEL
 from funker.backends.swarm.services.temporary_service import run_on_nodes
 from funker.protocol.key_files import CLIENT_FILE
 
-#: The label of release 0.1.0: the same digest on both secrets.
+#: The label that release 0.1.0 wrote, with the same digest on both secrets.
 _PAIR_LABEL = "funker.keys"
 _FIELD = "ROUTER_PUBLIC"
 
 
 def are_first(pair: Iterable[Item]) -> bool:
-    """Whether release 0.1.0 created both secrets, and created them together."""
+    """Whether release 0.1.0 created both secrets, as a pair."""
     labels = [secret.labels for secret in pair]
     digests = {each.get(_PAIR_LABEL) for each in labels}
     return len(digests) == 1 and None not in digests and not any(ROUTER_LABEL in e for e in labels)
 
 
 def label(engine: Engine, client: Item, router: Item, image: str) -> None:
-    """Add the label of this release to both secrets.
+    """Label both secrets with the router's public key.
 
     This engine's node must have `image` or be able to pull it. Raises `MissingResource` if the
     container can't read the key.

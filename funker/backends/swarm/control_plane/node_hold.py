@@ -1,12 +1,12 @@
-"""Keeps a component on its nodes while the swarm replaces its containers.
+"""Pins a component to its current nodes while the swarm replaces its containers.
 
-The old container still has its port when the swarm schedules the new one, so the swarm prefers
-another node. That would change the address in DNS records and key files. The stack files give such
-components the constraint `node.labels.funker.avoid.PART!=true`, and all other nodes have that label
-during the update.
+The old container still holds its host port when the new one is scheduled, so the swarm prefers
+another node. That would invalidate the address in DNS records and key files. So the stack files
+give such components the constraint `node.labels.funker.avoid.COMPONENT!=true`, and all other nodes
+get that label for the duration of the update (a "hold").
 
-A temporary constraint wouldn't do: after its removal, the tasks' placement differs from the
-service's, and the swarm then ignores a change of ports.
+A temporary constraint wouldn't work: once it is removed, the tasks' placement differs from the
+service's, and the swarm then ignores changes of ports.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from funker.backends.swarm.services.placement import Node, able
 from funker.backends.swarm.services.service_reader import replicas_wanted
 from funker.backends.swarm.services.tasks import Task, state_of
 
-#: Components with an address that clients know, or with a volume on their node.
+#: Components whose address is known to clients, or that have a node-local volume.
 PARTS = ("router", "gateway", "caddy", "registry")
 
 _PREFIX = "funker.avoid."
-#: Attempts to write a node that the swarm changes at the same time.
+#: Attempts to update a node when concurrent updates by the swarm cause version conflicts.
 _ATTEMPTS = 5
 
 
@@ -38,10 +38,10 @@ def constraint(part: str) -> str:
 def choose(
     spec: Mapping[str, Any], tasks: Sequence[Task], nodes: Sequence[Node], taken: Collection[str]
 ) -> set[str]:
-    """Return the IDs of the nodes for the replicas of `spec`. Empty: the swarm chooses. Pure.
+    """Return the IDs of the nodes for the replicas of `spec`, or none to let the swarm choose.
 
-    Replicas stay where they run, unless the spec excludes the node or another program has the port
-    there (`taken`). Each further replica gets one more node.
+    Pure. Replicas stay on their node, unless the spec excludes it or it is in `port_conflicts`
+    (another program uses the port there). Each additional replica gets one more node.
     """
     fitting = [node["ID"] for node in able(spec["TaskTemplate"], nodes) if node["ID"] not in taken]
     staying = [
@@ -58,7 +58,7 @@ def choose(
 
 @contextlib.contextmanager
 def holding(engine: Engine, part: str, chosen: Collection[str]) -> Iterator[None]:
-    """Let new replicas of a component start only on the `chosen` nodes, or anywhere without any."""
+    """Within the block, only schedule the component on `node_ids`, or anywhere if that is empty."""
     label = f"{_PREFIX}{part}"
     others = [node for node in engine.api.nodes() if chosen and node["ID"] not in chosen]
     try:
@@ -71,14 +71,14 @@ def holding(engine: Engine, part: str, chosen: Collection[str]) -> Iterator[None
 
 
 def release(engine: Engine) -> None:
-    """End all holds, also those that a killed `funker up` has left."""
+    """Remove all hold labels, including those that a killed `funker up` has left behind."""
     for node in engine.api.nodes():
         if any(name.startswith(_PREFIX) for name in node["Spec"].get("Labels") or {}):
             _relabel(engine, node["ID"])
 
 
 def _relabel(engine: Engine, identity: str, *, add: str = "") -> None:
-    """Replace the labels of holds on a node."""
+    """Remove a node's hold labels, and set the label `add` if one is given."""
     for attempt in itertools.count(1):
         try:
             node = engine.api.inspect_node(identity)

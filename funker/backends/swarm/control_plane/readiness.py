@@ -1,4 +1,4 @@
-"""Waits until the controller works, or raises an error with the reason and the output."""
+"""Readiness checks of the controller's components. Errors include the cause and the last logs."""
 
 from __future__ import annotations
 
@@ -24,19 +24,22 @@ from funker.protocol.key_files import ROUTER_PORT
 from funker.protocol.messages import Result
 from funker.protocol.status import RouterStatus
 
-#: Seconds for the router to answer, and for the reconciler to send it the functions.
+#: Timeout for the router to respond and get the functions from the reconciler, and for all gateway
+#: and router replicas to run.
 _PATIENCE = 60.0
-#: Questions through one relay. Each new relay would take processor time from the starting parts.
+#: Status queries sent through one relay. Starting a relay for each would take CPU time from the
+#: components that are starting.
 _QUESTIONS = 10
-#: Failed containers of a part after which the controller has failed.
+#: Number of failed tasks of one component at which the controller has failed.
 MAX_ENDS = 3
-#: Lines of a part's output in an error.
+#: Log lines of a component that are included in an error.
 _TAIL = 20
-#: Seconds for the jobs' process to answer one health check.
+#: Timeout of one health check of the job service.
 _JOBS_CHECK_S = 3.0
-#: The port on the network `funker` that a replica opens when it is ready, by part.
+#: The port that a ready replica listens on in the `funker` network, by component.
 _PORTS = {"router": str(ROUTER_PORT), "gateway": "8080"}
-#: A health check that runs in the anchor. The gateway opens its port before it can answer.
+#: A readiness probe that runs in the anchor. It checks TCP, and for the gateway also HTTP, because
+#: the gateway listens before it can respond.
 _PROBE = """
 import socket, sys
 host, port, part = sys.argv[1:]
@@ -48,9 +51,9 @@ with socket.create_connection((host, int(port)), timeout=2) as connection:
 
 
 def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
-    """Return when all parts run, the router answers, and the reconciler has sent it the functions.
+    """Wait until all components run, and the router has received the functions from the reconciler.
 
-    `but` names the parts that can't run now.
+    `skip` names the components that can't run at the moment.
     """
     parts = components.parts(engine)
     watches = {part: started(engine, each) for part, each in parts.items() if part not in but}
@@ -72,7 +75,7 @@ def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
 
 
 def is_listening(engine: Engine, service: Service, task: Task) -> bool:
-    """Whether a running replica accepts connections. True for parts without a port."""
+    """Whether a running replica accepts connections. Always True for components without a port."""
     part = components.part(service)
     variables = variables_of(service["Spec"])
     port = {
@@ -96,7 +99,7 @@ def is_listening(engine: Engine, service: Service, task: Task) -> bool:
 
 
 def works(engine: Engine, service: Service, *, since: float) -> bool:
-    """Whether a part works. Its new replicas run since the monotonic time `since`."""
+    """Whether a component is functional. `since` is when its new replicas were up (monotonic)."""
     match components.part(service):
         case "router":
             return _router_status(engine, questions=1) is not None
@@ -112,7 +115,7 @@ def works(engine: Engine, service: Service, *, since: float) -> bool:
 
 
 def all_gateways(engine: Engine) -> None:
-    """Return when the wanted numbers of gateways and routers run."""
+    """Wait until the desired numbers of gateway and router replicas are running."""
     for service in components.services(engine):
         if components.part(service) not in ("gateway", "router"):
             continue
@@ -137,7 +140,7 @@ def all_gateways(engine: Engine) -> None:
 
 
 def jobs_answer(engine: Engine, seconds: float) -> bool:
-    """Return whether the jobs' process answers within `seconds`."""
+    """Return whether the job service responds within the timeout."""
     give_up = time.monotonic() + seconds
     while (left := give_up - time.monotonic()) > 0:
         with (
@@ -152,12 +155,12 @@ def jobs_answer(engine: Engine, seconds: float) -> bool:
 
 
 def silent_jobs(engine: Engine) -> ControllerFailed:
-    """The jobs' process runs but doesn't answer, perhaps because of its database."""
+    """Return the error for a job service that runs but doesn't respond, e.g. for its database."""
     return failed(engine, components.parts(engine)["jobs"], "runs, but doesn't answer")
 
 
 def _router_status(engine: Engine, *, questions: int = _QUESTIONS) -> RouterStatus | None:
-    """Return the router's status, if possible with the reconciler's report. None: no router."""
+    """Return the router's status, preferably once the reconciler has reported. None if down."""
     try:
         with contextlib.closing(open_controller(engine)) as controller:
             for _ in range(questions):
@@ -171,7 +174,7 @@ def _router_status(engine: Engine, *, questions: int = _QUESTIONS) -> RouterStat
 
 
 def started(engine: Engine, service: Service) -> TaskWatch:
-    """Return when a replica of the service is up."""
+    """Wait until a replica of the service is up."""
     watch = TaskWatch(service["Spec"]["Name"], service["Spec"]["TaskTemplate"], wanted=1)
     try:
         wait_for_tasks(watch, functools.partial(Services(engine).tasks, service))
@@ -184,7 +187,7 @@ def started(engine: Engine, service: Service) -> TaskWatch:
 
 
 def failed(engine: Engine, service: Service, problem: str, details: str = "") -> ControllerFailed:
-    """Return an error with the part's last output."""
+    """Return an error that includes the component's last log lines."""
     name = service["Spec"]["Name"]
     return ControllerFailed(
         f"{name} {problem}{': ' + details if details else ''}",

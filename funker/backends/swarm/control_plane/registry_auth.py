@@ -1,8 +1,8 @@
-"""The reconciler's login for private registries: `funker up --with-registry-auth`.
+"""The reconciler's credentials for private registries (`funker up --with-registry-auth`).
 
-A swarm keeps a login for each service, and a new service has only the login that its creator sends.
-The reconciler creates services for deploys with a key, so it needs a login of its own. The login is
-a secret in the format of Docker's `config.json`, which docker-py finds through DOCKER_CONFIG.
+A swarm stores registry credentials per service, and a new service only has those that its creator
+sends. The reconciler creates the services of deploys with a key, so it needs its own. They are
+stored as a secret in the format of Docker's `config.json`, which docker-py finds via DOCKER_CONFIG.
 """
 
 from __future__ import annotations
@@ -23,24 +23,24 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.store import SwarmStore
 from funker.spec import SpecError
 
-#: On the secret: the hosts of its registries, separated by commas.
+#: Marks the secret. The value lists its registry hosts, separated by commas.
 LABEL = "funker.registry-auth"
-#: The option's value that removes the login.
+#: The value of `--with-registry-auth` that removes the credentials.
 OFF = "off"
 _OPTION = "with-registry-auth"
 
 
 class RegistryAuth:
-    """The login that the controller has after this `funker up`."""
+    """The registry credentials that the controller has after this `funker up`."""
 
     def __init__(self, secret: Item | None) -> None:
-        #: The secret's ID by its name, or nothing.
+        #: Maps the secret's name to its ID. Empty if there are no credentials.
         self.secrets = {secret.name: secret.id} if secret else {}
-        #: A line for each change, after the `up` has succeeded.
+        #: A line for each change. Filled in once `up` has succeeded.
         self.changes: list[str] = []
 
     def added_to(self, stack: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the stack with the secret as the reconciler's Docker configuration."""
+        """Return the stack with the secret mounted as the reconciler's Docker config."""
         reconciler = dict(stack["services"]["reconciler"])
         for name in self.secrets:
             mounted = {"source": name, "target": "config.json"}
@@ -53,10 +53,11 @@ class RegistryAuth:
 
 @contextlib.contextmanager
 def updated(engine: Engine, hosts: str, *, reset: bool) -> Iterator[RegistryAuth]:
-    """Yield the login for a block that updates the reconciler.
+    """Yield the credentials to use in a block that updates the reconciler.
 
-    `hosts` is the option's value. Without one, the stored login stays, unless `reset`. An earlier
-    login is removed only after the block has succeeded. Raises `SpecError` or `BackendError`.
+    `hosts` is the value of `--with-registry-auth`. If it is empty, the stored credentials are kept,
+    unless `reset` is set. Previous credentials are only removed after the block has succeeded.
+    Raises `SpecError` or `BackendError`.
     """
     store = SwarmStore(engine)
     earlier = store.items("secret", LABEL)
@@ -70,7 +71,7 @@ def updated(engine: Engine, hosts: str, *, reset: bool) -> Iterator[RegistryAuth
         yield auth
     except BaseException:
         if current is not None and is_new:
-            with contextlib.suppress(BackendError):  # the reconciler already has the new secret
+            with contextlib.suppress(BackendError):  # the reconciler already uses the new secret
                 store.remove(current)
         raise
     for secret in earlier:
@@ -86,18 +87,18 @@ def parse_hosts(text: str) -> list[str]:
     """Return the sorted hosts in a list like `ghcr.io/me,docker.io`. Raises `SpecError`."""
     hosts = {docker.auth.resolve_index_name(word.strip()) for word in text.split(",")}
     if not all(hosts) or any("@" in host for host in hosts):
-        # The text isn't repeated: with `@`, it may contain a password.
+        # Don't echo the input: if it has an `@`, it may contain a password.
         hint = "Write it like `ghcr.io` or `ghcr.io,10.0.0.1:5000`, after `docker login`."
         raise SpecError(_OPTION, "expected the hosts of registries", hint=hint)
     return sorted(hosts)
 
 
 def _store_logins(engine: Engine, hosts: list[str]) -> Item:
-    """Return the secret with this machine's logins for the hosts, and create it if necessary."""
+    """Return the secret with this machine's credentials for the hosts, creating it if necessary."""
     auths = {host: _config_entry(engine, host) for host in hosts}
     content = json.dumps({"auths": auths}).encode()
-    # The same logins get the same name, so that the reconciler doesn't restart. scrypt makes
-    # guessing a password from the name slow.
+    # The name is derived from the content, so that unchanged credentials don't restart the
+    # reconciler. scrypt slows down brute-forcing a password from the name.
     digest = hashlib.scrypt(content, salt=LABEL.encode(), n=2**14, r=8, p=1).hex()
     name = f"funker-registry-auth-{digest[:12]}"
     store = SwarmStore(engine)
@@ -106,7 +107,7 @@ def _store_logins(engine: Engine, hosts: list[str]) -> Item:
 
 
 def _config_entry(engine: Engine, host: str) -> dict[str, str]:
-    """Return this machine's login for a registry, in a form that needs no credential helper."""
+    """Return this machine's credentials for a registry, in a form that needs no helper program."""
     try:
         found = docker.auth.load_config().resolve_authconfig(host) or {}
     except docker.errors.DockerException as error:
@@ -124,7 +125,7 @@ def _config_entry(engine: Engine, host: str) -> dict[str, str]:
 
 
 def _verify(engine: Engine, host: str, username: str, password: str) -> None:
-    """Raise `BackendError` unless the registry accepts the login."""
+    """Raise `BackendError` unless the registry accepts the credentials."""
     address = docker.auth.INDEX_URL if host == docker.auth.INDEX_NAME else host
     try:
         engine.api.login(username, password, registry=address, reauth=True)

@@ -1,9 +1,9 @@
-"""Changes the controller one component at a time, and rolls back after a failure.
+"""Updates the controller one component at a time, and rolls back on failure.
 
-Invariant: the components in `ORDER` up to some point have the new specs, and the others the old
-ones. A rollback goes in reverse order, and stops at a component that can't be restored, such as a
-jobs' process whose store was migrated. So the controller is always in a state that a successful
-update also passes through.
+Invariant: a prefix of the components in `ORDER` has the new specs, and the rest have the old ones.
+A rollback runs in reverse order, and stops at a component that can't be restored, such as a job
+service whose store was migrated. So the controller is always in a state that a successful update
+also passes through.
 """
 
 from __future__ import annotations
@@ -33,8 +33,9 @@ from funker.progress_log import announce
 
 Spec = Mapping[str, Any]
 
-#: Anchors go first: they show that the image runs on each node, and no request depends on them. The
-#: gateway goes last, because only its restart closes a port that browsers use.
+#: The update order. Anchors come early: they prove that the image runs on every node, and no
+#: request depends on them. The gateway is last, because only its restart closes a port that
+#: browsers use.
 ORDER = ("registry", "registry-door", "anchor", "router", "reconciler", "jobs", "caddy", "gateway")
 
 _CONTINUE = "Repeat `funker up` to continue, or remove the services with `funker down`."
@@ -42,9 +43,9 @@ _RESTORED = "The controller was rolled back, and has its previous version and se
 
 
 def prepare(engine: Engine, specs: Mapping[str, Spec], before: Sequence[Service]) -> None:
-    """Check that running components can get these specs, and pull new images on their nodes.
+    """Check that the new specs are schedulable, and pre-pull new images on the eligible nodes.
 
-    `specs` are by part. Changes nothing. Raises `BackendError`.
+    `specs` are keyed by component. Changes no service. Raises `BackendError`.
     """
     present = {components.part(service): service for service in before}
     if not present.keys() & specs.keys():
@@ -98,24 +99,25 @@ class _Step:
     #: The service before the update.
     service: Service
     spec: Spec
-    #: The IDs of the nodes on which the component stays, for the new spec and for the saved one.
+    #: The IDs of the nodes to pin the component to during the update.
     nodes: Collection[str] = ()
+    #: The same for a rollback to the previous spec.
     previous_nodes: Collection[str] = ()
-    #: False if the component can't run now with either spec.
+    #: Whether to wait for readiness. False if the component can't run now with either spec.
     is_awaited: bool = True
     has_succeeded: bool = False
 
     @property
     def has_changed_store(self) -> bool:
-        """Whether jobs may have been accepted into a store that the saved spec doesn't use."""
+        """Whether jobs may have been accepted into a store that the previous spec doesn't use."""
         is_same = jobs_node.in_database(self.spec) == jobs_node.in_database(self.service["Spec"])
         return self.has_succeeded and not is_same
 
 
 class RollingUpdate:
-    """A context in which services are written. An error or Ctrl-C in it rolls them back.
+    """A context manager for writing services. An exception or Ctrl-C in it rolls them back.
 
-    A first installation has nothing to return to: its services stay, for the next attempt.
+    A first installation has nothing to roll back to, so its services remain for the next attempt.
     """
 
     def __init__(self, engine: Engine) -> None:
@@ -132,7 +134,7 @@ class RollingUpdate:
     def apply(self, specs: Sequence[Spec], taken: Mapping[str, Collection[str]]) -> list[str]:
         """Create missing services, and update the others in order. Returns a line for each change.
 
-        `taken` has the IDs of the nodes on which a component's ports are in use, by part.
+        `port_conflicts` maps a component to the IDs of the nodes on which its ports are in use.
         """
         lines = []
         running = {}
@@ -193,7 +195,7 @@ class RollingUpdate:
             announce(outcome)
 
     def _roll_back(self) -> str:
-        """Restore the saved specs, and return a sentence about the outcome."""
+        """Restore the previous specs, and return a message that describes the outcome."""
         while self._steps:
             step = self._steps[-1]
             if step.has_changed_store:
@@ -212,7 +214,7 @@ class RollingUpdate:
         return _RESTORED
 
     def _keep_update(self, step: _Step, error: BackendError) -> str:
-        """Return to the new spec, if that worked, because the saved one doesn't."""
+        """Handle a failed rollback of `step`: reapply its new spec, provided that it had worked."""
         reason = f"with the previous version, {error.message}"
         if isinstance(error, ControllerFailed) and "and this program knows" in error.output_tail:
             reason = "the job store was migrated, and the previous version can't open it"
@@ -236,12 +238,12 @@ class RollingUpdate:
 
 
 def _restorable(service: Service) -> Spec:
-    """Return the saved spec, with the constraint for a hold, which earlier releases lack."""
+    """Return the previous spec, adding the `node_hold` constraint that earlier releases lack."""
     spec = copy.deepcopy(service["Spec"])
     part = components.part(service)
     constraints = constraints_of(spec)
     if part in node_hold.PARTS and node_hold.constraint(part) not in constraints:
-        # Settings are read from the first constraint, and from Caddy's last.
+        # Insert it second: `current_settings` reads the first constraint, and Caddy's last one.
         placement = spec["TaskTemplate"].setdefault("Placement", {})
         placement["Constraints"] = [*constraints[:1], node_hold.constraint(part), *constraints[1:]]
     return spec  # type: ignore[no-any-return]

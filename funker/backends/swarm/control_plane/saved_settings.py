@@ -1,7 +1,7 @@
-"""Settings of the controller that outlive its services, as JSON in a config of the swarm.
+"""Controller settings that outlive its services, stored as JSON in a swarm config.
 
-Configs never change, so each change creates a new config, and the newest counts. Fields from later
-releases are kept.
+Configs are immutable, so each change creates a new one, and the newest wins. Fields written by
+later releases are preserved.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from funker.backends.errors import BackendError
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.store import SwarmStore
 
-#: The configs' label with the version of the format.
+#: Marks the configs with saved settings. The value is the version of the format.
 LABEL = "funker.memory"
 _VERSION = 1
 
 
 def recall(engine: Engine) -> dict[str, Any]:
-    """Raises `BackendError` if a later release has stored the settings."""
+    """Return the saved settings. Raises `BackendError` if they have a newer format."""
     configs = SwarmStore(engine).items("config", LABEL)
     if not configs:
         return {}
@@ -40,7 +40,7 @@ def keep(engine: Engine, changes: Mapping[str, Any]) -> None:
         return
     store = SwarmStore(engine)
     old = store.items("config", LABEL)
-    # Two changes at the same time get the same name, so that only the first is stored.
+    # Concurrent changes get the same name, so only the first one is stored.
     name = f"funker-memory-{old[0].id if old else 0}"
     if store.put("config", name, json.dumps(settings).encode(), {LABEL: str(_VERSION)}):
         for config in old:

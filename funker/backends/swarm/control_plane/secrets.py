@@ -1,8 +1,8 @@
-"""Creates the controller's keys as secrets of the swarm.
+"""Creates the controller's keys as swarm secrets.
 
-The secrets of the router and the callers belong together, because each contains a public key of the
-other. A label of both has the public half of the router's key, since a swarm never shows secrets.
-The gateway has a secret too, and a created key with the allowed calls.
+The router's secret and the client secret form a pair, because each contains the other's public key.
+Both are labelled with the router's public key, since the API never returns a secret's content. The
+gateway has its own secret, and an entry in the key store that lists the calls it may make.
 """
 
 from __future__ import annotations
@@ -29,22 +29,22 @@ from funker.spec import SpecError
 from funker.spec.labels import KEY_LABEL
 
 ROUTER_SECRET = "funker-router-key"  # noqa: S105 - a name
-#: The address and password of the jobs' PostgreSQL database. `funker down` keeps this secret.
+#: The secret with the URL and password of the PostgreSQL job store. `funker down` keeps it.
 STORE_SECRET = "funker-store"  # noqa: S105
-#: On this secret: a digest of the address.
+#: The label on the job store's secret whose value is a digest of the URL.
 STORE_LABEL = "funker.store"
 GATEWAY_SECRET = f"{GATEWAY}-key"
 CADDY_SECRET = "funker-caddy-key"  # noqa: S105
 
-#: Seconds for another `funker up` to create the second secret after the first.
+#: How long to wait for a concurrent `funker up` to create the second secret of the pair.
 _PATIENCE = 5.0
 
 
 def ensure(engine: Engine, *, image: str = "") -> list[str]:
-    """Create the missing keys. Return a line for each change.
+    """Create the missing keys, and return a line for each change.
 
-    A container of the controller's `image` reads the keys of release 0.1.0. Raises
-    `MissingResource` if the secrets of router and callers don't belong together.
+    `image` is the controller's image, which is needed to read keys from release 0.1.0. Raises
+    `MissingResource` if the router's secret and the client secret aren't a pair.
     """
     lines = _ensure_caddy(engine)
     if not _pair(engine):
@@ -63,9 +63,9 @@ def ensure(engine: Engine, *, image: str = "") -> list[str]:
 
 
 def store(engine: Engine, url: str) -> dict[str, str]:
-    """Return name and ID of the secret with the database's address. Create it for a new `url`.
+    """Return `{name: ID}` of the secret with the database URL, if any. Creates it for a new `url`.
 
-    Raises `SpecError` if `url` isn't PostgreSQL's, or if the secret has another address.
+    Raises `SpecError` if `url` isn't a PostgreSQL URL, or if the secret has a different one.
     """
     if url and not url.startswith(("postgresql://", "postgres://")):
         raise SpecError(
@@ -75,7 +75,7 @@ def store(engine: Engine, url: str) -> dict[str, str]:
         )
     digest = ""
     if url:
-        # scrypt makes guessing the password from the label slow.
+        # scrypt slows down brute-forcing the password from the label.
         salt = STORE_LABEL.encode()
         digest = hashlib.scrypt(url.encode(), salt=salt, n=2**14, r=8, p=1).hex()
         SwarmStore(engine).put("secret", STORE_SECRET, url.encode(), {STORE_LABEL: digest})
@@ -90,7 +90,7 @@ def store(engine: Engine, url: str) -> dict[str, str]:
 
 
 def remove_unused_store(engine: Engine) -> None:
-    """Remove the secret with the database's address, unless a service has it."""
+    """Remove the secret with the database URL, unless a service uses it."""
     with engine.errors():
         services = engine.api.services()
     used = (secret for each in services for secret in container_of(each).get("Secrets") or [])
@@ -100,12 +100,12 @@ def remove_unused_store(engine: Engine) -> None:
 
 
 def identities(engine: Engine) -> dict[str, str]:
-    """Return the IDs of the keys' secrets by name."""
+    """Return the IDs of the controller's key secrets by name."""
     return {name: item.id for name, item in _all(engine).items()}
 
 
 def users(engine: Engine) -> list[str]:
-    """Return the services and created keys for this router's key."""
+    """Return the names of the services and stored keys that depend on the router's key."""
     with engine.errors():
         services = {
             service["Spec"]["Name"]
@@ -121,7 +121,7 @@ def users(engine: Engine) -> list[str]:
 
 
 def remove(engine: Engine) -> list[str]:
-    """Remove all keys. Return a line for each."""
+    """Remove the controller's keys, and return a line for each."""
     found = _all(engine)
     for item in found.values():
         SwarmStore(engine).remove(item)
@@ -142,7 +142,7 @@ def _create(engine: Engine) -> list[str]:
 
 
 def _ensure_gateway(engine: Engine, router: str) -> list[str]:
-    """Create the gateway's key, or replace a key for another router."""
+    """Create the gateway's key, or replace one that was issued for a different router key."""
     lines = []
     store = SwarmStore(engine)
     keys = _keys(engine)
@@ -185,7 +185,7 @@ def _all(engine: Engine) -> dict[str, Item]:
 
 
 def _named(engine: Engine, *names: str) -> dict[str, Item]:
-    """Return the existing ones of these secrets."""
+    """Return those of the named secrets that exist, by name."""
     found = {item.name: item for item in SwarmStore(engine).items("secret")}
     return {name: found[name] for name in names if name in found}
 

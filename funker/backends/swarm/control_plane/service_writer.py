@@ -1,4 +1,4 @@
-"""Compares services of the control plane with their new specs, and tries their ports."""
+"""Diffs the controller's services against their new specs, and checks that their ports are free."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ from funker.backends.swarm.services.tasks import OVER, Task, problem_of, state_o
 from funker.backends.swarm.services.temporary_service import once_per_node, running, tasks_when
 from funker.progress_log import announce
 
-#: The temporary service that opens a port.
+#: The name of the temporary service that checks a port by publishing it.
 _PORT_TRIAL = "funker-port"
-#: Parts of the engine's and the swarm's errors about a port in use.
+#: Substrings of the engine's and the swarm's errors for a port that is in use.
 _TAKEN = ("already in use", "already allocated")
-#: How to get a free port, by part. For other parts the port is an option.
+#: Hints for a port conflict, by component. Other components have a CLI option for their port.
 _REMEDIES = {
     "caddy": "Stop the program that uses the port, or choose others: FUNKER_HTTPS_PORT=8443 "
     "FUNKER_REDIRECT_PORT=8000."
 }
-#: Seconds for the nodes to open the port.
+#: Timeout for the nodes to bind the port.
 _PATIENCE = 30.0
 
 
 def change_of(service: Service, wanted: Mapping[str, Any]) -> tuple[Mapping[str, Any], str]:
-    """Return the spec to write, and what it changes. Empty: nothing."""
+    """Return the spec to write, and a summary of its changes, which is empty if there are none."""
     current = service["Spec"]
     if components.part(service) == "gateway":
         wanted = current_settings.as_operated(dict(wanted), current)
@@ -39,7 +39,7 @@ def change_of(service: Service, wanted: Mapping[str, Any]) -> tuple[Mapping[str,
 
 
 def check_owners(services: Iterable[Service]) -> None:
-    """Raise `NameTaken` for services outside of the stack `funker`."""
+    """Raise `NameTaken` if a service doesn't belong to the `funker` stack."""
     for service in services:
         name = service["Spec"]["Name"]
         stack = stack_of(service)
@@ -75,11 +75,11 @@ def _difference(wanted: Mapping[str, Any], current: Mapping[str, Any]) -> str:
 
 
 def check_port(engine: Engine, wanted: Mapping[str, Any], own: Collection[str] = ()) -> set[str]:
-    """Return the IDs of the nodes that have a port of this service spec in use.
+    """Return the IDs of the nodes on which a port of this service spec is in use.
 
-    Raises `ControllerFailed` if too few nodes remain. On the nodes in `own`, the part itself has
-    the ports. Only a node knows its ports. So a temporary service opens the ports before a running
-    part gives up its old ones.
+    Raises `ControllerFailed` if too few nodes remain. On `current_nodes`, the component itself
+    holds the ports. The API doesn't show which ports a node uses, so a temporary service binds the
+    new ports before a running component releases its old ones.
     """
     port = " or ".join(map(str, components.ports({"Spec": wanted})))
     announce(f"trying the port {port}")

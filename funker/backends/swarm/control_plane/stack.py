@@ -1,7 +1,7 @@
-"""The controller as the stack `funker`: `funker up` and `funker down`.
+"""Deploys and removes the controller as the `funker` stack: `funker up` and `funker down`.
 
-compose.yaml defines the services. `up` writes the same services as `docker stack deploy` would, so
-users can alternate between both commands.
+compose.yaml defines the services. `up` writes the same specs as `docker stack deploy` would, so
+users can alternate between the two commands.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.parse.values import parse_address
 
-#: The files that settings add to compose.yaml.
+#: The override file that each setting adds to compose.yaml.
 _FILES = {
     "FUNKER_PUBLISH": "compose.publish.yaml",
     "FUNKER_HTTP": "compose.http.yaml",
@@ -73,9 +73,9 @@ VOLUME_S = 10.0
 
 
 def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
-    """Return when the router answers and knows the functions. Returns a line for each change.
+    """Deploy the controller, and wait until it is ready. Returns a line for each change.
 
-    A running controller gets a rolling update, and is rolled back after a failure.
+    A running controller gets a rolling update, which is rolled back on failure.
     """
     info = engine.require_manager()
     before = components.services(engine)
@@ -86,7 +86,7 @@ def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
     rows = [row for name, row in CONTROLLER_SETTINGS.items() if name in kept]
     if words := [row.typed(settings[row.variable]) for row in rows]:
         announce(f"as before: {' '.join(words)}")
-    # For this `up` alone.
+    # These settings apply to this run only, and aren't saved.
     auth_hosts = settings.pop("FUNKER_REGISTRY_AUTH", "")
     image = settings.pop("FUNKER_IMAGE", "")
     new_jobs = bool(settings.pop("FUNKER_NEW_JOBS", ""))
@@ -124,7 +124,7 @@ def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
             subnet = given.get("FUNKER_SUBNET", "")
             lines += _make(engine, stack, subnet, {**store, **auth.secrets}, update, taken)
             if not any(components.part(service) in parts for service in before):
-                _keep(engine, settings)  # a failed first `up` stays, and the next one continues
+                _keep(engine, settings)  # so that a retry can resume a failed first `up`
             jobs_wait = jobs_node.problem(engine) is not None
             unneeded = [] if "caddy" in parts else ["caddy"]
             readiness.wait(engine, but=[*unneeded, "jobs"] if jobs_wait else unneeded)
@@ -143,9 +143,9 @@ def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
 
 
 def down(engine: Engine) -> list[str]:
-    """Remove the services, and registry, network and keys unless functions need them.
+    """Remove the controller's services, and its registry, network and keys unless still in use.
 
-    Returns a line for each change and for each thing that stays.
+    Returns a line for each change, and for each resource that is kept.
     """
     engine.require_manager()
     services = Services(engine)
@@ -158,7 +158,7 @@ def down(engine: Engine) -> list[str]:
     if names:
         saved_settings.keep(engine, {"settings": without_defaults(_remembered(engine, all_parts))})
         announce(f"removing the services {', '.join(names)}")
-    # In parallel: the swarm takes a container out of DNS 2 s before the container stops.
+    # In parallel, because each removal waits 2 s between the DNS update and stopping the container.
     with ThreadPoolExecutor() as pool:
         list(pool.map(services.remove, found))
     lines = [f"removed the service {name}" for name in names]
@@ -179,7 +179,7 @@ def down(engine: Engine) -> list[str]:
 
 
 def client_key(engine: Engine) -> str:
-    """Return the client's key file. Only containers can read secrets, so the anchor reads it."""
+    """Return the client key file. Only containers can read secrets, so the anchor reads it."""
     engine.require_manager()
     text = components.run_in_anchor(engine, "cat", CLIENT_FILE).decode()
     address = components.address(engine, "router")
@@ -196,7 +196,8 @@ def _make(
 ) -> list[str]:
     """Create or update the network, the keys and the services. Returns a line for each change.
 
-    `subnet` is the one that the user asks for, or empty. `taken` is the result of `_try_ports`.
+    `subnet` is the one that the user has requested, or empty. `port_conflicts` is the result of
+    `_check_ports`.
     """
     lines: list[str] = []
 
@@ -220,7 +221,7 @@ def _keep(engine: Engine, settings: Mapping[str, str]) -> None:
 
 @contextlib.contextmanager
 def _store(engine: Engine) -> Iterator[Mapping[str, str]]:
-    """Yield the result of `secrets.store`. A failed `up` forgets a new database's address."""
+    """Yield the database URL's secret, if any. Removes a newly created one if the block fails."""
     is_new = not secrets.store(engine, "")
     store = secrets.store(engine, os.environ.get("FUNKER_STORE", ""))
     try:
@@ -235,7 +236,7 @@ def _store(engine: Engine) -> Iterator[Mapping[str, str]]:
 def _jobs_label_restored(
     engine: Engine, update: RollingUpdate, before: Iterable[Service], wanted: Mapping[str, Any]
 ) -> Iterator[None]:
-    """After a failed move to PostgreSQL, bind the jobs' process to its volume's node again."""
+    """If a switch to PostgreSQL fails, pin the job service to its volume's node again."""
     saved = {**wanted, **{components.part(service): service["Spec"] for service in before}}
     is_move = jobs_node.in_database(wanted["jobs"]) and not jobs_node.in_database(saved["jobs"])
     try:
@@ -246,7 +247,7 @@ def _jobs_label_restored(
         raise
 
 
-# -- the wanted stack ------------------------------------------------------------------------
+# -- the desired stack -----------------------------------------------------------------------
 
 
 def _stack(variables: Mapping[str, str], *, has_store: bool) -> dict[str, Any]:
@@ -257,7 +258,7 @@ def _stack(variables: Mapping[str, str], *, has_store: bool) -> dict[str, Any]:
 
 
 def _remembered(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
-    """Return the settings of the services, and those of services that are gone."""
+    """Return the saved settings, overridden by those of the running services."""
     stored = saved_settings.recall(engine).get("settings", {})
     return {**stored, **current_settings.read_settings(services)}
 
@@ -265,10 +266,10 @@ def _remembered(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
 def _try_ports(
     engine: Engine, before: Iterable[Service], wanted: Mapping[str, Any]
 ) -> dict[str, set[str]]:
-    """Try the ports that Caddy or a running part would newly open.
+    """Check the ports that Caddy or an already running component would newly publish.
 
-    Returns the IDs of the nodes with such a port in use, by part. Raises `ControllerFailed` if too
-    few nodes remain.
+    Returns the IDs of the nodes on which such a port is in use, by component. Raises
+    `ControllerFailed` if too few nodes remain.
     """
     present = {components.part(service): service for service in before}
     taken = {}
@@ -287,7 +288,7 @@ def _try_ports(
 
 
 def _variables(settings: Mapping[str, str], node: str) -> dict[str, str]:
-    """Return the variables for the stack's files. Raises `SpecError`."""
+    """Return the variables to interpolate into the stack files. Raises `SpecError`."""
     variables = dict(settings)
     if (http := variables.pop("FUNKER_HTTP", "off")) != "off":
         host, port = parse_address(http, field="http")
@@ -304,16 +305,16 @@ def _variables(settings: Mapping[str, str], node: str) -> dict[str, str]:
 
 
 def _socket(engine: Engine, info: Mapping[str, Any]) -> str:
-    """Return the path of the engine's socket on the engine's host, as far as known."""
+    """Return the path of the engine's socket on its own host, or else the default path."""
     path = engine.host.removeprefix("unix://")
-    # Docker Desktop's engine runs in a virtual machine with another socket.
+    # Docker Desktop runs the engine in a virtual machine, where the socket has a different path.
     if path == engine.host or info.get("OperatingSystem") == "Docker Desktop":
         return _SOCKET
     return _SOCKET if os.path.realpath(path) == os.path.realpath(_SOCKET) else path
 
 
 def _image(engine: Engine, settings: Mapping[str, str]) -> str:
-    """Return the controller's image by digest if nodes can pull it, or else its ID."""
+    """Return the controller's image: `name@digest` if nodes can pull it, or else its ID."""
     from funker.images import controller_image
     from funker.images.registry import push
 
@@ -394,7 +395,7 @@ def _remove_network(engine: Engine, name: str) -> tuple[list[str], list[str]]:
 
 
 def _remove_volumes(engine: Engine) -> list[str]:
-    """Remove this node's volumes in memory. On other nodes they stay, but are empty."""
+    """Remove this node's tmpfs volumes. Those on other nodes remain, but are empty."""
     names = compose.volume_names(compose.load([packaged.text("compose.yaml")], {}), STACK)
     return [f"removed the volume {name}" for name in names if _remove_volume(engine, name)]
 

@@ -1,4 +1,4 @@
-"""Reads from a component's tasks how far its update is. Pure."""
+"""Derives the progress of a component's rolling update from its tasks. Pure."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ from funker.backends.swarm.services.tasks import (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    #: How many replicas can run on the available nodes; at least 1.
+    #: The number of replicas that can run on the available nodes, at least 1.
     expected: int
-    #: Tasks of the new spec that run or will run.
+    #: Tasks of the new spec that are running or will run.
     new: Sequence[Task]
     #: Tasks of earlier specs that the swarm has yet to replace.
     old: Sequence[Task]
     #: Tasks whose container the swarm is stopping.
     stopping: Sequence[Task]
-    #: Tasks of the new spec that have ended.
+    #: Tasks of the new spec that have exited or were rejected.
     ended: Sequence[Task]
 
     @property
@@ -39,7 +39,7 @@ class Progress:
 
     @property
     def scheduling_error(self) -> str:
-        """Why the swarm finds no node for an expected replica, or nothing."""
+        """Why an expected replica is unschedulable, or an empty string."""
         tasks = [*self.new, *self.old]
         stuck = [task for task in tasks if state_of(task) == "pending" and problem_of(task)]
         if not stuck or self.stopping or len(tasks) - len(stuck) >= self.expected:
@@ -47,7 +47,7 @@ class Progress:
         return problem_of(stuck[0])
 
     def count_ready(self, probed: Collection[str]) -> int:
-        """`probed` has the IDs of tasks that have passed their health check."""
+        """Count the running new tasks in `probed`, the IDs that have passed their health check."""
         return sum(task["ID"] in probed for task in self.running)
 
     def is_complete(self, probed: Collection[str]) -> bool:
@@ -55,7 +55,7 @@ class Progress:
         return not has_old and self.count_ready(probed) >= self.expected
 
     def may_replace_next(self, probed: Collection[str]) -> bool:
-        """Whether the replicas that were replaced so far serve, so that another may stop."""
+        """Whether the replicas replaced so far are ready, so that the next one may stop."""
         if self.stopping or not self.old:
             return False
         ready = self.count_ready(probed)
@@ -64,14 +64,14 @@ class Progress:
 
 
 def progress(spec: Mapping[str, Any], tasks: Sequence[Task], nodes: Sequence[Node]) -> Progress:
-    """`spec` is the service's, as the engine returns it."""
+    """Classify the tasks. `spec` must be the service's spec as the engine returns it."""
     template = spec["TaskTemplate"]
     fitting = {node["ID"] for node in able(template, nodes)}
     unavailable = {node["ID"] for node in nodes if node_state(node) != "ready"}
     excluded = {node["ID"] for node in nodes} - fitting - unavailable
     replicas = replicas_wanted(spec)
     if replicas is None:
-        # The swarm updates a global service's task on a paused node only when the node is active.
+        # The swarm doesn't update a global service's task on a paused node until it is active.
         tasks = [task for task in tasks if task.get("NodeID") not in unavailable]
         replicas = len(fitting)
     elif spec["EndpointSpec"].get("Ports") or template["Placement"].get("MaxReplicas"):
