@@ -89,7 +89,7 @@ def _placement(engine: Engine, runs: Service | None) -> str:
 
 
 def _wait_until_it_answers(engine: Engine) -> None:
-    announce("waiting for the registry's answer")
+    announce("waiting for the registry to respond")
     give_up = time.monotonic() + _PATIENCE
     while True:
         try:
@@ -100,7 +100,7 @@ def _wait_until_it_answers(engine: Engine) -> None:
             return
         if time.monotonic() > give_up:
             raise ControllerFailed(
-                f"the registry doesn't answer at {components.OWN_REGISTRY}: {problem}",
+                f"the registry doesn't respond at {components.OWN_REGISTRY}: {problem}",
                 hint="See `docker service logs funker_registry` and `… funker_registry-door`.",
             )
         time.sleep(POLL)

@@ -62,7 +62,7 @@ def _router_key(engine: Engine, client: Item, image: str) -> str:
     field, _, public = printed.strip().partition("=")
     if field != _FIELD:
         raise MissingResource(
-            f"the secret {client.name} of release 0.1.0 couldn't be read: {printed or 'no answer'}",
+            f"the secret {client.name} of release 0.1.0 couldn't be read: {printed or 'no output'}",
             hint="Run `funker up` again.",
         )
     return public

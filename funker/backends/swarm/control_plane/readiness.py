@@ -57,7 +57,7 @@ def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
     """
     parts = components.parts(engine)
     watches = {part: started(engine, each) for part, each in parts.items() if part not in but}
-    announce("waiting for the router's answer")
+    announce("waiting for the router to respond")
     give_up = time.monotonic() + _PATIENCE
     while True:
         known = _router_status(engine)

@@ -83,7 +83,7 @@ def store(engine: Engine, url: str) -> dict[str, str]:
     if url and found[STORE_SECRET].labels.get(STORE_LABEL, digest) != digest:
         raise SpecError(
             "FUNKER_STORE",
-            f"it isn't what the secret {STORE_SECRET} says, which counts",
+            f"it differs from the secret {STORE_SECRET}, which takes precedence",
             hint=f"Unset it; or `funker down`, `docker secret rm {STORE_SECRET}`, and try again.",
         )
     return {name: item.id for name, item in found.items()}
