@@ -38,27 +38,29 @@ def up(engine: Engine, base: str, before: Sequence[Service]) -> list[str]:
     `base` is the base image, and `before` are the controller's current services. Returns a line for
     each change.
     """
-    runs = next((each for each in before if components.part(each) == "registry"), None)
+    current = next((service for service in before if components.part(service) == "registry"), None)
     images = {
-        "FUNKER_REGISTRY_IMAGE": os.environ.get("FUNKER_REGISTRY_IMAGE") or _image(runs),
+        "FUNKER_REGISTRY_IMAGE": os.environ.get("FUNKER_REGISTRY_IMAGE") or _image(current),
         "FUNKER_BASE": base or DEFAULT_BASE,
     }
-    variables = {name: for_nodes(engine, it, before) for name, it in images.items()}
-    variables["FUNKER_REGISTRY_PLACEMENT"] = _placement(engine, runs)
+    variables = {name: for_nodes(engine, image, before) for name, image in images.items()}
+    variables["FUNKER_REGISTRY_PLACEMENT"] = _placement(engine, current)
     variables["FUNKER_REGISTRY_SUBNET"] = os.environ.get("FUNKER_REGISTRY_SUBNET", "")
     stack = compose.load([packaged.text("compose.registry.yaml")], variables)
     rolling_update.prepare(engine, compose.specs_by_part(stack, STACK), before)
 
-    def attempt(gone: Collection[str]) -> list[str]:
-        network = ensure_network(engine, subnet=compose.subnet(stack), without=gone, name=NETWORK)
-        identities = compose.Identities(networks={"registry": network}, secrets={})
-        return update.apply(compose.service_specs(stack, STACK, identities), {})
+    def attempt(removed_networks: Collection[str]) -> list[str]:
+        network = ensure_network(
+            engine, subnet=compose.subnet(stack), without=removed_networks, name=NETWORK
+        )
+        resource_ids = compose.Identities(networks={"registry": network}, secrets={})
+        return update.apply(compose.service_specs(stack, STACK, resource_ids), {})
 
     with rolling_update.RollingUpdate(engine) as update, engine.errors():
         lines = without_gone(attempt)
-        parts = components.parts(engine)
-        for part in PARTS:
-            readiness.started(engine, parts[part])
+        services = components.parts(engine)
+        for component in PARTS:
+            readiness.started(engine, services[component])
         _wait_until_it_answers(engine)
     return lines
 
@@ -73,24 +75,24 @@ def users(services: Sequence[Service]) -> list[str]:
     ]
 
 
-def _image(runs: Service | None) -> str:
+def _image(current: Service | None) -> str:
     """Return the registry's current image, or the default if there is none or it is local."""
-    image = str(container_of(runs)["Image"]) if runs else ""
+    image = str(container_of(current)["Image"]) if current else ""
     return image if "@" in image else _IMAGE
 
 
-def _placement(engine: Engine, runs: Service | None) -> str:
+def _placement(engine: Engine, current: Service | None) -> str:
     """Return the placement constraint that keeps the registry on the node with its data."""
-    if chosen := os.environ.get("FUNKER_REGISTRY_PLACEMENT"):
-        return chosen
-    if runs is not None:
-        return constraints_of(runs["Spec"])[0]
+    if constraint := os.environ.get("FUNKER_REGISTRY_PLACEMENT"):
+        return constraint
+    if current is not None:
+        return constraints_of(current["Spec"])[0]
     return f"node.id=={engine.api.info()['Swarm']['NodeID']}"
 
 
 def _wait_until_it_answers(engine: Engine) -> None:
     announce("waiting for the registry to respond")
-    give_up = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + _PATIENCE
     while True:
         try:
             engine.api.inspect_distribution(f"{components.OWN_REGISTRY}/none:none")
@@ -98,7 +100,7 @@ def _wait_until_it_answers(engine: Engine) -> None:
             problem = str(error.explanation)
         if "unknown" in problem:  # the registry has responded that there is no such image
             return
-        if time.monotonic() > give_up:
+        if time.monotonic() > deadline:
             raise ControllerFailed(
                 f"the registry doesn't respond at {components.OWN_REGISTRY}: {problem}",
                 hint="See `docker service logs funker_registry` and `… funker_registry-door`.",

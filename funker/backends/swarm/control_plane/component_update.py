@@ -35,9 +35,9 @@ _SCHEDULING_TIMEOUT_S = 5.0
 def write(engine: Engine, service: Service, spec: Mapping[str, Any]) -> None:
     """Write a new spec without waiting."""
     services = Services(engine)
-    present = services.existing(spec["Name"])["Spec"]
+    current = services.existing(spec["Name"])["Spec"]
     # The swarm ignores new ports if a task's placement differs from the service's.
-    has_new_ports = not same(spec.get("EndpointSpec"), present.get("EndpointSpec"))
+    has_new_ports = not same(spec.get("EndpointSpec"), current.get("EndpointSpec"))
     services.update(service["ID"], copy.deepcopy(dict(spec)), restart=has_new_ports)
 
 
@@ -59,12 +59,12 @@ def update(
 def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_paced: bool) -> None:
     services = Services(engine)
     name = spec["Name"]
-    present = services.tasks(service)
-    earlier = {task["ID"] for task in present}
+    initial_tasks = services.tasks(service)
+    initial_task_ids = {task["ID"] for task in initial_tasks}
     step = 0
     write(engine, service, _paced(spec, step) if is_paced else spec)
     service = services.existing(name)
-    old_at_last_write = len(progress(service["Spec"], present, engine.api.nodes()).old)
+    old_at_last_write = len(progress(service["Spec"], initial_tasks, engine.api.nodes()).old)
     probed: set[str] = set()
     last_progress_at = time.monotonic()
     unschedulable_since = math.inf
@@ -76,7 +76,7 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_pa
                 probed.add(task["ID"])
                 last_progress_at = time.monotonic()
                 announce(f"{name}: {state.count_ready(probed)} of {state.expected} replicas up")
-        ended = [task for task in state.ended if task["ID"] not in earlier]
+        ended = [task for task in state.ended if task["ID"] not in initial_task_ids]
         if len(ended) >= readiness.MAX_ENDS:
             problem = next(filter(None, map(problem_of, ended)), "")
             raise readiness.failed(engine, service, "ends again and again", problem)

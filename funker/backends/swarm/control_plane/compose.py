@@ -43,30 +43,33 @@ def load(texts: Sequence[str], variables: Mapping[str, str]) -> dict[str, Any]:
     merged: dict[str, Any] = {}
     for text in texts:
         merged = _merged(merged, _parsed(text))
-    filled: dict[str, Any] = _filled(merged, variables)
-    return filled
+    interpolated: dict[str, Any] = _filled(merged, variables)
+    return interpolated
 
 
-def service_specs(stack: File, name: str, identities: Identities) -> list[dict[str, Any]]:
-    known = [key for key in stack if key.startswith("x-")]
-    _only(stack, "services", "networks", "secrets", "volumes", *known)
-    volumes = {f"{name}_{short}": volume for short, volume in (stack.get("volumes") or {}).items()}
+def service_specs(stack: File, name: str, resource_ids: Identities) -> list[dict[str, Any]]:
+    extensions = [key for key in stack if key.startswith("x-")]
+    _only(stack, "services", "networks", "secrets", "volumes", *extensions)
+    volumes = {
+        f"{name}_{short_name}": volume
+        for short_name, volume in (stack.get("volumes") or {}).items()
+    }
     return [
-        _service(short, service, name, identities, volumes)
-        for short, service in stack["services"].items()
+        _service(short_name, service, name, resource_ids, volumes)
+        for short_name, service in stack["services"].items()
     ]
 
 
 def specs_by_part(stack: File, name: str) -> dict[str, dict[str, Any]]:
     """Return the service specs by component name, with empty IDs for networks and secrets."""
-    nothing = Identities(networks=defaultdict(str), secrets=defaultdict(str))
-    return dict(zip(stack["services"], service_specs(stack, name, nothing), strict=True))
+    empty_ids = Identities(networks=defaultdict(str), secrets=defaultdict(str))
+    return dict(zip(stack["services"], service_specs(stack, name, empty_ids), strict=True))
 
 
 def volume_names(stack: File, name: str) -> list[str]:
     """Return the names of the tmpfs volumes, which are the ones with driver options."""
     volumes = stack.get("volumes") or {}
-    return [f"{name}_{short}" for short, volume in volumes.items() if volume]
+    return [f"{name}_{short_name}" for short_name, volume in volumes.items() if volume]
 
 
 def subnet(stack: File) -> str:
@@ -102,35 +105,39 @@ def _value(match: re.Match[str], variables: Mapping[str, str]) -> str:
     return str(value)
 
 
-def _merged(one: Any, other: Any) -> Any:
-    if isinstance(one, Mapping) and isinstance(other, Mapping):
-        both = {key: _merged(one[key], other[key]) for key in one if key in other}
-        return {**one, **other, **both}
-    if isinstance(one, list) and isinstance(other, list):
-        return [*one, *other]
-    return other
+def _merged(base: Any, override: Any) -> Any:
+    if isinstance(base, Mapping) and isinstance(override, Mapping):
+        shared = {key: _merged(base[key], override[key]) for key in base if key in override}
+        return {**base, **override, **shared}
+    if isinstance(base, list) and isinstance(override, list):
+        return [*base, *override]
+    return override
 
 
 def _service(
-    short: str, service: File, stack: str, identities: Identities, volumes: Mapping[str, File]
+    short_name: str,
+    service: File,
+    stack: str,
+    resource_ids: Identities,
+    volumes: Mapping[str, File],
 ) -> dict[str, Any]:
     _only(service, *_CONTAINER_KEYS, "networks", "deploy", "ports")
     deploy = service.get("deploy") or {}
     _only(deploy, "mode", "replicas", "labels", "endpoint_mode", "restart_policy", "placement",
           "update_config", "resources")  # fmt: skip
     return {
-        "Name": f"{stack}_{short}",
+        "Name": f"{stack}_{short_name}",
         "Labels": {
             **(deploy.get("labels") or {}),
             STACK_LABEL: stack,
             IMAGE_LABEL: service["image"],
         },
         "TaskTemplate": {
-            "ContainerSpec": _container(service, stack, identities.secrets, volumes),
+            "ContainerSpec": _container(service, stack, resource_ids.secrets, volumes),
             "Resources": _resources(deploy.get("resources") or {}),
             "RestartPolicy": _restart(deploy["restart_policy"]),
             "Placement": _placement(deploy["placement"]),
-            "Networks": _networks(short, service["networks"], identities.networks),
+            "Networks": _networks(short_name, service["networks"], resource_ids.networks),
         },
         "Mode": _mode(deploy),
         "UpdateConfig": _update(deploy["update_config"]),
@@ -197,26 +204,26 @@ def _secrets(entries: Sequence[str | File], ids: Mapping[str, str]) -> list[dict
 
 def _mount(mount: File, stack: str, volumes: Mapping[str, File]) -> dict[str, Any]:
     _only(mount, "type", "source", "target")
-    made = {"Type": mount["type"], "Source": mount["source"], "Target": mount["target"]}
+    fields = {"Type": mount["type"], "Source": mount["source"], "Target": mount["target"]}
     if mount["type"] != "volume":
-        return made
+        return fields
     name = f"{stack}_{mount['source']}"
     options: dict[str, Any] = {"Labels": {STACK_LABEL: stack}}
     if volume := volumes[name]:
         _only(volume, "driver_opts")
         options["DriverConfig"] = {"Options": dict(volume["driver_opts"])}
-    return {**made, "Source": name, "VolumeOptions": options}
+    return {**fields, "Source": name, "VolumeOptions": options}
 
 
 def _networks(
-    short: str, networks: File | Sequence[str], identities: Mapping[str, str]
+    short_name: str, networks: File | Sequence[str], network_ids: Mapping[str, str]
 ) -> list[dict[str, Any]]:
     aliases = {}
     for name in networks:
         network = (networks[name] or {}) if isinstance(networks, Mapping) else {}
         _only(network, "aliases")
-        aliases[name] = [*network.get("aliases", []), short]
-    return [{"Target": identities[name], "Aliases": aliases[name]} for name in sorted(aliases)]
+        aliases[name] = [*network.get("aliases", []), short_name]
+    return [{"Target": network_ids[name], "Aliases": aliases[name]} for name in sorted(aliases)]
 
 
 def _resources(resources: File) -> dict[str, Any]:
@@ -228,10 +235,10 @@ def _resources(resources: File) -> dict[str, Any]:
 
 def _placement(placement: File) -> dict[str, Any]:
     _only(placement, "constraints", "max_replicas_per_node")
-    written: dict[str, Any] = {"Constraints": list(placement["constraints"])}
-    if most := placement.get("max_replicas_per_node"):
-        written["MaxReplicas"] = int(most)
-    return written
+    fields: dict[str, Any] = {"Constraints": list(placement["constraints"])}
+    if max_replicas := placement.get("max_replicas_per_node"):
+        fields["MaxReplicas"] = int(max_replicas)
+    return fields
 
 
 def _restart(policy: File) -> dict[str, Any]:
@@ -275,6 +282,6 @@ def _nanoseconds(duration: str) -> int:
     return round(parse_duration(duration) * NANOSECONDS)
 
 
-def _only(mapping: File, *known: str) -> None:
-    if unknown := [key for key in mapping if key not in known]:
+def _only(mapping: File, *allowed: str) -> None:
+    if unknown := [key for key in mapping if key not in allowed]:
         raise ValueError(f"unknown keys in a stack file: {', '.join(unknown)}")

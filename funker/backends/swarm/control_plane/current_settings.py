@@ -33,55 +33,55 @@ _ANYWHERE = ("node.platform.os==linux", "node.role==manager")
 
 def read_settings(services: Iterable[Service]) -> dict[str, str]:
     """Return the variables that configured the services. An empty value means the default."""
-    parts = {part(service): service for service in services}
-    found = {
+    by_component = {part(service): service for service in services}
+    settings = {
         name: value
-        for service in parts.values()
+        for service in by_component.values()
         for name, value in variables_of(service["Spec"]).items()
         if (row := CONTROLLER_SETTINGS.get(name)) and row.only != "local"
     }
-    if "gateway" in parts:
-        found["FUNKER_HTTP"] = _port(parts["gateway"])
-        found["FUNKER_HTTPS"] = "1" if "caddy" in parts else ""
-    if "caddy" in parts:
-        found["FUNKER_CADDY_IMAGE"] = str(container_of(parts["caddy"])["Image"])
-        given = constraints_of(parts["caddy"]["Spec"])[-1]
-        found["FUNKER_CADDY_PLACEMENT"] = "" if given in _ANYWHERE else given
-    if "router" in parts:
-        router = parts["router"]
-        found["FUNKER_PUBLISH"] = _port(router)
-        found["FUNKER_GATEWAYS"] = variables_of(router["Spec"]).get("FUNKER_ROUTERS", "")
-        found["FUNKER_PLACEMENT"] = _placement(router)
-    if "jobs" in parts:
-        found["FUNKER_JOBS_PLACEMENT"] = _jobs_placement(parts["jobs"])
-        number = replicas_wanted(parts["jobs"]["Spec"]) or 1
-        found["FUNKER_JOBS_REPLICAS"] = str(number) if number > 1 else ""
-    if "reconciler" in parts:
-        registry = found.get("FUNKER_REGISTRY", _registry_of(parts["reconciler"]))
-        has_own = "registry" in parts and registry == OWN_REGISTRY
-        found["FUNKER_REGISTRY"] = "" if has_own else registry
-        found["FUNKER_WITH_REGISTRY"] = "1" if has_own else ""
-    elif "registry" in parts:  # `funker down` keeps a registry with functions' images
-        found |= {"FUNKER_REGISTRY": "", "FUNKER_WITH_REGISTRY": "1"}
-    return found
+    if "gateway" in by_component:
+        settings["FUNKER_HTTP"] = _port(by_component["gateway"])
+        settings["FUNKER_HTTPS"] = "1" if "caddy" in by_component else ""
+    if "caddy" in by_component:
+        settings["FUNKER_CADDY_IMAGE"] = str(container_of(by_component["caddy"])["Image"])
+        constraint = constraints_of(by_component["caddy"]["Spec"])[-1]
+        settings["FUNKER_CADDY_PLACEMENT"] = "" if constraint in _ANYWHERE else constraint
+    if "router" in by_component:
+        router = by_component["router"]
+        settings["FUNKER_PUBLISH"] = _port(router)
+        settings["FUNKER_GATEWAYS"] = variables_of(router["Spec"]).get("FUNKER_ROUTERS", "")
+        settings["FUNKER_PLACEMENT"] = _placement(router)
+    if "jobs" in by_component:
+        settings["FUNKER_JOBS_PLACEMENT"] = _jobs_placement(by_component["jobs"])
+        replicas = replicas_wanted(by_component["jobs"]["Spec"]) or 1
+        settings["FUNKER_JOBS_REPLICAS"] = str(replicas) if replicas > 1 else ""
+    if "reconciler" in by_component:
+        registry = settings.get("FUNKER_REGISTRY", _registry_of(by_component["reconciler"]))
+        is_builtin = "registry" in by_component and registry == OWN_REGISTRY
+        settings["FUNKER_REGISTRY"] = "" if is_builtin else registry
+        settings["FUNKER_WITH_REGISTRY"] = "1" if is_builtin else ""
+    elif "registry" in by_component:  # `funker down` keeps a registry that has function images
+        settings |= {"FUNKER_REGISTRY": "", "FUNKER_WITH_REGISTRY": "1"}
+    return settings
 
 
-def as_operated(wanted: dict[str, Any], current: Mapping[str, Any]) -> dict[str, Any]:
+def as_operated(desired_spec: dict[str, Any], current: Mapping[str, Any]) -> dict[str, Any]:
     """Merge in the labels, networks and replica count that an operator has set on the gateway."""
-    template = wanted["TaskTemplate"]
-    ours = {network["Target"]: network for network in template["Networks"]}
+    template = desired_spec["TaskTemplate"]
+    desired_networks = {network["Target"]: network for network in template["Networks"]}
     # Keep the current order, because reordering networks would restart the gateway.
     networks = {
-        network["Target"]: ours.get(network["Target"], network)
+        network["Target"]: desired_networks.get(network["Target"], network)
         for network in current["TaskTemplate"].get("Networks") or ()
     }
     replicas = ((current.get("Mode") or {}).get("Replicated") or {}).get("Replicas")
     is_scaled = replicas and str(replicas) != (current.get("Labels") or {}).get(GATEWAYS_LABEL, "1")
     return {
-        **wanted,
-        "Labels": {**(current.get("Labels") or {}), **wanted["Labels"]},
-        "TaskTemplate": {**template, "Networks": [*{**networks, **ours}.values()]},
-        "Mode": current["Mode"] if is_scaled else wanted["Mode"],
+        **desired_spec,
+        "Labels": {**(current.get("Labels") or {}), **desired_spec["Labels"]},
+        "TaskTemplate": {**template, "Networks": [*{**networks, **desired_networks}.values()]},
+        "Mode": current["Mode"] if is_scaled else desired_spec["Mode"],
     }
 
 
@@ -91,9 +91,9 @@ def _port(service: Service) -> str:
 
 def _placement(router: Service) -> str:
     """Return FUNKER_PLACEMENT, ignoring the node constraint that `up` adds for a local image."""
-    given = constraints_of(router["Spec"])[0]
-    is_ours = given.startswith("node.id==") and "@" not in container_of(router)["Image"]
-    return "" if given in _ANYWHERE or is_ours else given
+    constraint = constraints_of(router["Spec"])[0]
+    is_automatic = constraint.startswith("node.id==") and "@" not in container_of(router)["Image"]
+    return "" if constraint in _ANYWHERE or is_automatic else constraint
 
 
 def _jobs_placement(jobs: Service) -> str:
@@ -101,8 +101,8 @@ def _jobs_placement(jobs: Service) -> str:
     constraints = constraints_of(jobs["Spec"])
     if CONSTRAINT not in constraints and not in_database(jobs["Spec"]):
         return ""
-    given = next(each for each in constraints if each != CONSTRAINT)
-    return "" if given in _ANYWHERE else given
+    placement = next(constraint for constraint in constraints if constraint != CONSTRAINT)
+    return "" if placement in _ANYWHERE else placement
 
 
 def _registry_of(service: Service) -> str:

@@ -87,7 +87,7 @@ class Facts:
     hostname: str = ""
 
 
-def label_node(engine: Engine, specs: Mapping[str, Spec], wish: Wish) -> list[str]:
+def label_node(engine: Engine, specs: Mapping[str, Spec], choice: Wish) -> list[str]:
     """Label the node whose volume has the job store. Creates an empty store on first use.
 
     `specs` are the controller's service specs by component. Returns a line that names the newly
@@ -99,25 +99,25 @@ def label_node(engine: Engine, specs: Mapping[str, Spec], wish: Wish) -> list[st
         if in_database(jobs):
             _set_labels(engine, nodes, _fitting(specs, nodes, "router"))
             return []
-        here = str(engine.api.info()["Swarm"]["NodeID"])
+        local_node_id = str(engine.api.info()["Swarm"]["NodeID"])
         labelled = [node for node in nodes if _has_label(node)]
-        if len(labelled) == 1 and not wish.node and not wish.new:
-            _check(jobs, labelled[0], here)
+        if len(labelled) == 1 and not choice.node and not choice.new:
+            _check(jobs, labelled[0], local_node_id)
             _remember(engine, labelled[0])
             return []
-        facts = _facts(engine, specs, nodes, here)
-        node = choose(facts, wish)
-        _check(jobs, node, here)
-        if able({}, [node]) and not facts.stores.get(node["ID"]):
+        state = _facts(engine, specs, nodes, local_node_id)
+        node = choose(state, choice)
+        _check(jobs, node, local_node_id)
+        if able({}, [node]) and not state.stores.get(node["ID"]):
             jobs_volumes.make(engine, jobs, node)
         _remember(engine, node)
         _set_labels(engine, nodes, [node])
-        return [f"jobs are kept on {hostname(node)}"] if len(nodes) > 1 or wish.new else []
+        return [f"jobs are kept on {hostname(node)}"] if len(nodes) > 1 or choice.new else []
 
 
 def label_node_unattended(engine: Engine) -> None:
     """Label the node for a stack that was deployed without `funker up`. Only logs errors."""
-    specs = {part: service["Spec"] for part, service in components.parts(engine).items()}
+    specs = {component: service["Spec"] for component, service in components.parts(engine).items()}
     if specs.keys() >= {"jobs", "reconciler", "router"}:
         try:
             label_node(engine, specs, Wish(latest=True))
@@ -125,28 +125,32 @@ def label_node_unattended(engine: Engine) -> None:
             log.error(error)
 
 
-def choose(facts: Facts, wish: Wish) -> Node:
+def choose(state: Facts, choice: Wish) -> Node:
     """Choose the node with the store to use, or a node for a new store. Pure."""
-    if wish.node:
-        return _named(facts, wish)
-    if wish.new:
-        if (store := facts.stores.get(facts.home)) and store.jobs != 0:
-            raise _has_jobs([each for each in facts.nodes if each["ID"] == facts.home])
-        return _empty(facts)
-    if facts.home:
-        return _home(facts)
-    by_id = {node["ID"]: node for node in facts.nodes}
-    found = {store.node: store for store in facts.stores.values() if store is not None}
+    if choice.node:
+        return _named(state, choice)
+    if choice.new:
+        if (store := state.stores.get(state.home)) and store.jobs != 0:
+            raise _has_jobs([node for node in state.nodes if node["ID"] == state.home])
+        return _empty(state)
+    if state.home:
+        return _home(state)
+    by_id = {node["ID"]: node for node in state.nodes}
+    stores = {store.node: store for store in state.stores.values() if store is not None}
     # A node that didn't respond may have jobs if the job service has run there.
-    away = {id: JobsVolume(node=id) for id in facts.ran if id in by_id and id not in facts.stores}
-    used = {id: store for id, store in found.items() if store.jobs != 0} | away
-    if len(used) > 1 and not wish.latest:
+    unreachable = {
+        id: JobsVolume(node=id) for id in state.ran if id in by_id and id not in state.stores
+    }
+    used = {id: store for id, store in stores.items() if store.jobs != 0} | unreachable
+    if len(used) > 1 and not choice.latest:
         raise JobsOnSeveralNodes({hostname(by_id[id]): _summary(used[id]) for id in used})
-    if candidates := used or found:
-        order = {id: number for number, id in enumerate(facts.ran)}
-        latest = max(candidates.values(), key=lambda at: (order.get(at.node, -1), at.changed))
+    if candidates := used or stores:
+        order = {id: number for number, id in enumerate(state.ran)}
+        latest = max(
+            candidates.values(), key=lambda volume: (order.get(volume.node, -1), volume.changed)
+        )
         return by_id[latest.node]
-    return _empty(facts)
+    return _empty(state)
 
 
 def problem(engine: Engine) -> BackendError | None:
@@ -167,14 +171,16 @@ def why_waiting(
     names = ", ".join(map(hostname, labelled))
     # For tasks on a node that is down, the swarm reports the last known state.
     down = {node["ID"] for node in nodes if is_down(node)}
-    runs = any(state_of(task) == "running" and task.get("NodeID") not in down for task in tasks)
+    is_running = any(
+        state_of(task) == "running" and task.get("NodeID") not in down for task in tasks
+    )
     if _has_no_store(tasks[-2:], now):
         return ControllerFailed(
             f"the jobs are missing: their volume on {names} is empty",
             hint="Restore the disk, or a copy of jobs.db. To start without the old jobs: "
             "`funker up --new-jobs`.",
         )
-    if runs:
+    if is_running:
         return None
     if labelled and not able({}, labelled):
         return ControllerFailed(
@@ -193,35 +199,39 @@ def why_waiting(
 # -- the state of the swarm ------------------------------------------------------------------
 
 
-def _facts(engine: Engine, specs: Mapping[str, Spec], nodes: Sequence[Node], here: str) -> Facts:
+def _facts(
+    engine: Engine, specs: Mapping[str, Spec], nodes: Sequence[Node], local_node_id: str
+) -> Facts:
     before = Services(engine).named(specs["jobs"]["Name"])
     tasks = sorted(
         Services(engine).tasks(before) if before else [], key=lambda task: str(task["CreatedAt"])
     )
-    last = saved_settings.recall(engine).get("jobs") or {}
-    ran = [task["NodeID"] for task in tasks if state_of(task) in _HAS_RUN and task.get("NodeID")]
-    home = str(last.get("node", ""))
-    fitting = (
+    saved = saved_settings.recall(engine).get("jobs") or {}
+    past_nodes = [
+        task["NodeID"] for task in tasks if state_of(task) in _HAS_RUN and task.get("NodeID")
+    ]
+    saved_node_id = str(saved.get("node", ""))
+    eligible = (
         _fitting(specs, nodes, "reconciler") or _fitting(specs, nodes, "router") or able({}, nodes)
     )
     return Facts(
         nodes=nodes,
         stores=jobs_volumes.look(engine, specs["jobs"], nodes),
-        ran=ran,
-        fitting=sorted(fitting, key=lambda node: node["ID"] != here),
-        home=home,
-        hostname=str(last.get("hostname", "")),
+        ran=past_nodes,
+        fitting=sorted(eligible, key=lambda node: node["ID"] != local_node_id),
+        home=saved_node_id,
+        hostname=str(saved.get("hostname", "")),
     )
 
 
-def _fitting(specs: Mapping[str, Spec], nodes: Sequence[Node], part: str) -> list[Node]:
-    both = [*_constraints(specs["jobs"]), *_constraints(specs[part])]
-    return able({"Placement": {"Constraints": both}}, nodes)
+def _fitting(specs: Mapping[str, Spec], nodes: Sequence[Node], component: str) -> list[Node]:
+    constraints = [*_constraints(specs["jobs"]), *_constraints(specs[component])]
+    return able({"Placement": {"Constraints": constraints}}, nodes)
 
 
 def _constraints(spec: Spec) -> list[str]:
-    ours = (CONSTRAINT, node_hold.constraint("router"))
-    return [each for each in constraints_of(spec) if each not in ours]
+    automatic = (CONSTRAINT, node_hold.constraint("router"))
+    return [constraint for constraint in constraints_of(spec) if constraint not in automatic]
 
 
 def in_database(jobs: Spec) -> bool:
@@ -232,14 +242,14 @@ def _has_label(node: Node) -> bool:
     return (node["Spec"].get("Labels") or {}).get(LABEL) == _HERE
 
 
-def _has_no_store(last: Sequence[Task], now: float) -> bool:
+def _has_no_store(recent_tasks: Sequence[Task], now: float) -> bool:
     """Whether the job service has exited for lack of a store, and hasn't found one since."""
-    codes = [(task["Status"].get("ContainerStatus") or {}).get("ExitCode") for task in last]
-    lasting = any(
+    codes = [(task["Status"].get("ContainerStatus") or {}).get("ExitCode") for task in recent_tasks]
+    has_recovered = any(
         state_of(task) == "running" and now - unix_time(task["Status"]["Timestamp"]) > _LASTING_S
-        for task in last
+        for task in recent_tasks
     )
-    return _NO_STORE in codes and not lasting
+    return _NO_STORE in codes and not has_recovered
 
 
 def _summary(store: JobsVolume) -> str:
@@ -252,40 +262,42 @@ def _summary(store: JobsVolume) -> str:
 # -- choosing a node -------------------------------------------------------------------------
 
 
-def _home(facts: Facts) -> Node:
-    for node in facts.nodes:
-        is_home = node["ID"] == facts.home or hostname(node) == facts.hostname
-        if is_home and facts.stores.get(node["ID"], "nobody knows"):
+def _home(state: Facts) -> Node:
+    for node in state.nodes:
+        is_saved_node = node["ID"] == state.home or hostname(node) == state.hostname
+        # A node that didn't respond may still have the store.
+        may_have_store = node["ID"] not in state.stores or state.stores[node["ID"]] is not None
+        if is_saved_node and may_have_store:
             return node
     raise ControllerFailed(
-        f"the jobs were on {facts.hostname}, and aren't there any more",
+        f"the jobs were on {state.hostname}, and aren't there any more",
         hint="Let the node join the swarm again with its disk. To start without the old jobs: "
         "`funker up --new-jobs`. To use another node's jobs: `--jobs-on NODE`.",
     )
 
 
-def _named(facts: Facts, wish: Wish) -> Node:
-    node = next((each for each in facts.nodes if wish.node in (each["ID"], hostname(each))), None)
+def _named(state: Facts, choice: Wish) -> Node:
+    node = next((node for node in state.nodes if choice.node in (node["ID"], hostname(node))), None)
     if node is None:
-        names = ", ".join(sorted(map(hostname, facts.nodes)))
-        raise NoNodeFits(f"the swarm has no node {wish.node}", hint=f"It has {names}.")
-    store = facts.stores.get(node["ID"])
-    if wish.new and (store or node["ID"] not in facts.stores):
+        names = ", ".join(sorted(map(hostname, state.nodes)))
+        raise NoNodeFits(f"the swarm has no node {choice.node}", hint=f"It has {names}.")
+    store = state.stores.get(node["ID"])
+    if choice.new and (store or node["ID"] not in state.stores):
         raise _has_jobs([node])
-    if not wish.new and node["ID"] in facts.stores and store is None:
+    if not choice.new and node["ID"] in state.stores and store is None:
         raise NoNodeFits(
-            f"{wish.node} has no jobs", hint="`--new-jobs` creates an empty store there."
+            f"{choice.node} has no jobs", hint="`--new-jobs` creates an empty store there."
         )
     return node
 
 
-def _empty(facts: Facts) -> Node:
-    asked = [node for node in facts.fitting if node["ID"] in facts.stores]
-    empty = [node for node in asked if facts.stores[node["ID"]] is None]
+def _empty(state: Facts) -> Node:
+    inspected = [node for node in state.fitting if node["ID"] in state.stores]
+    empty = [node for node in inspected if state.stores[node["ID"]] is None]
     if empty:
         return empty[0]
-    if asked:
-        raise _has_jobs(asked)
+    if inspected:
+        raise _has_jobs(inspected)
     raise NoNodeFits(
         "no node can keep the jobs",
         hint="See `docker node ls`, and the constraints in FUNKER_JOBS_PLACEMENT.",
@@ -301,7 +313,7 @@ def _has_jobs(nodes: Iterable[Node]) -> BackendError:
     )
 
 
-def _check(jobs: Spec, node: Node, here: str) -> None:
+def _check(jobs: Spec, node: Node, local_node_id: str) -> None:
     """Raise an error if the node can't run the job service. Skips a node that is unavailable."""
     if not able({}, [node]):
         return
@@ -312,7 +324,7 @@ def _check(jobs: Spec, node: Node, here: str) -> None:
             f"the jobs are on {name}, and may only run where {' and '.join(constraints)}",
             hint="Leave out FUNKER_JOBS_PLACEMENT, or start without the old jobs: `--new-jobs`.",
         )
-    if "@" not in jobs["TaskTemplate"]["ContainerSpec"]["Image"] and node["ID"] != here:
+    if "@" not in jobs["TaskTemplate"]["ContainerSpec"]["Image"] and node["ID"] != local_node_id:
         raise ImageMissing(
             f"the jobs are on {name}, which can't get the controller's image",
             hint=f"{REGISTRY_HINT} Or run `funker up` on {name}.",
@@ -324,9 +336,9 @@ def _remember(engine: Engine, node: Node) -> None:
     saved_settings.keep(engine, {"jobs": {"node": node["ID"], "hostname": hostname(node)}})
 
 
-def _set_labels(engine: Engine, nodes: Sequence[Node], wanted: Sequence[Node]) -> None:
+def _set_labels(engine: Engine, nodes: Sequence[Node], targets: Sequence[Node]) -> None:
     """Label these nodes and no others."""
-    chosen = {node["ID"] for node in wanted}
+    chosen = {node["ID"] for node in targets}
     # Label the new node first, because the swarm stops the service on a node that loses the label.
     for node in sorted(nodes, key=lambda node: node["ID"] not in chosen):
         if _has_label(node) != (node["ID"] in chosen):

@@ -61,9 +61,9 @@ def _run(
     engine: Engine, jobs: Mapping[str, Any], nodes: Sequence[Node], arguments: Sequence[str]
 ) -> dict[str, JobsVolume | None]:
     template = jobs["TaskTemplate"]["ContainerSpec"]
-    copied = ("Image", "User", "CapabilityDrop", "Mounts")
+    copied_fields = ("Image", "User", "CapabilityDrop", "Mounts")
     container = {
-        **{name: template[name] for name in copied},
+        **{name: template[name] for name in copied_fields},
         "Command": ["python3", "-m", "funker.jobs.volume", *arguments],
         "Init": True,
         "ReadOnly": True,

@@ -27,8 +27,12 @@ _FIELD = "ROUTER_PUBLIC"
 def are_first(pair: Iterable[Item]) -> bool:
     """Whether release 0.1.0 created both secrets, as a pair."""
     labels = [secret.labels for secret in pair]
-    digests = {each.get(_PAIR_LABEL) for each in labels}
-    return len(digests) == 1 and None not in digests and not any(ROUTER_LABEL in e for e in labels)
+    digests = {secret_labels.get(_PAIR_LABEL) for secret_labels in labels}
+    return (
+        len(digests) == 1
+        and None not in digests
+        and not any(ROUTER_LABEL in secret_labels for secret_labels in labels)
+    )
 
 
 def label(engine: Engine, client: Item, router: Item, image: str) -> None:
@@ -53,12 +57,11 @@ def _router_key(engine: Engine, client: Item, image: str) -> str:
         command=["grep", f"^{_FIELD}=", CLIENT_FILE],
         secrets=[docker.types.SecretReference(client.id, client.name, CLIENT_FILE)],
     )
-    here = str(engine.api.info()["Swarm"]["NodeID"])
-    nodes = [{"ID": here}]
+    local_node_id = str(engine.api.info()["Swarm"]["NodeID"])
+    nodes = [{"ID": local_node_id}]
     labels = {STACK_LABEL: STACK}
-    printed = run_on_nodes(engine, "funker-first-keys", container, nodes, labels=labels).get(
-        here, ""
-    )
+    outputs = run_on_nodes(engine, "funker-first-keys", container, nodes, labels=labels)
+    printed = outputs.get(local_node_id, "")
     field, _, public = printed.strip().partition("=")
     if field != _FIELD:
         raise MissingResource(

@@ -31,36 +31,41 @@ _PREFIX = "funker.avoid."
 _ATTEMPTS = 5
 
 
-def constraint(part: str) -> str:
-    return f"node.labels.{_PREFIX}{part}!=true"
+def constraint(component: str) -> str:
+    return f"node.labels.{_PREFIX}{component}!=true"
 
 
 def choose(
-    spec: Mapping[str, Any], tasks: Sequence[Task], nodes: Sequence[Node], taken: Collection[str]
+    spec: Mapping[str, Any],
+    tasks: Sequence[Task],
+    nodes: Sequence[Node],
+    port_conflicts: Collection[str],
 ) -> set[str]:
     """Return the IDs of the nodes for the replicas of `spec`, or none to let the swarm choose.
 
     Pure. Replicas stay on their node, unless the spec excludes it or it is in `port_conflicts`
     (another program uses the port there). Each additional replica gets one more node.
     """
-    fitting = [node["ID"] for node in able(spec["TaskTemplate"], nodes) if node["ID"] not in taken]
+    eligible = [
+        node["ID"] for node in able(spec["TaskTemplate"], nodes) if node["ID"] not in port_conflicts
+    ]
     staying = [
         str(task["NodeID"])
         for task in tasks
-        if state_of(task) == task.get("DesiredState") == "running" and task["NodeID"] in fitting
+        if state_of(task) == task.get("DesiredState") == "running" and task["NodeID"] in eligible
     ]
     if not staying:
         return set()
     missing = max(0, (replicas_wanted(spec) or 0) - len(staying))
-    others = [node for node in fitting if node not in staying]
+    others = [node for node in eligible if node not in staying]
     return {*staying, *others[:missing]}
 
 
 @contextlib.contextmanager
-def holding(engine: Engine, part: str, chosen: Collection[str]) -> Iterator[None]:
+def holding(engine: Engine, component: str, node_ids: Collection[str]) -> Iterator[None]:
     """Within the block, only schedule the component on `node_ids`, or anywhere if that is empty."""
-    label = f"{_PREFIX}{part}"
-    others = [node for node in engine.api.nodes() if chosen and node["ID"] not in chosen]
+    label = f"{_PREFIX}{component}"
+    others = [node for node in engine.api.nodes() if node_ids and node["ID"] not in node_ids]
     try:
         for node in others:
             _relabel(engine, node["ID"], add=label)
@@ -77,17 +82,19 @@ def release(engine: Engine) -> None:
             _relabel(engine, node["ID"])
 
 
-def _relabel(engine: Engine, identity: str, *, add: str = "") -> None:
+def _relabel(engine: Engine, node_id: str, *, add: str = "") -> None:
     """Remove a node's hold labels, and set the label `add` if one is given."""
     for attempt in itertools.count(1):
         try:
-            node = engine.api.inspect_node(identity)
-            present = node["Spec"].get("Labels") or {}
-            labels = {name: it for name, it in present.items() if not name.startswith(_PREFIX)}
+            node = engine.api.inspect_node(node_id)
+            current = node["Spec"].get("Labels") or {}
+            labels = {
+                name: value for name, value in current.items() if not name.startswith(_PREFIX)
+            }
             if add:
                 labels[add] = "true"
             spec = {**node["Spec"], "Labels": labels}
-            engine.api.update_node(identity, node["Version"]["Index"], spec)
+            engine.api.update_node(node_id, node["Version"]["Index"], spec)
         except docker.errors.NotFound:  # the node has left the swarm
             pass
         except docker.errors.APIError as error:

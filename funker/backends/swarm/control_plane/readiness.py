@@ -55,34 +55,38 @@ def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
 
     `skip` names the components that can't run at the moment.
     """
-    parts = components.parts(engine)
-    watches = {part: started(engine, each) for part, each in parts.items() if part not in but}
+    services = components.parts(engine)
+    watches = {
+        component: started(engine, service)
+        for component, service in services.items()
+        if component not in but
+    }
     announce("waiting for the router to respond")
-    give_up = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + _PATIENCE
     while True:
-        known = _router_status(engine)
-        if known is not None and known.snapshot_age_s is not None:
+        status = _router_status(engine)
+        if status is not None and status.snapshot_age_s is not None:
             return
-        for part, watch in watches.items():
-            watch.look(Services(engine).tasks(parts[part]), time.monotonic())
+        for component, watch in watches.items():
+            watch.look(Services(engine).tasks(services[component]), time.monotonic())
             if len(watch.ended) >= MAX_ENDS:
-                raise failed(engine, parts[part], "ends again and again")
-        if time.monotonic() > give_up:
-            if known is None:
-                raise failed(engine, parts["router"], "runs, but doesn't answer")
-            raise failed(engine, parts["reconciler"], "tells the router nothing")
+                raise failed(engine, services[component], "ends again and again")
+        if time.monotonic() > deadline:
+            if status is None:
+                raise failed(engine, services["router"], "runs, but doesn't answer")
+            raise failed(engine, services["reconciler"], "hasn't sent the functions to the router")
         time.sleep(POLL)
 
 
 def is_listening(engine: Engine, service: Service, task: Task) -> bool:
     """Whether a running replica accepts connections. Always True for components without a port."""
-    part = components.part(service)
+    component = components.part(service)
     variables = variables_of(service["Spec"])
     port = {
         **_PORTS,
         "anchor": variables.get("FUNKER_LISTEN", "").rpartition(":")[2],
         "caddy": variables.get("FUNKER_HTTPS_PORT"),
-    }.get(part)
+    }.get(component)
     if not port:
         return True
     addresses = [
@@ -92,7 +96,7 @@ def is_listening(engine: Engine, service: Service, task: Task) -> bool:
         for address in attachment["Addresses"]
     ]
     try:
-        components.run_in_anchor(engine, "python3", "-c", _PROBE, *addresses[:1], port, part)
+        components.run_in_anchor(engine, "python3", "-c", _PROBE, *addresses[:1], port, component)
     except BackendError:
         return False
     return True
@@ -119,36 +123,36 @@ def all_gateways(engine: Engine) -> None:
     for service in components.services(engine):
         if components.part(service) not in ("gateway", "router"):
             continue
-        wanted = replicas_wanted(service["Spec"]) or 0
-        give_up = time.monotonic() + _PATIENCE
+        desired = replicas_wanted(service["Spec"]) or 0
+        deadline = time.monotonic() + _PATIENCE
         while True:
             tasks = Services(engine).tasks(service)
             tasks = [task for task in tasks if task.get("DesiredState") == "running"]
             running = sum(state_of(task) == "running" for task in tasks)
-            if running >= wanted:
+            if running >= desired:
                 break
             problem = next(filter(None, map(problem_of, tasks)), "")
-            if problem or time.monotonic() > give_up:
+            if problem or time.monotonic() > deadline:
                 raise ControllerFailed(
-                    f"{running} of {wanted} replicas of {service['Spec']['Name']} run: "
+                    f"{running} of {desired} replicas of {service['Spec']['Name']} run: "
                     f"{problem or 'the others are still starting'}",
                     hint="Each replica needs its own node: see `funker nodes`, or give `--gateways "
                     f"{max(1, running)}`.",
                 )
-            announce(f"{service['Spec']['Name']}: {running} of {wanted} replicas up")
+            announce(f"{service['Spec']['Name']}: {running} of {desired} replicas up")
             time.sleep(POLL)
 
 
-def jobs_answer(engine: Engine, seconds: float) -> bool:
+def jobs_answer(engine: Engine, timeout_s: float) -> bool:
     """Return whether the job service responds within the timeout."""
-    give_up = time.monotonic() + seconds
-    while (left := give_up - time.monotonic()) > 0:
+    deadline = time.monotonic() + timeout_s
+    while (remaining := deadline - time.monotonic()) > 0:
         with (
             contextlib.suppress(FunkerError),
             contextlib.closing(open_controller(engine)) as controller,
         ):
-            asked = question(jobs_admin_api.ls(limit=1), deadline=left)
-            if isinstance(controller.run(asked), Result):
+            request = question(jobs_admin_api.ls(limit=1), deadline=remaining)
+            if isinstance(controller.run(request), Result):
                 return True
         time.sleep(POLL)
     return False

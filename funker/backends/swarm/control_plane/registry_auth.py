@@ -60,13 +60,13 @@ def updated(engine: Engine, hosts: str, *, reset: bool) -> Iterator[RegistryAuth
     Raises `SpecError` or `BackendError`.
     """
     store = SwarmStore(engine)
-    earlier = store.items("secret", LABEL)
+    previous = store.items("secret", LABEL)
     if hosts and hosts != OFF:
         current: Item | None = _store_logins(engine, parse_hosts(hosts))
     else:
-        current = earlier[0] if earlier and not (hosts or reset) else None
+        current = previous[0] if previous and not (hosts or reset) else None
     auth = RegistryAuth(current)
-    is_new = current is not None and current.id not in {secret.id for secret in earlier}
+    is_new = current is not None and current.id not in {secret.id for secret in previous}
     try:
         yield auth
     except BaseException:
@@ -74,7 +74,7 @@ def updated(engine: Engine, hosts: str, *, reset: bool) -> Iterator[RegistryAuth
             with contextlib.suppress(BackendError):  # the reconciler already uses the new secret
                 store.remove(current)
         raise
-    for secret in earlier:
+    for secret in previous:
         if secret.name not in auth.secrets:
             store.remove(secret)
             if current is None:
@@ -109,12 +109,12 @@ def _store_logins(engine: Engine, hosts: list[str]) -> Item:
 def _config_entry(engine: Engine, host: str) -> dict[str, str]:
     """Return this machine's credentials for a registry, in a form that needs no helper program."""
     try:
-        found = docker.auth.load_config().resolve_authconfig(host) or {}
+        auth_config = docker.auth.load_config().resolve_authconfig(host) or {}
     except docker.errors.DockerException as error:
         hint = "Check `credsStore` and `credHelpers` in Docker's config.json."
         raise SpecError(_OPTION, f"can't read the login for {host}: {error}", hint=hint) from None
     # Credential helpers capitalize the fields, and config.json doesn't.
-    login = {name.lower(): value for name, value in found.items()}
+    login = {name.lower(): value for name, value in auth_config.items()}
     if token := login.get("identitytoken"):
         return {"identitytoken": token}
     if not login.get("username"):

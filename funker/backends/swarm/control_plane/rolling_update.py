@@ -47,48 +47,52 @@ def prepare(engine: Engine, specs: Mapping[str, Spec], before: Sequence[Service]
 
     `specs` are keyed by component. Changes no service. Raises `BackendError`.
     """
-    present = {components.part(service): service for service in before}
-    if not present.keys() & specs.keys():
+    current = {components.part(service): service for service in before}
+    if not current.keys() & specs.keys():
         return
     nodes = engine.api.nodes()
     targets: dict[str, set[str]] = {}
-    for part, spec in specs.items():
-        fitting = able(spec["TaskTemplate"], nodes)
-        if part != "jobs":  # jobs may wait for their node
-            _check_nodes(engine, spec, fitting, present.get(part))
+    for component, spec in specs.items():
+        eligible = able(spec["TaskTemplate"], nodes)
+        if component != "jobs":  # the job service may wait for its node to come back
+            _check_nodes(engine, spec, eligible, current.get(component))
         image = spec["TaskTemplate"]["ContainerSpec"]["Image"]
-        if part not in present or image != container_of(present[part])["Image"]:
-            targets.setdefault(image, set()).update(node["ID"] for node in fitting)
-    for image, identities in targets.items():
-        image_pull_check.pull_on_nodes(engine, image, identities, labels={STACK_LABEL: STACK})
+        if component not in current or image != container_of(current[component])["Image"]:
+            targets.setdefault(image, set()).update(node["ID"] for node in eligible)
+    for image, node_ids in targets.items():
+        image_pull_check.pull_on_nodes(engine, image, node_ids, labels={STACK_LABEL: STACK})
 
 
 def _check_nodes(
-    engine: Engine, spec: Spec, fitting: Sequence[Mapping[str, Any]], present: Service | None
+    engine: Engine, spec: Spec, eligible: Sequence[Mapping[str, Any]], current: Service | None
 ) -> None:
-    part = components.part({"Spec": spec})
+    component = components.part({"Spec": spec})
     name = spec["Name"]
-    if not fitting:
-        constraints = [it for it in constraints_of(spec) if it != node_hold.constraint(part)]
+    if not eligible:
+        constraints = [
+            constraint
+            for constraint in constraints_of(spec)
+            if constraint != node_hold.constraint(component)
+        ]
         raise NoNodeFits(
             f"the swarm has no available node for {name}: {' and '.join(constraints)}",
             hint="Compare with `docker node ls`. Nothing was changed.",
         )
-    if part == "anchor":
-        here = engine.api.info()["Swarm"]["NodeID"]
-        if all(node["ID"] != here for node in fitting):
+    if component == "anchor":
+        local_node_id = engine.api.info()["Swarm"]["NodeID"]
+        if all(node["ID"] != local_node_id for node in eligible):
             raise NoNodeFits(
                 "this node can't run an anchor, which `funker up` needs for health checks",
-                hint=f"Run `funker up` on a manager among {', '.join(map(hostname, fitting))}. "
+                hint=f"Run `funker up` on a manager among {', '.join(map(hostname, eligible))}. "
                 "Nothing was changed.",
             )
-    if part == "router" and present is not None:
-        wanted = replicas_wanted(spec) or 0
-        if wanted > max(len(fitting), replicas_wanted(present["Spec"]) or 0):
+    if component == "router" and current is not None:
+        desired = replicas_wanted(spec) or 0
+        if desired > max(len(eligible), replicas_wanted(current["Spec"]) or 0):
             raise ControllerFailed(
-                f"only {len(fitting)} of {wanted} replicas of {name} can run",
+                f"only {len(eligible)} of {desired} replicas of {name} can run",
                 hint="Each replica needs its own node: see `funker nodes`, or give `--gateways "
-                f"{len(fitting)}`. Nothing was changed.",
+                f"{len(eligible)}`. Nothing was changed.",
             )
 
 
@@ -131,7 +135,9 @@ class RollingUpdate:
     def has_changed_store(self) -> bool:
         return any(step.has_changed_store for step in self._steps)
 
-    def apply(self, specs: Sequence[Spec], taken: Mapping[str, Collection[str]]) -> list[str]:
+    def apply(
+        self, specs: Sequence[Spec], port_conflicts: Mapping[str, Collection[str]]
+    ) -> list[str]:
         """Create missing services, and update the others in order. Returns a line for each change.
 
         `port_conflicts` maps a component to the IDs of the nodes on which its ports are in use.
@@ -148,25 +154,25 @@ class RollingUpdate:
                 self._services.create(dict(spec))
                 self._created.append(spec["Name"])
                 lines.append(f"created the service {spec['Name']}")
-        for part in sorted(running, key=ORDER.index):
-            service, spec = running[part]
-            wanted, difference = change_of(service, spec)
+        for component in sorted(running, key=ORDER.index):
+            service, spec = running[component]
+            desired_spec, difference = change_of(service, spec)
             if difference:
-                self._update(service, wanted, taken.get(part, ()))
+                self._update(service, desired_spec, port_conflicts.get(component, ()))
                 lines.append(f"updated the service {spec['Name']} ({difference})")
             else:
                 self._services.renew_login(service["ID"], container_of(service)["Image"])
         return lines
 
-    def _update(self, service: Service, spec: Spec, taken: Collection[str]) -> None:
-        part = components.part(service)
+    def _update(self, service: Service, spec: Spec, port_conflicts: Collection[str]) -> None:
+        component = components.part(service)
         step = _Step(service=service, spec=spec)
-        if part in node_hold.PARTS:
+        if component in node_hold.PARTS:
             tasks = self._services.tasks(service)
             nodes = self._engine.api.nodes()
-            step.nodes = node_hold.choose(spec, tasks, nodes, taken)
+            step.nodes = node_hold.choose(spec, tasks, nodes, port_conflicts)
             step.previous_nodes = node_hold.choose(service["Spec"], tasks, nodes, ())
-        step.is_awaited = part != "jobs" or jobs_node.problem(self._engine) is None
+        step.is_awaited = component != "jobs" or jobs_node.problem(self._engine) is None
         announce(f"updating the service {spec['Name']}")
         self._steps.append(step)
         self._write(step, spec, step.nodes)
@@ -224,15 +230,15 @@ class RollingUpdate:
         announce(f"updating the service {step.spec['Name']} again")
         try:
             self._write(step, step.spec, step.nodes)
-        except BackendError as again:
-            reason += f"; with the new version, {again.message}"
+        except BackendError as reapply_error:
+            reason += f"; with the new version, {reapply_error.message}"
         return self._incomplete(reason)
 
     def _incomplete(self, reason: str) -> str:
         names = ", ".join(step.spec["Name"] for step in self._steps)
-        kept = f" These services keep the update: {names}." if names else ""
+        still_updated = f" These services keep the update: {names}." if names else ""
         return (
-            f"The rollback is incomplete: {reason}.{kept} Correct the cause, and repeat "
+            f"The rollback is incomplete: {reason}.{still_updated} Correct the cause, and repeat "
             "`funker up` with this release."
         )
 
@@ -240,10 +246,14 @@ class RollingUpdate:
 def _restorable(service: Service) -> Spec:
     """Return the previous spec, adding the `node_hold` constraint that earlier releases lack."""
     spec = copy.deepcopy(service["Spec"])
-    part = components.part(service)
+    component = components.part(service)
     constraints = constraints_of(spec)
-    if part in node_hold.PARTS and node_hold.constraint(part) not in constraints:
+    if component in node_hold.PARTS and node_hold.constraint(component) not in constraints:
         # Insert it second: `current_settings` reads the first constraint, and Caddy's last one.
         placement = spec["TaskTemplate"].setdefault("Placement", {})
-        placement["Constraints"] = [*constraints[:1], node_hold.constraint(part), *constraints[1:]]
+        placement["Constraints"] = [
+            *constraints[:1],
+            node_hold.constraint(component),
+            *constraints[1:],
+        ]
     return spec  # type: ignore[no-any-return]

@@ -49,8 +49,8 @@ def ensure(engine: Engine, *, image: str = "") -> list[str]:
     lines = _ensure_caddy(engine)
     if not _pair(engine):
         return [*_create(engine), *lines]
-    give_up = time.monotonic() + _PATIENCE
-    while len(pair := _pair(engine)) < 2 and time.monotonic() < give_up:
+    deadline = time.monotonic() + _PATIENCE
+    while len(pair := _pair(engine)) < 2 and time.monotonic() < deadline:
         time.sleep(0.1)
     if image and len(pair) == 2 and migrate_0_1.are_first(pair.values()):
         announce("reading the keys that release 0.1.0 made")
@@ -79,21 +79,21 @@ def store(engine: Engine, url: str) -> dict[str, str]:
         salt = STORE_LABEL.encode()
         digest = hashlib.scrypt(url.encode(), salt=salt, n=2**14, r=8, p=1).hex()
         SwarmStore(engine).put("secret", STORE_SECRET, url.encode(), {STORE_LABEL: digest})
-    found = _named(engine, STORE_SECRET)
-    if url and found[STORE_SECRET].labels.get(STORE_LABEL, digest) != digest:
+    existing = _named(engine, STORE_SECRET)
+    if url and existing[STORE_SECRET].labels.get(STORE_LABEL, digest) != digest:
         raise SpecError(
             "FUNKER_STORE",
             f"it differs from the secret {STORE_SECRET}, which takes precedence",
             hint=f"Unset it; or `funker down`, `docker secret rm {STORE_SECRET}`, and try again.",
         )
-    return {name: item.id for name, item in found.items()}
+    return {name: item.id for name, item in existing.items()}
 
 
 def remove_unused_store(engine: Engine) -> None:
     """Remove the secret with the database URL, unless a service uses it."""
     with engine.errors():
         services = engine.api.services()
-    used = (secret for each in services for secret in container_of(each).get("Secrets") or [])
+    used = (secret for service in services for secret in container_of(service).get("Secrets") or [])
     if all(secret["SecretName"] != STORE_SECRET for secret in used):
         for item in _named(engine, STORE_SECRET).values():
             SwarmStore(engine).remove(item)
@@ -122,11 +122,11 @@ def users(engine: Engine) -> list[str]:
 
 def remove(engine: Engine) -> list[str]:
     """Remove the controller's keys, and return a line for each."""
-    found = _all(engine)
-    for item in found.values():
+    existing = _all(engine)
+    for item in existing.values():
         SwarmStore(engine).remove(item)
     _keys(engine).remove(GATEWAY)
-    return [f"removed the secret {name}" for name in found]
+    return [f"removed the secret {name}" for name in existing]
 
 
 def _create(engine: Engine) -> list[str]:
@@ -141,23 +141,23 @@ def _create(engine: Engine) -> list[str]:
     return [*lines, *_ensure_gateway(engine, public)]
 
 
-def _ensure_gateway(engine: Engine, router: str) -> list[str]:
+def _ensure_gateway(engine: Engine, router_public_key: str) -> list[str]:
     """Create the gateway's key, or replace one that was issued for a different router key."""
     lines = []
     store = SwarmStore(engine)
     keys = _keys(engine)
-    found = _named(engine, GATEWAY_SECRET).get(GATEWAY_SECRET)
-    if found is None or found.labels.get(ROUTER_LABEL) != router:
+    secret = _named(engine, GATEWAY_SECRET).get(GATEWAY_SECRET)
+    if secret is None or secret.labels.get(ROUTER_LABEL) != router_public_key:
         announce(f"creating the secret {GATEWAY_SECRET}")
-        if found is not None:
-            store.remove(found)
+        if secret is not None:
+            store.remove(secret)
             keys.remove(GATEWAY)
-        file = make_client_key(router)
-        labels = {ROUTER_LABEL: router, KEY_LABEL: parse(file)["CLIENT_PUBLIC"]}
+        file = make_client_key(router_public_key)
+        labels = {ROUTER_LABEL: router_public_key, KEY_LABEL: parse(file)["CLIENT_PUBLIC"]}
         store.put("secret", GATEWAY_SECRET, file.encode(), labels)
         lines.append(f"created the secret {GATEWAY_SECRET}")
-        found = _named(engine, GATEWAY_SECRET)[GATEWAY_SECRET]
-    public = found.labels[KEY_LABEL]
+        secret = _named(engine, GATEWAY_SECRET)[GATEWAY_SECRET]
+    public = secret.labels[KEY_LABEL]
     if not any(key.public == public for key in keys.all()):
         with contextlib.suppress(NameTaken):  # another `funker up` has just added the key
             keys.add(gateway_key(public))
@@ -186,27 +186,27 @@ def _all(engine: Engine) -> dict[str, Item]:
 
 def _named(engine: Engine, *names: str) -> dict[str, Item]:
     """Return those of the named secrets that exist, by name."""
-    found = {item.name: item for item in SwarmStore(engine).items("secret")}
-    return {name: found[name] for name in names if name in found}
+    existing = {item.name: item for item in SwarmStore(engine).items("secret")}
+    return {name: existing[name] for name in names if name in existing}
 
 
 def _check(pair: Mapping[str, Item]) -> None:
-    remedy = (
+    hint = (
         "Take the controller down (`funker down`), remove what is left of them (`docker secret rm "
         f"{' '.join(pair)}`), bring it up again, and deploy the functions again: they hold the "
         "old key."
     )
     if len(pair) < 2:
-        (there,) = pair
-        missing = CLIENT_SECRET if there == ROUTER_SECRET else ROUTER_SECRET
+        (existing,) = pair
+        missing = CLIENT_SECRET if existing == ROUTER_SECRET else ROUTER_SECRET
         raise MissingResource(
-            f"the swarm has the secret {there}, but not {missing}, which belongs to it",
-            hint=remedy,
+            f"the swarm has the secret {existing}, but not {missing}, which belongs to it",
+            hint=hint,
         )
     routers = {item.labels.get(ROUTER_LABEL, "") for item in pair.values()}
     if len(routers) > 1 or "" in routers:
         raise MissingResource(
             f"the secrets {' and '.join(pair)} don't belong together, as far as their label "
             f"{ROUTER_LABEL} tells",
-            hint=remedy,
+            hint=hint,
         )

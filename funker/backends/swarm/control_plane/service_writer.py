@@ -30,12 +30,12 @@ _REMEDIES = {
 _PATIENCE = 30.0
 
 
-def change_of(service: Service, wanted: Mapping[str, Any]) -> tuple[Mapping[str, Any], str]:
+def change_of(service: Service, desired_spec: Mapping[str, Any]) -> tuple[Mapping[str, Any], str]:
     """Return the spec to write, and a summary of its changes, which is empty if there are none."""
     current = service["Spec"]
     if components.part(service) == "gateway":
-        wanted = current_settings.as_operated(dict(wanted), current)
-    return wanted, "" if same(wanted, current) else _difference(wanted, current)
+        desired_spec = current_settings.as_operated(dict(desired_spec), current)
+    return desired_spec, "" if same(desired_spec, current) else _difference(desired_spec, current)
 
 
 def check_owners(services: Iterable[Service]) -> None:
@@ -58,44 +58,52 @@ def check_owners(services: Iterable[Service]) -> None:
         )
 
 
-def _difference(wanted: Mapping[str, Any], current: Mapping[str, Any]) -> str:
+def _difference(desired_spec: Mapping[str, Any], current: Mapping[str, Any]) -> str:
     changed = []
-    container = wanted["TaskTemplate"]["ContainerSpec"]
+    container = desired_spec["TaskTemplate"]["ContainerSpec"]
     before = current["TaskTemplate"].get("ContainerSpec") or {}
     if container["Image"] != before.get("Image"):
         changed.append("image")
-    if not same(wanted["EndpointSpec"], current.get("EndpointSpec") or {}):
-        ports = wanted["EndpointSpec"].get("Ports") or []
+    if not same(desired_spec["EndpointSpec"], current.get("EndpointSpec") or {}):
+        ports = desired_spec["EndpointSpec"].get("Ports") or []
         changed.append(
             f"published on port {ports[0]['PublishedPort']}" if ports else "no longer published"
         )
-    if not same(wanted["TaskTemplate"].get("Placement"), current["TaskTemplate"].get("Placement")):
+    if not same(
+        desired_spec["TaskTemplate"].get("Placement"), current["TaskTemplate"].get("Placement")
+    ):
         changed.append("placement")
     return ", ".join(changed) or "settings"
 
 
-def check_port(engine: Engine, wanted: Mapping[str, Any], own: Collection[str] = ()) -> set[str]:
+def check_port(
+    engine: Engine, desired_spec: Mapping[str, Any], current_nodes: Collection[str] = ()
+) -> set[str]:
     """Return the IDs of the nodes on which a port of this service spec is in use.
 
     Raises `ControllerFailed` if too few nodes remain. On `current_nodes`, the component itself
     holds the ports. The API doesn't show which ports a node uses, so a temporary service binds the
     new ports before a running component releases its old ones.
     """
-    port = " or ".join(map(str, components.ports({"Spec": wanted})))
+    port = " or ".join(map(str, components.ports({"Spec": desired_spec})))
     announce(f"trying the port {port}")
-    with running(engine, _port_trial(wanted), wait=True) as service:
+    with running(engine, _port_trial(desired_spec), wait=True) as service:
         tasks = tasks_when(engine, service, _are_settled, _PATIENCE)
-    free = [task for task in tasks if state_of(task) == "running" or task.get("NodeID") in own]
+    free = [
+        task for task in tasks if state_of(task) == "running" or task.get("NodeID") in current_nodes
+    ]
     taken = [task for task in tasks if task not in free]
-    if len(free) >= min(wanted["Mode"]["Replicated"]["Replicas"], len(tasks)):
+    if len(free) >= min(desired_spec["Mode"]["Replicated"]["Replicas"], len(tasks)):
         return {str(task.get("NodeID")) for task in taken}
     names = {node["ID"]: hostname(node) for node in engine.api.nodes()}
-    where = ", ".join(sorted(names.get(task.get("NodeID", ""), "a node") for task in taken))
+    hostnames = ", ".join(sorted(names.get(task.get("NodeID", ""), "a node") for task in taken))
     problem = problem_of(taken[0])
-    why = "is taken" if any(words in problem for words in _TAKEN) else f"({problem}) isn't free"
-    remedy = _REMEDIES.get(components.part({"Spec": wanted}), "Choose another.")
+    status = (
+        "is taken" if any(fragment in problem for fragment in _TAKEN) else f"({problem}) isn't free"
+    )
+    hint = _REMEDIES.get(components.part({"Spec": desired_spec}), "Choose another.")
     raise ControllerFailed(
-        f"the port {port} {why} on {where}", hint=f"{remedy} Nothing was changed."
+        f"the port {port} {status} on {hostnames}", hint=f"{hint} Nothing was changed."
     )
 
 
@@ -105,14 +113,14 @@ def _are_settled(tasks: Sequence[Task]) -> bool:
     )
 
 
-def _port_trial(wanted: Mapping[str, Any]) -> dict[str, Any]:
-    template = wanted["TaskTemplate"]
-    kept = ("Image", "User", "Init", "ReadOnly", "CapabilityDrop")
-    container = {name: template["ContainerSpec"][name] for name in kept}
+def _port_trial(desired_spec: Mapping[str, Any]) -> dict[str, Any]:
+    template = desired_spec["TaskTemplate"]
+    copied_fields = ("Image", "User", "Init", "ReadOnly", "CapabilityDrop")
+    container = {name: template["ContainerSpec"][name] for name in copied_fields}
     spec = once_per_node(
         _PORT_TRIAL,
-        wanted["Labels"],
+        desired_spec["Labels"],
         ContainerSpec={**container, "Command": ["sleep", "infinity"]},
         Placement=template["Placement"],
     )
-    return {**spec, "Mode": {"Global": {}}, "EndpointSpec": wanted["EndpointSpec"]}
+    return {**spec, "Mode": {"Global": {}}, "EndpointSpec": desired_spec["EndpointSpec"]}

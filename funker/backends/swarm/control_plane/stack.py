@@ -66,13 +66,15 @@ _FILES = {
 }
 _SOCKET = "/var/run/docker.sock"
 _CADDY = "caddy:2"
-#: Seconds for the jobs' process to find a new router and answer; fewer if it has a problem.
-_JOBS_S, _BRIEFLY_S = 60.0, 3.0
-#: Seconds for the containers of removed services to release their volume.
+#: Timeout for the job service to connect to a new router and respond.
+_JOBS_S = 60.0
+#: The shorter timeout for a job service that is already known to be unable to run.
+_BRIEFLY_S = 3.0
+#: Timeout for the containers of removed services to release their volume.
 VOLUME_S = 10.0
 
 
-def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
+def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str]:
     """Deploy the controller, and wait until it is ready. Returns a line for each change.
 
     A running controller gets a rolling update, which is rolled back on failure.
@@ -80,17 +82,17 @@ def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
     info = engine.require_manager()
     before = components.services(engine)
     check_owners(before)
-    remembered = {} if reset else _remembered(engine, before)
-    settings = merged("swarm", remembered=remembered, environ=os.environ, given=given)
-    kept = settings.keys() - given.keys() - os.environ.keys()
-    rows = [row for name, row in CONTROLLER_SETTINGS.items() if name in kept]
-    if words := [row.typed(settings[row.variable]) for row in rows]:
-        announce(f"as before: {' '.join(words)}")
+    previous = {} if reset else _remembered(engine, before)
+    settings = merged("swarm", remembered=previous, environ=os.environ, given=overrides)
+    inherited = settings.keys() - overrides.keys() - os.environ.keys()
+    rows = [row for name, row in CONTROLLER_SETTINGS.items() if name in inherited]
+    if options := [row.typed(settings[row.variable]) for row in rows]:
+        announce(f"as before: {' '.join(options)}")
     # These settings apply to this run only, and aren't saved.
     auth_hosts = settings.pop("FUNKER_REGISTRY_AUTH", "")
     image = settings.pop("FUNKER_IMAGE", "")
     new_jobs = bool(settings.pop("FUNKER_NEW_JOBS", ""))
-    wish = jobs_node.Wish(node=settings.pop("FUNKER_JOBS_ON", ""), new=new_jobs)
+    store_choice = jobs_node.Wish(node=settings.pop("FUNKER_JOBS_ON", ""), new=new_jobs)
     lines = []
     with engine.errors():
         node_hold.release(engine)
@@ -105,41 +107,41 @@ def up(engine: Engine, given: Mapping[str, str], *, reset: bool) -> list[str]:
         _store(engine) as store,
     ):
         image = for_nodes(engine, image, before)
-        where = _placement(engine, image, info, before)
-        variables = {**_variables(settings, where.node), "FUNKER_IMAGE": image}
+        pinning = _placement(engine, image, info, before)
+        variables = {**_variables(settings, pinning.node), "FUNKER_IMAGE": image}
         variables.setdefault("FUNKER_DOCKER_SOCKET", _socket(engine, info))
         if "FUNKER_HTTPS" in settings:
             caddy = variables.get("FUNKER_CADDY_IMAGE", _CADDY)
             variables["FUNKER_CADDY_IMAGE"] = for_nodes(engine, caddy, before)
         stack = auth.added_to(_stack(variables, has_store=bool(store)))
-        parts = compose.specs_by_part(stack, STACK)
-        rolling_update.prepare(engine, parts, before)
-        taken = _try_ports(engine, before, parts)
-        lines += jobs_node.label_node(engine, parts, wish)
+        specs = compose.specs_by_part(stack, STACK)
+        rolling_update.prepare(engine, specs, before)
+        port_conflicts = _try_ports(engine, before, specs)
+        lines += jobs_node.label_node(engine, specs, store_choice)
         with (
             RollingUpdate(engine) as update,
-            _jobs_label_restored(engine, update, before, parts),
+            _jobs_label_restored(engine, update, before, specs),
             engine.errors(),
         ):
-            subnet = given.get("FUNKER_SUBNET", "")
-            lines += _make(engine, stack, subnet, {**store, **auth.secrets}, update, taken)
-            if not any(components.part(service) in parts for service in before):
+            subnet = overrides.get("FUNKER_SUBNET", "")
+            lines += _make(engine, stack, subnet, {**store, **auth.secrets}, update, port_conflicts)
+            if not any(components.part(service) in specs for service in before):
                 _keep(engine, settings)  # so that a retry can resume a failed first `up`
-            jobs_wait = jobs_node.problem(engine) is not None
-            unneeded = [] if "caddy" in parts else ["caddy"]
-            readiness.wait(engine, but=[*unneeded, "jobs"] if jobs_wait else unneeded)
-        lines += _remove_caddy(engine, before, parts)
+            are_jobs_blocked = jobs_node.problem(engine) is not None
+            unneeded = [] if "caddy" in specs else ["caddy"]
+            readiness.wait(engine, but=[*unneeded, "jobs"] if are_jobs_blocked else unneeded)
+        lines += _remove_caddy(engine, before, specs)
         _keep(engine, settings)
-        if not readiness.jobs_answer(engine, _BRIEFLY_S if jobs_wait else _JOBS_S):
+        if not readiness.jobs_answer(engine, _BRIEFLY_S if are_jobs_blocked else _JOBS_S):
             raise jobs_node.problem(engine) or readiness.silent_jobs(engine)
         readiness.all_gateways(engine)
     lines += auth.changes
     if lines and (address := components.address(engine, "gateway")):
         lines.append(f"functions have URLs: http://{address}/function/NAME")
     if lines and (address := components.address(engine, "caddy")):
-        place = address.rpartition(":")[0]
-        lines.append(f"functions with a host name have HTTPS, if the name leads to {place}")
-    return [*lines, where.warning] if lines and where.warning else lines
+        host = address.rpartition(":")[0]
+        lines.append(f"functions with a host name have HTTPS, if the name leads to {host}")
+    return [*lines, pinning.warning] if lines and pinning.warning else lines
 
 
 def down(engine: Engine) -> list[str]:
@@ -150,31 +152,39 @@ def down(engine: Engine) -> list[str]:
     engine.require_manager()
     services = Services(engine)
     with engine.errors():
-        has_images = builtin_registry.users(engine.api.services())
-    all_parts = components.services(engine)
-    registry = [each for each in all_parts if components.part(each) in builtin_registry.PARTS]
-    found = [each for each in all_parts if not (has_images and each in registry)]
-    names = [service["Spec"]["Name"] for service in found]
+        registry_users = builtin_registry.users(engine.api.services())
+    all_services = components.services(engine)
+    registry = [
+        service for service in all_services if components.part(service) in builtin_registry.PARTS
+    ]
+    to_remove = [
+        service for service in all_services if not (registry_users and service in registry)
+    ]
+    names = [service["Spec"]["Name"] for service in to_remove]
     if names:
-        saved_settings.keep(engine, {"settings": without_defaults(_remembered(engine, all_parts))})
+        saved_settings.keep(
+            engine, {"settings": without_defaults(_remembered(engine, all_services))}
+        )
         announce(f"removing the services {', '.join(names)}")
     # In parallel, because each removal waits 2 s between the DNS update and stopping the container.
     with ThreadPoolExecutor() as pool:
-        list(pool.map(services.remove, found))
+        list(pool.map(services.remove, to_remove))
     lines = [f"removed the service {name}" for name in names]
     with engine.errors():
         pruning_job.remove(engine)
         node_hold.release(engine)
         lines += _remove_volumes(engine)
-        if registry and has_images and found:
-            lines.append(f"the registry stays: {_some(has_images)} may need its images")
-        for name in (NETWORK, *([] if has_images else [builtin_registry.NETWORK])):
-            gone, stays = _remove_network(engine, name)
-            lines += [*gone, *(stays if found else [])]
+        if registry and registry_users and to_remove:
+            lines.append(f"the registry stays: {_some(registry_users)} may need its images")
+        for name in (NETWORK, *([] if registry_users else [builtin_registry.NETWORK])):
+            removed_lines, kept_lines = _remove_network(engine, name)
+            lines += [*removed_lines, *(kept_lines if to_remove else [])]
         if not secrets.identities(engine):
             return lines
         if users := secrets.users(engine):
-            return [*lines, f"the keys stay: {_some(users)} may be using them"] if found else lines
+            return (
+                [*lines, f"the keys stay: {_some(users)} may be using them"] if to_remove else lines
+            )
         return [*lines, *secrets.remove(engine)]
 
 
@@ -190,9 +200,9 @@ def _make(
     engine: Engine,
     stack: Mapping[str, Any],
     subnet: str,
-    store: Mapping[str, str],
+    extra_secrets: Mapping[str, str],
     update: RollingUpdate,
-    taken: Mapping[str, Collection[str]],
+    port_conflicts: Mapping[str, Collection[str]],
 ) -> list[str]:
     """Create or update the network, the keys and the services. Returns a line for each change.
 
@@ -201,22 +211,24 @@ def _make(
     """
     lines: list[str] = []
 
-    def attempt(gone: Collection[str]) -> None:
-        network, made = _network(engine, stack, subnet, gone)
+    def attempt(removed_networks: Collection[str]) -> None:
+        network, network_lines = _network(engine, stack, subnet, removed_networks)
         image = stack["services"]["router"]["image"]
-        lines.extend([*made, *secrets.ensure(engine, image=image)])
-        identities = compose.Identities(
-            networks={NETWORK: network}, secrets={**secrets.identities(engine), **store}
+        lines.extend([*network_lines, *secrets.ensure(engine, image=image)])
+        resource_ids = compose.Identities(
+            networks={NETWORK: network}, secrets={**secrets.identities(engine), **extra_secrets}
         )
-        lines.extend(update.apply(compose.service_specs(stack, STACK, identities), taken))
+        lines.extend(
+            update.apply(compose.service_specs(stack, STACK, resource_ids), port_conflicts)
+        )
 
     without_gone(attempt)
     return lines
 
 
 def _keep(engine: Engine, settings: Mapping[str, str]) -> None:
-    now = current_settings.read_settings(components.services(engine))
-    saved_settings.keep(engine, {"settings": without_defaults({**settings, **now})})
+    current = current_settings.read_settings(components.services(engine))
+    saved_settings.keep(engine, {"settings": without_defaults({**settings, **current})})
 
 
 @contextlib.contextmanager
@@ -234,11 +246,16 @@ def _store(engine: Engine) -> Iterator[Mapping[str, str]]:
 
 @contextlib.contextmanager
 def _jobs_label_restored(
-    engine: Engine, update: RollingUpdate, before: Iterable[Service], wanted: Mapping[str, Any]
+    engine: Engine,
+    update: RollingUpdate,
+    before: Iterable[Service],
+    desired_specs: Mapping[str, Any],
 ) -> Iterator[None]:
     """If a switch to PostgreSQL fails, pin the job service to its volume's node again."""
-    saved = {**wanted, **{components.part(service): service["Spec"] for service in before}}
-    is_move = jobs_node.in_database(wanted["jobs"]) and not jobs_node.in_database(saved["jobs"])
+    saved = {**desired_specs, **{components.part(service): service["Spec"] for service in before}}
+    is_move = jobs_node.in_database(desired_specs["jobs"]) and not jobs_node.in_database(
+        saved["jobs"]
+    )
     try:
         yield
     except BaseException:
@@ -264,27 +281,27 @@ def _remembered(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
 
 
 def _try_ports(
-    engine: Engine, before: Iterable[Service], wanted: Mapping[str, Any]
+    engine: Engine, before: Iterable[Service], desired_specs: Mapping[str, Any]
 ) -> dict[str, set[str]]:
     """Check the ports that Caddy or an already running component would newly publish.
 
     Returns the IDs of the nodes on which such a port is in use, by component. Raises
     `ControllerFailed` if too few nodes remain.
     """
-    present = {components.part(service): service for service in before}
-    taken = {}
-    for part, spec in wanted.items():
+    current = {components.part(service): service for service in before}
+    port_conflicts = {}
+    for component, spec in desired_specs.items():
         ports = components.ports({"Spec": spec})
-        service = present.get(part)
-        if not ports or (service is None and part != "caddy"):
+        service = current.get(component)
+        if not ports or (service is None and component != "caddy"):
             continue
         if service is None or ports != components.ports(service):
-            taken[part] = check_port(engine, spec)
+            port_conflicts[component] = check_port(engine, spec)
         elif (replicas_wanted(spec) or 0) > (replicas_wanted(service["Spec"]) or 0):
             tasks = Services(engine).tasks(service)
-            own = {task["NodeID"] for task in tasks if state_of(task) == "running"}
-            taken[part] = check_port(engine, spec, own)
-    return taken
+            current_nodes = {task["NodeID"] for task in tasks if state_of(task) == "running"}
+            port_conflicts[component] = check_port(engine, spec, current_nodes)
+    return port_conflicts
 
 
 def _variables(settings: Mapping[str, str], node: str) -> dict[str, str]:
@@ -329,43 +346,49 @@ def _image(engine: Engine, settings: Mapping[str, str]) -> str:
 def _placement(
     engine: Engine, image: str, info: Mapping[str, Any], before: Iterable[Service]
 ) -> placement.Placement:
-    here = str(info["Swarm"]["NodeID"])
-    pinned = any(f"node.id=={here}" in constraints_of(service["Spec"]) for service in before)
+    local_node_id = str(info["Swarm"]["NodeID"])
+    pinned = any(
+        f"node.id=={local_node_id}" in constraints_of(service["Spec"]) for service in before
+    )
     spec = FunctionSpec(name="controller", image=image)
-    return placement.place(spec, engine.api.nodes(), builder=here, pinned=pinned)
+    return placement.place(spec, engine.api.nodes(), builder=local_node_id, pinned=pinned)
 
 
 def _network(
     engine: Engine,
     stack: Mapping[str, Any],
     subnet: str,
-    gone: Collection[str],
+    removed_networks: Collection[str],
 ) -> tuple[str, list[str]]:
-    wanted = compose.subnet(stack)
+    desired_subnet = compose.subnet(stack)
     before = {network["Id"] for network in engine.api.networks()}
-    identity = ensure_network(engine, subnet=wanted, without=gone)
-    if identity not in before:
-        return identity, [f"created the network {NETWORK}"]
+    network_id = ensure_network(engine, subnet=desired_subnet, without=removed_networks)
+    if network_id not in before:
+        return network_id, [f"created the network {NETWORK}"]
     if subnet:
-        configs = (engine.api.inspect_network(identity).get("IPAM") or {}).get("Config") or [{}]
-        present = str(configs[0].get("Subnet") or "")
-        if present and parse_subnet(wanted) != parse_subnet(present):
+        configs = (engine.api.inspect_network(network_id).get("IPAM") or {}).get("Config") or [{}]
+        current_subnet = str(configs[0].get("Subnet") or "")
+        if current_subnet and parse_subnet(desired_subnet) != parse_subnet(current_subnet):
             raise NetworkUnusable(
-                f"the network {NETWORK} has {present}, and that can't be changed",
+                f"the network {NETWORK} has {current_subnet}, and that can't be changed",
                 hint="Leave --subnet out. Or remove the network's services, run `funker down`, and "
                 "bring the controller up again.",
             )
-    return identity, []
+    return network_id, []
 
 
 def _remove_caddy(
-    engine: Engine, before: Iterable[Service], wanted: Mapping[str, Any]
+    engine: Engine, before: Iterable[Service], desired_specs: Mapping[str, Any]
 ) -> list[str]:
     """Remove Caddy's service after `--no-https`. The certificates stay in their volume."""
-    found = [each for each in before if components.part(each) == "caddy" and "caddy" not in wanted]
-    for service in found:
+    to_remove = [
+        service
+        for service in before
+        if components.part(service) == "caddy" and "caddy" not in desired_specs
+    ]
+    for service in to_remove:
         Services(engine).remove(service)
-    return [f"removed the service {service['Spec']['Name']}" for service in found]
+    return [f"removed the service {service['Spec']['Name']}" for service in to_remove]
 
 
 # -- removal ---------------------------------------------------------------------------------
@@ -375,12 +398,12 @@ def _remove_network(engine: Engine, name: str) -> tuple[list[str], list[str]]:
     network = find_network(engine.api.networks(), name)
     if network is None or (network.get("Labels") or {}).get(STACK_LABEL) != STACK:
         return [], []
-    on_it = [
+    attached = [
         service["Spec"]["Name"]
         for service in engine.api.services()
         if network["Id"] in networks_of(service["Spec"])
     ]
-    if not on_it:
+    if not attached:
         announce(f"removing the network {name}")
         try:
             engine.api.remove_network(network["Id"])
@@ -390,8 +413,8 @@ def _remove_network(engine: Engine, name: str) -> tuple[list[str], list[str]]:
         except docker.errors.APIError as exc:
             if "in use" not in str(exc.explanation):
                 raise
-            on_it = ["a container"]
-    return [], [f"the network {name} stays: {_some(on_it)} may be using it"]
+            attached = ["a container"]
+    return [], [f"the network {name} stays: {_some(attached)} may be using it"]
 
 
 def _remove_volumes(engine: Engine) -> list[str]:
@@ -401,7 +424,7 @@ def _remove_volumes(engine: Engine) -> list[str]:
 
 
 def _remove_volume(engine: Engine, name: str) -> bool:
-    until = time.monotonic() + VOLUME_S
+    deadline = time.monotonic() + VOLUME_S
     while True:
         try:
             engine.api.remove_volume(name)
@@ -411,7 +434,7 @@ def _remove_volume(engine: Engine, name: str) -> bool:
         except docker.errors.APIError as exc:
             if exc.status_code != 409:
                 raise
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 return False
         time.sleep(0.1)  # until the last container has released the volume
 

@@ -66,16 +66,16 @@ class Progress:
 def progress(spec: Mapping[str, Any], tasks: Sequence[Task], nodes: Sequence[Node]) -> Progress:
     """Classify the tasks. `spec` must be the service's spec as the engine returns it."""
     template = spec["TaskTemplate"]
-    fitting = {node["ID"] for node in able(template, nodes)}
+    eligible = {node["ID"] for node in able(template, nodes)}
     unavailable = {node["ID"] for node in nodes if node_state(node) != "ready"}
-    excluded = {node["ID"] for node in nodes} - fitting - unavailable
+    excluded = {node["ID"] for node in nodes} - eligible - unavailable
     replicas = replicas_wanted(spec)
     if replicas is None:
         # The swarm doesn't update a global service's task on a paused node until it is active.
         tasks = [task for task in tasks if task.get("NodeID") not in unavailable]
-        replicas = len(fitting)
+        replicas = len(eligible)
     elif spec["EndpointSpec"].get("Ports") or template["Placement"].get("MaxReplicas"):
-        replicas = min(replicas, len(fitting))
+        replicas = min(replicas, len(eligible))
 
     def is_new(task: Task) -> bool:
         return (
