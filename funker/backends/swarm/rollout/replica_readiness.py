@@ -170,7 +170,7 @@ def _with_relay(
     fetch: Callable[[], list[Task]],
     wait: Callable[[Ping], T],
 ) -> T:
-    """Call `wait` with a relay, and retry with a new one if the relay fails. Raises `Unverified`."""
+    """Call `wait` with a relay, and retry with a new relay if it fails. Raises `Unverified`."""
     name = str(service["Spec"]["Name"])
     deadline = math.inf
     while True:
