@@ -79,7 +79,7 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_pa
         ended = [task for task in state.ended if task["ID"] not in initial_task_ids]
         if len(ended) >= readiness.MAX_ENDS:
             problem = next(filter(None, map(problem_of, ended)), "")
-            raise readiness.failed(engine, service, "ends again and again", problem)
+            raise readiness.failed(engine, service, "keeps exiting", problem)
         is_complete = state.is_complete(probed)
         if is_complete and readiness.works(engine, service, since=last_progress_at):
             return
@@ -92,7 +92,7 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_pa
         if now > unschedulable_since + _SCHEDULING_TIMEOUT_S:
             raise readiness.failed(engine, service, "finds no node", state.scheduling_error)
         if now > last_progress_at + REPLICA_TIMEOUT_S:
-            problem = "runs, but doesn't answer" if state.running else "doesn't come up"
+            problem = "runs, but doesn't respond" if state.running else "doesn't come up"
             raise readiness.failed(engine, service, problem)
 
 

@@ -70,10 +70,10 @@ def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
         for component, watch in watches.items():
             watch.look(Services(engine).tasks(services[component]), time.monotonic())
             if len(watch.ended) >= MAX_ENDS:
-                raise failed(engine, services[component], "ends again and again")
+                raise failed(engine, services[component], "keeps exiting")
         if time.monotonic() > deadline:
             if status is None:
-                raise failed(engine, services["router"], "runs, but doesn't answer")
+                raise failed(engine, services["router"], "runs, but doesn't respond")
             raise failed(engine, services["reconciler"], "hasn't sent the functions to the router")
         time.sleep(POLL)
 
@@ -160,7 +160,7 @@ def jobs_answer(engine: Engine, timeout_s: float) -> bool:
 
 def silent_jobs(engine: Engine) -> ControllerFailed:
     """Return the error for a job service that runs but doesn't respond, e.g. for its database."""
-    return failed(engine, components.parts(engine)["jobs"], "runs, but doesn't answer")
+    return failed(engine, components.parts(engine)["jobs"], "runs, but doesn't respond")
 
 
 def _router_status(engine: Engine, *, questions: int = _QUESTIONS) -> RouterStatus | None:

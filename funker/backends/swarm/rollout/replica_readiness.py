@@ -210,7 +210,7 @@ def _wait_for_handler(
     reached it.
     """
     started = time.monotonic()
-    announce(f"{watch.name}: asking whether the handler is loaded")
+    announce(f"{watch.name}: checking whether the handler is loaded")
     has_replied = False
     is_slow = False
     while watch.wanted:
@@ -235,7 +235,9 @@ def _wait_for_handler(
         # A replica that takes too long to load reports the failure itself, before this timeout.
         if waited > (PATIENCE if has_replied else _FIRST_PONG_S):
             problem = (
-                "is still loading its handler" if has_replied else "runs, but doesn't answer pings"
+                "is still loading its handler"
+                if has_replied
+                else "runs, but doesn't reply to pings"
             )
             raise DeployFailed(
                 f"{watch.name} {problem} after {waited:.0f}s",
@@ -272,7 +274,7 @@ def _require_stable(
         if is_restarted:
             raise DeployFailed(f"{watch.name} crashes after it is ready")
         if time.monotonic() > stable_at + _FIRST_PONG_S:
-            raise DeployFailed(f"{watch.name} stops answering pings after it is ready")
+            raise DeployFailed(f"{watch.name} stops replying to pings after it is ready")
 
 
 def _require_no_end(watch: TaskWatch, when: str, *, only_crashes: bool = False) -> None:

@@ -257,7 +257,7 @@ class TaskWatch:
             self._no_node_since = None
         if len(self.ended) >= _ENDS and not self.up:
             raise DeployFailed(
-                f"the replicas of {self.name} end at once: {next(reversed(self.ended.values()))}",
+                f"the replicas of {self.name} exit at startup: {next(reversed(self.ended.values()))}",
                 hint=f"See `funker logs {self.name}`.",
             )
         if now - self.started > PATIENCE:
