@@ -119,7 +119,8 @@ def _edits(engine: Engine, old: Sequence[Item], new: Item) -> list[ServiceEdit]:
         references = container_of({"Spec": edit.wanted}).get("Secrets") or []
         outdated = [reference for reference in references if reference["SecretID"] in replaced]
         for reference in outdated:
-            reference["SecretID"], reference["SecretName"] = new.id, new.name
+            reference["SecretID"] = new.id
+            reference["SecretName"] = new.name
         if outdated:
             edits.append(edit)
     return edits

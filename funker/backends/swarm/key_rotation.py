@@ -40,7 +40,8 @@ def rotate(engine: Engine, service: Service) -> str:
     new = function_keys.ensure(engine, name, _router_key(engine), another=is_new_rotation)[0]
     public = function_keys.label([new])
     old = next(key for key in valid if key != public)
-    key_reference["SecretID"], key_reference["SecretName"] = new.id, new.name
+    key_reference["SecretID"] = new.id
+    key_reference["SecretName"] = new.name
     spec["Labels"][KEY_LABEL] = f"{public},{old}"
     try:
         restarts.verify_all([edit])
