@@ -53,7 +53,7 @@ def remove(engine: Engine, function: str, *, keep: str = "") -> None:
             store.remove(item)
 
 
-def remove_unused(engine: Engine, functions: Collection[str], min_age_s: float) -> None:
+def remove_unused(engine: Engine, functions: Collection[str], age: float) -> None:
     """Remove keys that are older than `min_age_s` and belong to none of `functions`.
 
     `docker service rm` leaves a function's key behind.
@@ -61,7 +61,7 @@ def remove_unused(engine: Engine, functions: Collection[str], min_age_s: float) 
     store = SwarmStore(engine)
     for item in store.items("secret", KEY_LABEL):
         function = item.labels.get(FUNCTION_LABEL)
-        if function and function not in functions and time.time() - item.created > min_age_s:
+        if function and function not in functions and time.time() - item.created > age:
             with contextlib.suppress(BackendError):  # a service may still use the secret
                 store.remove(item)
 

@@ -256,8 +256,9 @@ class TaskWatch:
         else:
             self._no_node_since = None
         if len(self.ended) >= _ENDS and not self.up:
+            last_error = next(reversed(self.ended.values()))
             raise DeployFailed(
-                f"the replicas of {self.name} exit at startup: {next(reversed(self.ended.values()))}",
+                f"the replicas of {self.name} exit at startup: {last_error}",
                 hint=f"See `funker logs {self.name}`.",
             )
         if now - self.started > PATIENCE:
