@@ -1,9 +1,9 @@
-"""The steps of commands that take a while, as log records.
+"""Progress messages of long-running commands, emitted as log records.
 
-    announce("building funker/add:1f3a9c")
+    report_progress("building funker/add:1f3a9c")
 
-The command line shows the steps (`cli/output.py`), and the reconciler logs them. In other programs
-the logger `funker.progress_log` has them, from the level INFO.
+The CLI displays the messages, and the reconciler logs them. Other programs can read them from the
+logger `funker.progress_log`, at level INFO.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 
 log = logging.getLogger("funker.progress_log")
-#: The function that this thread deploys. Several functions may be deployed at once.
+#: The name of the function that this thread is deploying. Deploys may run in parallel.
 _function = ContextVar("function", default="")
 
 
 def announce(step: str) -> None:
-    """Log the current step, in a few words."""
+    """Log a short progress message."""
     name = _function.get()
     if name and not step.startswith(f"{name}: "):
         step = f"{name}: {step.lstrip()}"
@@ -28,7 +28,7 @@ def announce(step: str) -> None:
 
 @contextlib.contextmanager
 def steps_of(function: str) -> Iterator[None]:
-    """Put the function's name before each step of this thread."""
+    """Prefix this thread's progress messages with the function's name."""
     token = _function.set(function)
     try:
         yield
@@ -38,7 +38,7 @@ def steps_of(function: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def shown_by(show: Callable[[str], None]) -> Iterator[None]:
-    """Pass the steps of all threads to `show`."""
+    """Pass the progress messages of all threads to `show`."""
     handler = _Handler(show)
     log.addHandler(handler)
     log.setLevel(logging.INFO)

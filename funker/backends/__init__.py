@@ -1,4 +1,17 @@
-"""Backends run functions. Other packages use them through `base.Backend` and `base.Fleet`."""
+"""Backends run functions. Other packages use them through `base.Backend` and `base.Fleet`.
+
+base                 the backend interface
+models, errors       the values and exceptions of that interface
+swarm                runs replicas as Docker Swarm services
+local                runs replicas as processes on this machine
+deployment           the deploy procedure that both backends share
+restarts             rolling restarts after a secret or key changes
+labelled_store       storage for versions, keys, and projects' secrets and configs
+controller_settings  the table of controller settings and `funker up` options
+route_conflicts      decides which function owns a contested host name and path
+stack_file           exports functions as a Docker stack file
+log_lines            parses replicas' structured log lines
+"""
 
 from __future__ import annotations
 
@@ -12,7 +25,7 @@ if TYPE_CHECKING:
 def open_fleet(environ: Mapping[str, str]) -> tuple[Fleet, Backend]:
     """Open the backend that FUNKER_BACKEND names (default: `swarm`). Raises `BackendError`.
 
-    Backends are imported here, so that one works without the packages of the other.
+    Backends are imported lazily, so that each works without the other's dependencies.
     """
     match environ.get("FUNKER_BACKEND") or "swarm":
         case "swarm":

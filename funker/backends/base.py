@@ -1,8 +1,8 @@
-"""The interface of a backend: `Backend` for the command line, `Fleet` for the reconciler.
+"""The backend interface: `Backend` for the CLI, `Fleet` for the reconciler.
 
-A backend turns a `FunctionSpec` into replicas: `swarm` runs replicas as Docker services, `local` as
-processes of this machine. Code outside of `funker.backends` uses both through this module. Backends
-take no part in calls: `transport` and `controller` only open connections.
+A backend turns a `FunctionSpec` into replicas: `swarm` runs them as Docker services, `local` as
+processes on this machine. Code outside `funker.backends` uses both through this module. Backends
+are not on the call path: `transport` and `controller` only open connections.
 
 Every method may raise `BackendError` (`errors.py`). Docstrings name the subclasses that callers
 handle.
@@ -28,15 +28,16 @@ from funker.spec.versions import NOTHING_SAID, About, Version
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
 
-#: Entered while a deploy writes the function. Raises `Overtaken` if the deploy was withdrawn.
+#: Returns a context manager that a deploy holds while it writes the function. Entering it raises
+#: `Overtaken` if the deploy was cancelled.
 Permit = Callable[[], AbstractContextManager[None]]
 
 
 class ImageBuilder(Protocol):
-    """Builds and publishes what replicas run."""
+    """Builds and publishes the images that replicas run."""
 
     def ready(self) -> None:
-        """Return if a deploy can start. Callers check this before a build that takes minutes."""
+        """Raise unless a deploy can start. Lets callers fail fast, before a slow build."""
 
     def prepare(
         self,
@@ -46,7 +47,7 @@ class ImageBuilder(Protocol):
         registry: str | None = None,
         tag: str | None = None,
     ) -> Prepared:
-        """Build what `deploy` runs for this source, unless it exists already.
+        """Build the image for this source, unless it already exists.
 
         `tag` is an additional name for the image. A backend without images ignores `base` and
         `registry`. Raises `FunkerError` if the source can't be built.
@@ -63,20 +64,21 @@ class ImageBuilder(Protocol):
     ) -> Prepared:
         """Prepare an existing image for the function `name`.
 
-        The image of a web server on `port` gets the runtime, with the Python of `base`, and so does
-        an image made for OpenFaaS. Raises `ImageMissing`, `Unsupported`, or another `FunkerError`.
+        The runtime, with the Python of `base`, is added to the image of a web server on `port` and
+        to an OpenFaaS image. Raises `ImageMissing`, `Unsupported`, or another `FunkerError`.
         """
 
     def push(self, reference: str, registry: str) -> str:
-        """Push a function's image, given by name or ID, and return its name by digest.
+        """Push a function's image, given by name or ID, and return its digest reference.
 
         Raises `ImageMissing`, `Unsupported`, or another `FunkerError`.
         """
 
     def runtime_versions(self, names: Collection[str]) -> dict[str, str]:
-        """Return the version of the runtime that these functions' next replicas get, by name.
+        """Return the runtime version that new replicas would get, by function name.
 
-        Empty: the runtime has no version. A function is missing if its image is only elsewhere.
+        The value is empty if the runtime is unversioned. A function is omitted if its image isn't
+        available locally.
         """
 
 
@@ -91,31 +93,31 @@ class FunctionManager(Protocol):
         seen: Seen | None = None,
         permit: Permit = nullcontext,
     ) -> Deployment:
-        """Create or update a function, and return when its replicas are up.
+        """Create or update a function, and wait until its replicas are up.
 
-        After a failed update the old version serves. `about` is stored with the new version.
-        Raises `DeployFailed`, `Unverified`, or `Overtaken` if the function has changed since the
-        caller has `seen` it.
+        If an update fails, the previous version keeps serving. `about` is stored with the new
+        version. Raises `DeployFailed`, `Unverified`, or `Overtaken` if the function no longer
+        matches `expected` (optimistic concurrency control).
         """
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
-        """Return the function's present spec, and the spec that `deploy` would give it."""
+        """Return the function's current spec, and the spec that `deploy` would give it."""
 
     def deployed(self) -> dict[str, FunctionSpec]:
-        """Return the spec of each deployed function, without the functions of stack files."""
+        """Return the spec of each deployed function, excluding those from stack files."""
 
     def functions(self) -> list[DeployedFunction]:
-        """Return all functions, also those of stack files, sorted by name."""
+        """Return all functions, including those from stack files, sorted by name."""
 
     def find(self, name: str) -> DeployedFunction:
         """Return the function with this full name, or with this unambiguous short name.
 
         Raises `FunctionNotFound`, which suggests a name, or `AmbiguousFunction`. The other methods
-        with a `name` look up functions in the same way.
+        that take a `name` resolve it in the same way.
         """
 
     def inspect(self, name: str) -> dict[str, object]:
-        """Return all details of a function, ready for JSON."""
+        """Return all details of a function as JSON-serializable values."""
 
     def logs(
         self,
@@ -127,23 +129,23 @@ class FunctionManager(Protocol):
     ) -> Iterator[LogLine]:
         """Yield a function's output: the last `tail` lines, or all lines since a Unix time.
 
-        With `follow`, go on with new lines.
+        With `follow`, keep yielding new lines.
         """
 
     def scale(self, name: str, replicas: int, *, wait: bool = True) -> None:
-        """Set the number of replicas, and with `wait` return when that many run.
+        """Set the replica count. With `wait`, block until that many replicas are running.
 
-        A function that is scaled by load is pinned to the number.
+        An autoscaled function is pinned to this count.
         """
 
     def unpin(self, name: str) -> None:
-        """Let the autoscaler choose the number of replicas again. Raises `NoPolicy`."""
+        """Return control of the replica count to the autoscaler. Raises `NoPolicy`."""
 
     def remove(self, name: str, *, wait: bool = True) -> None:
-        """Remove a function, and with `wait` return when its replicas have finished their calls."""
+        """Remove a function. With `wait`, block until its replicas have drained."""
 
     def renew_login(self, spec: FunctionSpec) -> None:
-        """Give the nodes this machine's `docker login` for the function's image.
+        """Send this machine's `docker login` credentials for the function's image to the nodes.
 
         A deploy does the same.
         """
@@ -153,36 +155,36 @@ class VersionStore(Protocol):
     """Keeps the version history, and rolls back."""
 
     def versions(self, name: str) -> Sequence[Version]:
-        """Return the function's last versions, newest first. The first one runs."""
+        """Return the function's recent versions, newest first. The first is the running one."""
 
     def roll_back(self, version: Version, *, about: About) -> Deployment:
-        """Deploy an earlier version again.
+        """Redeploy an earlier version.
 
-        The present version gets no more calls; new calls wait for the first replica.
+        The current version stops receiving calls immediately. New calls wait for the first replica.
         """
 
     def reject(self, spec: FunctionSpec, about: About) -> None:
-        """Store a version that was tried and taken back, so that no rollback chooses it."""
+        """Record a version as rolled back, so that no later rollback selects it."""
 
 
 class PendingDeployStore(Protocol):
     """Tracks project deploys that are incomplete."""
 
     def pending_deploys(self) -> dict[str, str]:
-        """Return the note of each marked function. See `project.pending_deploys`."""
+        """Return the note of each pending function, by name. See `deploy.pending_deploys`."""
 
     def mark_pending_deploy(self, function: str, note: str) -> None:
         """Record that a deploy has yet to create or update the function."""
 
     def clear_pending_deploy(self, function: str) -> None:
-        """Remove the function's mark, if it has one."""
+        """Remove the function's pending marker, if it has one."""
 
 
 class SecretStore(Protocol):
     """Stores secrets, and the contents of projects' secrets and configs."""
 
     def secrets(self, *, of_deployers: bool = False) -> list[str]:
-        """Return the names of the secrets of `set_secret`, sorted: all, or the deployers'."""
+        """Return the sorted names of the secrets from `set_secret`: all, or only deployer-owned."""
 
     def set_secret(
         self,
@@ -195,31 +197,32 @@ class SecretStore(Protocol):
     ) -> None:
         """Store a secret for functions. Raises `NameTaken` unless `replace` allows a new value.
 
-        Functions get a new value in new replicas, once each function has passed a trial with it.
-        Otherwise the old value stays, and this raises as `deploy`. `force` skips the trials.
+        A new value reaches functions through a rolling restart, after each has passed a preflight
+        with it. On failure the old value is kept, and this raises the same errors as `deploy`.
+        `force` skips the preflights.
 
-        `of_deployers`: the value comes from a key for `funker.fleet`, so such keys may give the
-        secret to any function.
+        `deployer_owned` means that the value was set with a key for `funker.fleet`, so such keys
+        may attach the secret to any function.
         """
 
     def remove_secret(self, name: str) -> None:
-        """Remove a secret that `set_secret` made. Raises `MissingResource`."""
+        """Remove a secret created by `set_secret`. Raises `MissingResource`."""
 
     def keep_content(
         self, kind: Kind, of: str, content: bytes, *, make: bool = True
     ) -> tuple[str, bool]:
-        """Store the content of a project's secret or config, and return its name and whether the
-        content is new.
+        """Store the content of a project's secret or config. Return its name and whether it is new.
 
-        `of` is the name in the project's file. Each content gets a name of its own, so functions
-        that use an earlier content keep it. Without `make` nothing is stored.
+        `base_name` is the name in the project file. Each distinct content is stored under a unique
+        name, so functions that use an earlier content are unaffected. Nothing is stored if `create`
+        is false.
         """
 
     def clear_contents(self, gone: Collection[str] = ()) -> None:
-        """Remove the contents that no function and no stored version uses.
+        """Garbage-collect the contents that no function and no stored version references.
 
-        New contents stay for a while, because their deploy may be under way, except those named in
-        `gone`.
+        Recent contents get a grace period, because their deploy may still be in progress. Those
+        named in `released` get none.
         """
 
 
@@ -236,46 +239,47 @@ class Endpoints(Protocol):
         """Open a connection to the router. Raises `NoController`."""
 
     def gateway(self) -> str:
-        """Return the `HOST:PORT` of the functions' URLs, or an empty string."""
+        """Return the `HOST:PORT` in function URLs, or an empty string."""
 
     def https(self) -> int:
-        """Return the port where functions with a host name have HTTPS, or 0."""
+        """Return the HTTPS port for functions with a host name, or 0 if HTTPS is off."""
 
     def page_host(self) -> str:
-        """Return the host name that `up --dashboard-host` has set, or an empty string."""
+        """Return the host name set by `up --dashboard-host`, or an empty string."""
 
     def preview_host(self) -> str:
-        """Return the domain that `up --preview-host` gave previews, or an empty string."""
+        """Return the domain set by `up --preview-host`, or an empty string."""
 
 
 class ControllerManager(Protocol):
     """Starts and stops the controller."""
 
     def up(self, given: Mapping[str, str], *, reset: bool = False) -> list[str]:
-        """Bring the controller up, and return when it answers. Returns a line for each change.
+        """Start or update the controller, and wait until it responds. Return a line per change.
 
-        `given` has settings by variable (`CONTROLLER_SETTINGS`); empty ones get their default. The
-        others stay as the last `up` set them, or with `reset` get their default.
+        `overrides` maps variables of `CONTROLLER_SETTINGS` to values; an empty value restores the
+        default. Other settings keep their value from the last `up`, or with `reset` get their
+        default.
         """
 
     def down(self) -> list[str]:
-        """Take the controller down and keep the functions. Returns a line for each change."""
+        """Stop the controller but keep the functions. Return a line per change."""
 
     def nodes(self) -> list[NodeReport]:
-        """Return what runs on each node, sorted by the nodes' names."""
+        """Return what runs on each node, sorted by node name."""
 
     def jobs_problem(self) -> BackendError | None:
-        """Return why jobs don't run although the controller is up; None: they run."""
+        """Return why jobs aren't running although the controller is up, or None if they are."""
 
 
 class KeyStore(Protocol):
     """Stores and rotates keys."""
 
     def init_keys(self) -> list[str]:
-        """Create the controller's keys unless they exist. Returns a line for each change."""
+        """Create the controller's keys unless they exist. Return a line per change."""
 
     def client_key(self) -> str:
-        """Return the key file (`funker.protocol.key_files`) of the command line and of stack files.
+        """Return the key file (`funker.protocol.key_files`) that the CLI and stack files use.
 
         The file has the router's address if other machines can reach the router. Raises
         `NoController`.
@@ -288,16 +292,16 @@ class KeyStore(Protocol):
         """Store a key. The reconciler sends it to the router. Raises `NameTaken`."""
 
     def replace_key(self, key: Key) -> None:
-        """Store a key in place of the one with its name. The name is never without a key."""
+        """Atomically replace the key that has the same name."""
 
     def remove_key(self, name: str) -> None:
         """Remove a key if it exists."""
 
     def rotate_key(self, name: str) -> str:
-        """Replace a function's key, and with it the replicas, as a deploy does.
+        """Give a function a new key, and replace its replicas with a rolling restart.
 
-        Returns the public half of the old key, which the router is about to refuse. If the new
-        replicas fail, the old ones go on, and the old key stays valid.
+        Returns the old public key, which the router is about to reject. If the new replicas fail,
+        the old ones keep running and the old key stays valid.
         """
 
 
@@ -312,7 +316,7 @@ class Backend(
     KeyStore,
     Protocol,
 ):
-    """All of the interfaces above. Code that needs only one of them can ask for that one."""
+    """All of the interfaces above. Code that needs only one of them can depend on that one."""
 
     @property
     def name(self) -> str:
@@ -320,73 +324,73 @@ class Backend(
 
     @property
     def place(self) -> str:
-        """Where this backend runs functions, for people: an engine's address or a directory."""
+        """Where functions run, for display: an engine's address or a directory."""
 
     @property
     def network(self) -> str:
-        """The Docker network on which callers reach functions. Empty: this machine."""
+        """The Docker network on which callers reach functions. Empty for this machine."""
 
     @property
     def registry(self) -> str:
-        """The registry for functions whose config names none. Empty: images aren't pushed."""
+        """The default registry for function images. Empty if images aren't pushed."""
 
 
 class Fleet(Protocol):
-    """The functions of a backend, as the reconciler watches and scales them.
+    """The reconciler's view of a backend: observes and scales its functions.
 
-    One thread at a time calls these methods, but `wait` may run beside the others.
+    Not thread-safe, except that `wait` may run concurrently with the other methods.
     """
 
     def observe(self) -> list[DeployedFunction]:
-        """Return all functions, also those of stack files, sorted by name."""
+        """Return all functions, including those from stack files, sorted by name."""
 
     def lost_nodes(self) -> list[str]:
         """Return the names of the nodes that were down at the last `observe`."""
 
     def keys(self) -> list[Key]:
-        """Return all keys except the controller's own, with those of the observed functions."""
+        """Return all keys except the controller's own, including the observed functions' keys."""
 
     def wait(self, seconds: float) -> None:
-        """Return when something may have changed, or after `seconds`."""
+        """Block until something may have changed, for at most `seconds`."""
 
     def scale(self, numbers: Mapping[str, int]) -> dict[str, FunkerError]:
-        """Set the autoscaler's numbers of replicas, by function, and return the errors.
+        """Apply the autoscaler's replica counts, and return the errors. Both are by function name.
 
-        All functions are scaled in one step, because hundreds may get calls at the same moment.
-        Functions that a person has just pinned keep their number.
+        All functions are scaled in one batch, because hundreds may receive calls at the same
+        moment. Functions that a user has just pinned keep their count.
         """
 
     def revive(self, name: str) -> bool:
-        """Start missing replicas and end surplus ones that the backend has forgotten.
+        """Start missing replicas and stop surplus ones that the backend has lost track of.
 
         Returns whether replicas were started.
         """
 
     def put_back(self, name: str, version: str) -> bool:
-        """Restore an observed version of a function; return False if it is no longer known."""
+        """Restore a previously observed version. Return False if it is no longer available."""
 
 
 # -- connections -------------------------------------------------------------------------------
 
 
 class Transport(transport.Transport, Protocol):
-    """A connection to replicas. Threads may share it."""
+    """A connection to replicas. Thread-safe."""
 
     def ping(self, function: str) -> Pong:
         """Return the state of the function's replicas."""
 
     def close(self) -> None:
-        """Abandon open calls and close the connection. May be called again."""
+        """Abandon in-flight calls and close the connection. Idempotent."""
 
 
 class Controller(Protocol):
-    """A connection to the router, for calls and questions (`QUERY`, docs/internals/protocol.md)."""
+    """A connection to the router, for calls and queries (`QUERY`, docs/internals/protocol.md)."""
 
     def run(self, call: Call, *, cancel: threading.Event | None = None) -> Result | Error:
         """See `Transport.run`."""
 
     def query(self, what: str, *, function: str = "", id: str = "", limit: int = 0) -> Any:
-        """Return the answer's JSON value. `what` is `status`, `calls`, `call` or `key`.
+        """Return the JSON value of the reply. `what` is `status`, `calls`, `call` or `key`.
 
         Raises `RouterUnavailable`, or `NoController` if no controller is up.
         """
@@ -394,4 +398,4 @@ class Controller(Protocol):
     def news(
         self, what: str, *, function: str = "", limit: int = 0, wait_s: float = ...
     ) -> Iterator[Any]:
-        """Yield the answer of `query` now and after each change. See `RouterQueries.news`."""
+        """Yield the reply to `query` now, and again after each change (long poll)."""

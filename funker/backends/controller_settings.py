@@ -1,9 +1,9 @@
-"""Every setting of the controller, one row each: variable, option of `funker up`, help text.
+"""The table of controller settings: environment variable, `funker up` option and help text.
 
-To add a setting, write a row here, and in compose.yaml pass the variable to the process that reads
-it. The local backend passes each variable to all processes.
+To add a setting, add a row here, and pass the variable to the process that reads it in
+compose.yaml. The local backend passes variables to all processes, unless the row names one.
 
-Plain data without imports, because `funker up --help` loads this table.
+This module is plain data without slow imports, because `funker up --help` loads it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Group = Literal[
 
 class ControllerSetting(NamedTuple):
     variable: str
-    #: `preview_host` for `--preview-host`. Empty: only the variable sets the value.
+    #: `preview_host` for `--preview-host`. Empty if only the variable sets the value.
     option: str = ""
     #: A `flag` is a switch without `--no-…`.
     unit: Unit = "text"
@@ -30,18 +30,18 @@ class ControllerSetting(NamedTuple):
     metavar: str = ""
     minimum: int | None = None
     maximum: int | None = None
-    #: The value that means the same as none.
+    #: The value that is equivalent to leaving the setting unset.
     default: str = ""
-    #: The only backend with this setting.
+    #: The only backend that supports this setting. None if both do.
     only: Backend | None = None
-    #: Who reads the variable in the user's shell. For `up`, an empty variable restores the default.
-    #: For the `option`, an empty variable counts as not set.
+    #: What reads the variable from the user's shell. For `up`, an empty variable restores the
+    #: default. For the CLI `option`, an empty variable counts as unset.
     read_by: Literal["up", "option", "both", "nobody"] = "up"
-    #: Another setting for the same purpose, whose earlier value no longer holds if this one is new.
+    #: The variable of a mutually exclusive setting. Setting this one discards its saved value.
     instead_of: str = ""
-    #: The only local process that gets the variable.
+    #: On the local backend, the only process that gets the variable. None for all.
     process: Literal["agent", "jobs"] | None = None
-    #: An older flag for the same option.
+    #: An older name of the flag.
     alias: str = ""
 
     @property
@@ -49,7 +49,7 @@ class ControllerSetting(NamedTuple):
         return f"--{self.option.replace('_', '-')}"
 
     def typed(self, value: str) -> str:
-        """Return the setting as in a command line."""
+        """Format the setting as it is typed on a command line."""
         if self.read_by in ("up", "both"):
             return f"{self.variable}={value}"
         return self.flag if self.unit in ("switch", "flag") else f"{self.flag} {value}"
@@ -147,7 +147,7 @@ _ROWS = (
     ControllerSetting("FUNKER_CADDY_IMAGE", only="swarm"),
 )  # fmt: skip
 
-#: By variable. Within a group, `--help` has this order.
+#: All settings by variable. Within a group, `--help` lists them in this order.
 CONTROLLER_SETTINGS = {row.variable: row for row in _ROWS}
 
 
@@ -164,10 +164,11 @@ def merged(
     environ: Mapping[str, str],
     given: Mapping[str, str],
 ) -> dict[str, str]:
-    """Return the settings after an `up`, without defaults.
+    """Return the effective settings of a `funker up`, without those that have their default.
 
-    The options that the user has `given` win over the shell's variables, and both win over what is
-    `remembered` of an earlier `up`. Raises `SpecError` for values that would stop a process.
+    Command-line `overrides` take precedence over environment variables, which take precedence over
+    the settings `saved` by an earlier `up`. Raises `SpecError` for values that would make a
+    controller process fail.
     """
     rows = {n: row for n, row in CONTROLLER_SETTINGS.items() if row.only in (None, backend)}
     by_up = {name for name, row in rows.items() if row.read_by in ("up", "both")}
@@ -181,7 +182,7 @@ def merged(
 
 
 def _check(settings: Mapping[str, str]) -> None:
-    from funker.spec.parse import values  # loads slowly, and `--help` needs no checks
+    from funker.spec.parse import values  # slow to import, and `--help` doesn't need it
 
     checks: dict[str, Callable[..., object]] = {
         "count": values.parse_count,

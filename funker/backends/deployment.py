@@ -1,11 +1,11 @@
-"""Deploys a function: the steps that all backends share.
+"""The deploy procedure that all backends share.
 
 `Rollout.write` -> `Rollout.wait` -> a `Deployment`
-                   on a failure: `Rollout.put_back`
+                   on failure: `Rollout.revert`
 
-A version is verified once one of its replicas has loaded the handler, in a trial or in service. It
-has failed if its replicas can't, and is unknown if they can't be asked. Only a verified version
-replaces another one, or is stored for rollbacks.
+A version is verified once one of its replicas has loaded the handler, in a preflight or in service.
+It has failed if its replicas can't load the handler, and is unverified if they can't be reached.
+Only a verified version replaces another one, or is stored for rollbacks.
 """
 
 from __future__ import annotations
@@ -45,63 +45,64 @@ S = TypeVar("S", bound=FunctionSettings)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Written:
     outcome: Outcome
-    #: Replicas that shall run now.
+    #: The desired replica count.
     replicas: int
     #: Whether the backend replaces replicas.
     restarted: bool
-    #: Whether the version has passed a trial.
+    #: Whether the version has passed a preflight.
     is_verified: bool = False
-    #: Whether a person had pinned the number of replicas.
+    #: Whether a user had pinned the replica count.
     was_pinned: bool = False
     warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Running:
-    """A function as the backend runs it."""
+    """The version of a function that the backend currently runs."""
 
     spec: FunctionSpec
     #: The Unix time of the last change.
     changed: float
-    #: Whether the version is verified. May ask the replicas, or run a trial if there are none.
+    #: Returns whether the version works. May query the replicas, or run a preflight if there are
+    #: none.
     works: Callable[[], bool]
 
 
 class Rollout(Protocol):
-    """Puts one new version of a function into a backend."""
+    """Rolls out one new version of a function on a backend."""
 
     def old_spec(self) -> FunctionSpec | None:
-        """Return the function's spec from before `write`; None if there was no function.
+        """Return the function's spec from before `write`, or None if the function didn't exist.
 
-        If a spec was returned, `write` updates the function and never creates another.
+        Once this has returned a spec, `write` only updates the function and never recreates it.
         """
 
     def new_spec(self) -> FunctionSpec:
-        """Return the spec that is deployed."""
+        """Return the spec that is being deployed."""
 
     def write(self) -> Written:
         """Create or update the function.
 
-        Raises `BackendError`, having changed nothing: `Removed` if `old_spec` returned the spec of
-        a function that no longer exists.
+        Raises `BackendError` without changing anything. The error is `Removed` if the function was
+        removed after `old_spec` returned its spec.
         """
 
     def wait(self) -> None:
-        """Return when the replicas are up, and one of them has loaded its handler.
+        """Wait until the replicas are up, and one of them has loaded its handler.
 
-        Raises `DeployFailed`, `NoNodeFits` or `ImageMissing` if the replicas don't come up, and
-        `Unverified` or another `BackendError` if that is unknown.
+        Raises `DeployFailed`, `NoNodeFits` or `ImageMissing` if the replicas fail to start, and
+        `Unverified` or another `BackendError` if their state is unknown.
         """
 
     def put_back(self) -> bool:
-        """Restore the function's old version, or remove a new function.
+        """Restore the function's previous version, or remove a newly created function.
 
-        Returns False, having changed nothing, if the function has changed since `write`.
+        Returns False, and does nothing, if the function has been modified since `write`.
         """
 
 
 def known_versions(stored: Sequence[Version], running: Running | None) -> Sequence[Version]:
-    """Return the function's versions, newest first, whether or not the running one is stored."""
+    """Return the function's versions, newest first, including a running one that isn't stored."""
     return with_running(stored, running.spec, running.changed) if running else stored
 
 
@@ -113,11 +114,12 @@ def begin(
     about: About = NOTHING_SAID,
     back_to: int = 0,
 ) -> FunctionSpec:
-    """Return the spec to `deploy`, with labels that describe its version.
+    """Return the spec to pass to `deploy`, with labels that describe its version.
 
-    First store the running version if its own deploy was killed. A version that never worked is
-    only stored to be given up: no later rollback may choose it. `back_to` is the number of the
-    version that a rollback deploys again.
+    If the running version is missing from the history because its deploy was killed, it is stored
+    first. A version that never worked is stored only during a rollback, which marks it as rolled
+    back, so that no later rollback selects it. `back_to` is the number of the version that a
+    rollback redeploys.
     """
     stored = versions.of(spec.name)
     known = known_versions(stored, running)
@@ -136,14 +138,14 @@ def deploy(
     network: str,
     seen: Seen | None = None,
 ) -> Deployment:
-    """Deploy a function and return when its replicas are up. Raises `BackendError`.
+    """Deploy a function and wait until its replicas are up. Raises `BackendError`.
 
-    After a failure the function is what it was before, and a new function is removed. But a new
-    function whose handler can't be loaded stays: its replicas try again, and its callers get
+    On failure an update is rolled back, and a new function is removed. The exception is a new
+    function whose handler fails to load: it stays, its replicas retry, and its callers get
     `init_failed`.
 
-    `spec` comes from `begin`. `network` is where callers reach the function. The function must
-    still be as the caller has `seen` it.
+    `spec` comes from `assign_version`. `network` is the network on which callers reach the
+    function. The deploy fails if the function no longer matches `expected`.
     """
     _require_unchanged(spec.name, rollout, seen)
     with _with_remedies(spec):
@@ -171,9 +173,9 @@ def deploy(
     outcome = written.outcome
     is_kept = not (written.restarted or written.was_pinned)
     if is_kept and is_same(rollout.old_spec(), rollout.new_spec()):
-        outcome = "unchanged"  # only labels of Funker's own have changed
+        outcome = "unchanged"  # only Funker's internal labels have changed
     try:
-        if is_verified:  # else the next deploy stores the version, if it works by then
+        if is_verified:  # otherwise the next deploy stores the version, if it works by then
             versions.add(spec.name, version_in(rollout.new_spec(), time.time()))
     except BackendError as error:
         warnings.append(f"{spec.name} can't go back to this version: {error.message}")
@@ -189,10 +191,10 @@ def deploy(
 
 
 def with_replicas(spec: S, present: int | None) -> S:
-    """Return the spec with the number of replicas to deploy.
+    """Return the spec with the replica count to deploy.
 
-    A function that is scaled by load keeps its `present` number within its limits, but gets at
-    least one replica, to try its handler. `present` is None for a new function.
+    An autoscaled function keeps `current_replicas`, clamped to its limits, but gets at least one
+    replica so that its handler is verified. `current_replicas` is None for a new function.
     """
     if spec.scale is None:
         return spec
@@ -201,7 +203,7 @@ def with_replicas(spec: S, present: int | None) -> S:
 
 
 def old_version_note(name: str, versions_of: Callable[[str], Sequence[Version]]) -> str:
-    """Return a sentence for the error of a failed deploy."""
+    """Return the hint for a failed deploy, which tells the user that the old version remains."""
     with contextlib.suppress(BackendError):
         if not versions_of(name):  # only versions that worked are stored
             return f"{name} is again what it was before."
@@ -210,7 +212,7 @@ def old_version_note(name: str, versions_of: Callable[[str], Sequence[Version]])
 
 @contextlib.contextmanager
 def old_version_serves(name: str, versions: VersionStore) -> Iterator[None]:
-    """Add to the error of a failed trial that the function hasn't changed."""
+    """Add a hint that the function is unchanged to the error of a failed preflight."""
     try:
         yield
     except Overtaken:
@@ -227,7 +229,7 @@ def retry_note(name: str) -> str:
 
 @contextlib.contextmanager
 def _with_remedies(spec: FunctionSpec) -> Iterator[None]:
-    """Add the options to try to the error of replicas that don't come up."""
+    """Add startup hints (options to try) to the error if the replicas fail to start."""
     try:
         yield
     except Unverified:
@@ -238,7 +240,7 @@ def _with_remedies(spec: FunctionSpec) -> Iterator[None]:
 
 
 def _require_unchanged(name: str, rollout: Rollout, seen: Seen | None) -> None:
-    """Raise `Overtaken` if another deploy or a removal came first."""
+    """Raise `Overtaken` if a concurrent deploy or removal has changed the function."""
     if seen is None or not (seen.spec or seen.is_exact):
         return
     old = rollout.old_spec()
@@ -252,9 +254,9 @@ def _require_unchanged(name: str, rollout: Rollout, seen: Seen | None) -> None:
 
 
 def _may_stay_unverified(spec: FunctionSpec, written: Written) -> bool:
-    """Whether the function may stay although its replicas can't be asked.
+    """Whether the new version may stay although its replicas can't be reached.
 
-    It may if it has passed a trial, or takes no calls away from a version that works.
+    It may if it has passed a preflight, or if it takes no calls away from a working version.
     """
     is_new = written.outcome == "created" and CANARY_LABEL not in spec.labels
     return written.is_verified or is_new or not written.restarted
@@ -267,7 +269,7 @@ def _undo(
     error: BackendError,
     versions: VersionStore,
 ) -> str:
-    """Put the old version back, and return a sentence about the result."""
+    """Revert the rollout, and return a hint that describes the result."""
     name = spec.name
     is_canary = CANARY_LABEL in spec.labels
     if written.outcome == "unchanged":

@@ -1,4 +1,4 @@
-"""The errors of backends. Each has a hint that says what to do."""
+"""Backend exceptions. Each carries a hint that tells the user what to do."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ LOGIN_HINT = (
 
 
 class BackendError(FunkerError):
-    """The base class of all errors of backends."""
+    """The base class of all backend errors."""
 
 
 class Unsupported(BackendError):
-    """Raised for an option that a backend doesn't have."""
+    """Raised for an option that a backend doesn't support."""
 
     exit_code = 2
 
@@ -29,7 +29,7 @@ class Unsupported(BackendError):
 
 
 class EngineUnavailable(BackendError):
-    """Raised when no Docker engine answers where one should."""
+    """Raised when the Docker engine can't be reached."""
 
 
 class UnknownContext(BackendError):
@@ -37,15 +37,15 @@ class UnknownContext(BackendError):
 
 
 class NotASwarm(BackendError):
-    """Raised when the engine is in no swarm."""
+    """Raised when the engine isn't part of a swarm."""
 
 
 class NotAManager(BackendError):
-    """Raised when the engine's node can't manage its swarm: a worker, locked, or no leader."""
+    """Raised when the node can't manage its swarm: it is a worker, is locked, or has no leader."""
 
 
 class NoPolicy(BackendError):
-    """Raised when a function shall be scaled by load, but has no limits for its replicas."""
+    """Raised when autoscaling is requested for a function without a scaling policy."""
 
     exit_code = 2
 
@@ -61,7 +61,7 @@ class NoController(BackendError):
 
 
 class NameTaken(BackendError):
-    """Raised when the name belongs to something that Funker must not change."""
+    """Raised when a name is in use by something that Funker must not modify."""
 
     exit_code = 2
 
@@ -78,7 +78,7 @@ class AddressTaken(NameTaken):
 
 
 class ImageMissing(BackendError):
-    """Raised when an image doesn't exist, or when a node can't get a function's image."""
+    """Raised when an image doesn't exist, or when a node can't pull a function's image."""
 
 
 class NoNodeFits(BackendError):
@@ -86,7 +86,7 @@ class NoNodeFits(BackendError):
 
 
 class JobsOnSeveralNodes(BackendError):
-    """Raised when several nodes have jobs, and `up` wasn't told which jobs to use."""
+    """Raised when several nodes have a job database, and `up` was run without `--jobs-on`."""
 
     def __init__(self, nodes: Mapping[str, str]) -> None:
         told = "; ".join(f"{name} has {jobs}" for name, jobs in nodes.items())
@@ -95,12 +95,12 @@ class JobsOnSeveralNodes(BackendError):
             hint="Say which to go on with: `funker up --jobs-on NODE`. The others stay on their "
             "disks.",
         )
-        #: A description of the jobs, by the nodes' host names.
+        #: A description of each node's jobs, by host name.
         self.nodes = nodes
 
 
 class SubnetClash(BackendError):
-    """Raised when the overlay's addresses overlap with others."""
+    """Raised when the overlay network's subnet overlaps with another."""
 
 
 class NetworkUnusable(BackendError):
@@ -112,10 +112,9 @@ class MissingResource(BackendError):
 
 
 class DeployFailed(BackendError):
-    """Raised when the new replicas don't come up.
+    """Raised when the new replicas fail to start.
 
-    `traceback` is the handler's if the handler can't be loaded, `output_tail` the last output of
-    the replicas.
+    `traceback` is set if the handler failed to load. `output_tail` is the replicas' last output.
     """
 
     exit_code = 1
@@ -129,7 +128,7 @@ class DeployFailed(BackendError):
 
 
 class Unverified(DeployFailed):
-    """Raised when Funker can't find out whether a new version works. The old version stays."""
+    """Raised when Funker can't determine whether a new version works. The old version is kept."""
 
     exit_code = 125
 
@@ -138,7 +137,7 @@ class Unverified(DeployFailed):
 
 
 class Overtaken(DeployFailed):
-    """Raised when another user changes the function during a deploy. The other change stays."""
+    """Raised when a function is modified concurrently with a deploy. The other change wins."""
 
 
 class Removed(Overtaken):
@@ -151,7 +150,7 @@ class Removed(Overtaken):
 
 
 class ControllerFailed(BackendError):
-    """Raised when the controller doesn't come up. `output_tail` is its last output."""
+    """Raised when the controller fails to start. `output_tail` is its last output."""
 
     def __init__(self, message: str, *, hint: str = "", output_tail: str = "") -> None:
         super().__init__(message, hint=hint)

@@ -1,7 +1,8 @@
-"""Stores versions, contents of projects and keys, for all backends, above a small labelled store.
+"""Storage for versions, keys, and projects' secrets and configs, shared by all backends.
 
-A swarm keeps the items in configs and secrets, the local backend in files. Nothing here reads a
-secret, because a swarm never shows the content again.
+Built on `LabelledStore`, a small store of labelled items. A swarm keeps the items in Docker configs
+and secrets, the local backend in files. Nothing here reads a secret back, because Docker secrets
+are write-only.
 """
 
 from __future__ import annotations
@@ -23,18 +24,20 @@ from funker.spec.function import FunctionSpec
 from funker.spec.labels import KEY_LABEL
 from funker.spec.versions import KEPT, About, Version, is_same, next_version
 
-#: On a config with a version: the name of the function.
+#: Marks a config that holds a version. The value is the function's name.
 VERSION_LABEL = "funker.version-of"
-#: On a secret or config of a project: the project's name for it, the number of the content (see
-#: `spec.content`), and a digest.
+#: Marks a project's secret or config. The value is the project's name for it.
 CONTENT_LABEL = "funker.content-of"
+#: The sequence number of a project's secret or config (see `spec.content`).
 NUMBER_LABEL = "funker.content-number"
+#: The digest of the content of a project's secret or config.
 DIGEST_LABEL = "funker.content-digest"
-#: On the marker of an unfinished project deploy: the name of the function.
+#: Marks a config that records an unfinished project deploy. The value is the function's name.
 PENDING_LABEL = "funker.pending-deploy"
-#: The version of a key's JSON, raised if this release would allow the key too much.
+#: Format version of a stored key. Increment it for any change that would make an older release
+#: grant the key too many permissions.
 _KEY_FORMAT = 1
-#: Characters in the name of a config or secret, as a swarm allows.
+#: Docker's limit for the name of a config or secret, in characters.
 _MAX_NAME = 64
 
 
@@ -44,14 +47,14 @@ class Item(NamedTuple):
     labels: Mapping[str, str]
     #: Empty for a secret.
     content: bytes = b""
-    #: The Unix time in seconds.
+    #: Unix time in seconds.
     created: float = 0.0
-    #: The swarm's ID.
+    #: The ID of the Docker object, on a swarm.
     id: str = ""
 
 
 class LabelledStore(Protocol):
-    """Every method raises `BackendError`."""
+    """Stores secrets and configs, and finds them by label. Methods may raise `BackendError`."""
 
     def put(self, kind: Kind, name: str, content: bytes, labels: Mapping[str, str]) -> str:
         """Store an item and return its ID, or an empty string if the name is taken."""
@@ -59,7 +62,7 @@ class LabelledStore(Protocol):
     def items(self, kind: Kind, label: str, value: str = "") -> Sequence[Item]:
         """Return the items with this label and, unless `value` is empty, this value.
 
-        Of the keys with one name, the newest comes first.
+        If several items hold a key of the same name, the newest comes first.
         """
 
     def replace(self, kind: Kind, name: str, content: bytes, label: str, value: str) -> None:
@@ -69,18 +72,18 @@ class LabelledStore(Protocol):
         """Remove an item if it exists."""
 
     def held(self) -> str:
-        """Return a text with the names of all secrets and configs of functions."""
+        """Return a text that contains the name of every secret and config that functions use."""
 
 
 def item_name(owner: str, end: str) -> str:
-    """Return a valid name, different for each owner."""
+    """Return `owner + suffix`, shortened with a hash of `owner` if it exceeds the length limit."""
     if len(owner) + len(end) > _MAX_NAME:
         end = f"-{hashlib.sha256(owner.encode()).hexdigest()[:8]}{end}"
     return owner[: _MAX_NAME - len(end)] + end
 
 
 class VersionStore:
-    """The last versions of each function. Every method raises `BackendError`."""
+    """The recent versions of each function. Methods may raise `BackendError`."""
 
     def __init__(self, store: LabelledStore) -> None:
         self._store = store
@@ -90,8 +93,10 @@ class VersionStore:
         return [version for version, _ in self._stored(function)]
 
     def add(self, function: str, version: Version) -> None:
-        """Store a version under the next free number unless it is stored already, and remove the
-        oldest ones."""
+        """Store a version under the next free number, and prune the oldest versions.
+
+        Does nothing if the version is already stored.
+        """
         stored = self._stored(function)
         while not self._put(function, version):  # the number is taken
             taken = next((v for v in self.of(function) if v.number == version.number), None)
@@ -102,7 +107,7 @@ class VersionStore:
             self._store.remove(item)
 
     def reject(self, spec: FunctionSpec, about: About) -> None:
-        """Store a version that was tried, and a rollback from it to the current version."""
+        """Record a version that was tried, followed by a rollback to the current version."""
         versions = self.of(spec.name)
         self.add(spec.name, next_version(versions, spec, about))
         if versions and (present := versions[0]).spec is not None:
@@ -132,13 +137,13 @@ class VersionStore:
 
 
 class KeyStore:
-    """The public halves of created keys. Every method raises `BackendError`."""
+    """Stores user-created keys, without their secrets. Methods may raise `BackendError`."""
 
     def __init__(self, store: LabelledStore) -> None:
         self._store = store
 
     def all(self) -> list[Key]:
-        """Return the keys sorted by name. Ignores keys of a later format, and replaced ones."""
+        """Return the keys sorted by name, skipping replaced keys and those in a newer format."""
         newest: dict[str, Item] = {}
         for item in self._store.items("config", KEY_LABEL):
             newest.setdefault(item.labels[KEY_LABEL], item)
@@ -151,10 +156,10 @@ class KeyStore:
         return sorted(found)
 
     def add(self, key: Key) -> None:
-        """Raises `NameTaken`."""
+        """Store a new key. Raises `NameTaken`."""
         name = item_name(key.name, "-funker-key")
         labels = {KEY_LABEL: key.name}
-        # The item of a replaced key has another name.
+        # Check the label too: `replace` stores a key under a different item name.
         if self._store.items("config", KEY_LABEL, key.name) or not self._store.put(
             "config", name, _encoded(key), labels
         ):
@@ -165,7 +170,7 @@ class KeyStore:
         self._store.replace("config", name, _encoded(key), KEY_LABEL, key.name)
 
     def remove(self, name: str) -> None:
-        # The oldest first, or a replaced key would be valid for a moment.
+        # Oldest first, or a replaced key would briefly become valid again.
         for item in reversed(self._store.items("config", KEY_LABEL, name)):
             self._store.remove(item)
 
@@ -175,7 +180,7 @@ def _encoded(key: Key) -> bytes:
 
 
 class StoreBackend:
-    """The methods of `Backend` that need only a store."""
+    """Implements the `Backend` methods that need only a `LabelledStore`."""
 
     def __init__(self, store: LabelledStore) -> None:
         self._store = store
@@ -200,7 +205,7 @@ class StoreBackend:
                     f"there is a {kind} {kept.name} already, and it isn't the project's",
                     hint="Call the project's otherwise.",
                 )
-            before = known  # another deploy has just stored a content, perhaps the same
+            before = known  # lost a race with another deploy
 
     def clear_contents(self, gone: Collection[str] = ()) -> None:
         kinds: tuple[Kind, ...] = ("secret", "config")
@@ -212,7 +217,7 @@ class StoreBackend:
             text = f"{self._store.held()}\n{self._versions.all_text()}"
             used = {kept.name for kept in stored if kept.name in text}
             for kept in unused_contents(ages, used, gone):
-                with contextlib.suppress(BackendError):  # a function has just received the content
+                with contextlib.suppress(BackendError):  # a function has just started using it
                     self._store.remove(stored[kept])
 
     def pending_deploys(self) -> dict[str, str]:

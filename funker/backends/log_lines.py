@@ -1,7 +1,7 @@
-"""Finds the text of a call in a line of a replica's log.
+"""Parses the structured (JSON) log lines of replicas.
 
 Replicas write `{"time":…,"function":…,"call":…,"stream":…,"text":…}`. Older replicas, replicas with
-FUNKER_LOG=plain and other programs in a container write plain lines.
+FUNKER_LOG=plain and other programs in a container write plain text.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _KEYS = {"time", "function", "call", "stream", "text"}
 
 
 def unwrapped(line: LogLine) -> LogLine:
-    """Return the line with the text and the ID of the call. Plain lines stay unchanged."""
+    """Extract the text and call ID from a structured line. Plain lines are returned unchanged."""
     if not line.text.startswith(_BEGINNING):
         return line
     try:

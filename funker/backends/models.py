@@ -1,4 +1,4 @@
-"""The values that backends accept and return."""
+"""Data types of the backend interface."""
 
 from __future__ import annotations
 
@@ -14,55 +14,59 @@ from funker.spec.labels import read_http
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeployedFunction:
-    """A function that runs: its spec and its state.
+    """A deployed function: its spec and its observed state.
 
-    Functions in stack files may lack settings that a deploy writes, or have values that no deploy
-    accepts. Then `spec` has the defaults.
+    A function from a stack file may lack settings that a deploy writes, or have values that a
+    deploy would reject. `spec` has the defaults for those.
     """
 
-    #: How the function was deployed, without its networks.
+    #: The settings that the function was deployed with, excluding its networks.
     spec: FunctionSettings
-    #: Other names for callers, like `add` for the function `shop_add` of the stack `shop`.
+    #: Aliases for callers, like `add` for the function `shop_add` of the stack `shop`.
     names: tuple[str, ...] = ()
-    #: The stack that owns the function, or nothing.
+    #: The stack that owns the function. Empty if there is none.
     stack: str = ""
-    #: The image's readable name, and what replicas call the image: a digest, an ID or a hash.
+    #: The image's human-readable name.
     image: str = ""
+    #: The image's identifier as replicas report it: a digest, an ID or a hash.
     digest: str = ""
     #: The spec's labels and those that the deploy or the stack has added.
     labels: Mapping[str, str] = field(default_factory=dict)
-    #: The spec's constraints, and the node of an image that only one node has.
+    #: The spec's placement constraints, plus a node constraint if only one node has the image.
     constraints: tuple[str, ...] = ()
-    #: Whether the backend protects the replicas' root directory.
+    #: Whether the backend makes the replicas' root filesystem read-only.
     read_only: bool = False
     #: Unix times in seconds.
     created: float = 0.0
     updated: float = 0.0
 
-    #: The wanted and the running replicas. Under load a few are always starting.
+    #: The desired replica count.
     wanted: int
+    #: The number of running replicas. Under load, a few others are always starting.
     running: int
-    #: Whether a person has chosen `wanted`, so that the autoscaler leaves the number alone.
+    #: Whether a user has pinned the replica count, which suspends autoscaling.
     pinned: bool = False
     #: CPU cores of the nodes on which replicas can run.
     cores: int = 1
-    #: Whether replicas can join the router, with a key and on the router's network.
+    #: Whether replicas can register with the router: they have a key and are on its network.
     routed: bool = True
-    #: Whether replicas accept calls from routers alone, because the function has a key of its own.
+    #: Whether replicas accept calls only from routers, because the function has its own key.
     needs_router: bool = False
-    #: Identifies the version for `Fleet.put_back`. Empty: the reconciler must not change versions.
+    #: Identifies the version for `Fleet.restore_version`. Empty if the reconciler must not change
+    #: the version.
     version: str = ""
-    #: Whether an update is under way: replicas of two versions run.
+    #: Whether a rolling update is in progress, so that replicas of two versions are running.
     updating: bool = False
     #: Problems with the function's settings.
     warnings: tuple[str, ...] = ()
-    #: Why replicas are missing, in the backend's words; else the warnings in one line.
+    #: The backend's explanation for missing replicas, or else the warnings joined into one line.
     problem: str = ""
-    #: Why replicas end before they are ready, in the backend's words. Empty: they don't.
+    #: The backend's explanation for replicas that exit before they are ready. Empty if none do.
     failing: str = ""
-    #: Whether the beginnings of inputs and answers are kept if the spec doesn't say.
+    #: Whether payload samples (the first bytes of inputs and results) are recorded by default.
     records_by_default: bool = False
-    #: The function that gets the requests to the host name and path in the labels. Empty: this one.
+    #: The other function that owns the host name and path in this function's labels. Empty if there
+    #: is no conflict.
     address_owner: str = ""
 
     @property
@@ -71,19 +75,19 @@ class DeployedFunction:
 
     @property
     def records(self) -> bool:
-        """Whether the beginnings of inputs and answers are kept."""
+        """Whether payload samples (the first bytes of inputs and results) are recorded."""
         wish = self.spec.calls.record
         return self.records_by_default if wish is None else wish
 
     @property
     def env(self) -> dict[str, str]:
-        """The user's variables, without those that configure the replica (`FUNKER_...`)."""
+        """The user's environment variables, excluding the replica's settings (`FUNKER_...`)."""
         given = self.spec.env.items()
         return {name: value for name, value in given if not name.startswith("FUNKER_")}
 
     @property
     def http(self) -> dict[str, str | bool | int]:
-        """What the labels say about HTTP, without an address that another function has."""
+        """The HTTP settings from the labels, without an address that another function owns."""
         http = read_http(self.labels)
         if self.address_owner:
             return {name: value for name, value in http.items() if name not in ("host", "path")}
@@ -95,11 +99,11 @@ class DeployedFunction:
 
     @property
     def has_only_warnings(self) -> bool:
-        """Whether `problem` says nothing but the warnings, which are about the settings."""
+        """Whether `problem` contains only the warnings about the settings."""
         return self.problem == "; ".join(self.warnings)
 
     def policies(self) -> dict[str, object]:
-        """Scaling, calls, triggers and isolation, ready for JSON."""
+        """Return the scaling, call, trigger and isolation settings as JSON-serializable values."""
         spec = self.spec
         return {
             "scale": None if spec.scale is None else spec.scale.model_dump(mode="json"),
@@ -116,21 +120,21 @@ class Prepared:
 
     #: A digest or an ID.
     image: str
-    #: The readable name.
+    #: The human-readable name.
     image_name: str
-    #: Like linux/amd64. Empty: the image runs anywhere.
+    #: For example linux/amd64. Empty if the image runs on any platform.
     platform: str = ""
-    #: Options to try if the replicas don't come up, like `--user root`.
+    #: Options to suggest if the replicas fail to start, like `--user root`.
     remedies: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """A function as the caller last saw it. `Backend.deploy` fails if the function has changed."""
+    """A precondition for `Backend.deploy`: the function as the caller last read it."""
 
-    #: None: there was no such function.
+    #: None if the function didn't exist.
     spec: FunctionSpec | None
-    #: False: the function may have changed, but must not have been removed.
+    #: If False, the function may have changed, but must not have been removed.
     is_exact: bool = True
 
 
@@ -146,11 +150,11 @@ class Deployment:
     outcome: Outcome
     image: str
     replicas: int
-    #: The Docker network on which callers reach the function. Empty: this machine.
+    #: The Docker network on which callers reach the function. Empty for this machine.
     network: str
-    #: Whether replicas were replaced. New labels or another number of replicas replace none.
+    #: Whether replicas were replaced. Changing only labels or the replica count replaces none.
     restarted: bool
-    #: For the user: the function can run on only one node, for example.
+    #: Warnings for the user, for example that the function can run on only one node.
     warnings: tuple[str, ...] = ()
 
 
@@ -160,11 +164,11 @@ class LogLine:
 
     text: str
     stream: Literal["stdout", "stderr"]
-    #: `NAME.SLOT`, the task's ID and the node's host name, as far as the backend knows them.
+    #: `NAME.SLOT`, the task's ID and the node's host name. Each is empty if unknown.
     replica: str = ""
     task: str = ""
     node: str = ""
-    #: RFC 3339, as exactly as the backend knows.
+    #: RFC 3339, with the precision that the backend provides.
     time: str = ""
     #: The ID of the call that wrote the line, if known.
     call: str = ""
@@ -181,7 +185,7 @@ class NodeReport:
     role: str
     #: Running replicas, by function.
     functions: Mapping[str, int]
-    #: The controller's parts on this node.
+    #: The controller components on this node.
     controller: tuple[str, ...] = ()
     #: What the node is missing, such as an image that it can't pull.
     lacks: tuple[str, ...] = ()

@@ -1,7 +1,8 @@
-"""Replaces the replicas of functions whose version stays the same: for a new secret value or key.
+"""Rolling restarts of functions whose version doesn't change, for a new secret value or key.
 
-Such a change creates no version, so nothing can roll it back later. Each function therefore passes
-a trial first, in which a replica has to load its handler and then stay up for `STABLE_S`.
+Such a change creates no version, so it can't be rolled back later. Each function must therefore
+pass a preflight first, in which a replica loads its handler and then stays up for
+`PREFLIGHT_STABLE_S`.
 """
 
 from __future__ import annotations
@@ -14,9 +15,9 @@ from typing import Protocol
 from funker.backends.errors import BackendError, Removed, Unverified
 from funker.progress_log import announce
 
-#: Seconds for which the replica of a trial has to stay up.
+#: How long a preflight replica must stay up after it is ready.
 STABLE_S = 8.0
-#: Trials that run at the same time. More would compete for the processor.
+#: Maximum number of concurrent preflights. More would compete for the CPU.
 _PARALLEL_TRIALS = 4
 
 
@@ -29,23 +30,23 @@ class Restart(Protocol):
 
     @property
     def is_verified(self) -> bool:
-        """Whether the change has passed a trial."""
+        """Whether the change has passed a preflight."""
 
     def verify(self, *, stable_s: float) -> None:
-        """Run a trial, which gets no calls and changes nothing, if there is room for one."""
+        """Run a preflight, if there is capacity for one. It gets no calls and changes nothing."""
 
     def write(self) -> None:
         """Have the backend start the new replicas."""
 
     def wait(self) -> None:
-        """Return when the new replicas serve."""
+        """Wait until the new replicas are serving."""
 
     def put_back(self) -> bool:
         """Undo `write`. Returns False if the function has changed since."""
 
 
 def verify_all(restarts: Sequence[Restart]) -> None:
-    """Run the trials of all functions. Raises the error of the first one that fails."""
+    """Run the preflights of all functions. Raises the error of the first one that fails."""
     trials = ThreadPoolExecutor(_PARALLEL_TRIALS, thread_name_prefix="funker-trial")
     try:
         for trial in [trials.submit(restart.verify, stable_s=STABLE_S) for restart in restarts]:
@@ -60,9 +61,9 @@ def verify_all(restarts: Sequence[Restart]) -> None:
 def apply_all(
     restarts: Sequence[Restart], *, wait: bool = True, undo: Callable[[], None] | None = None
 ) -> None:
-    """Restart all functions. After a failure, put all of them back and raise the error.
+    """Restart all functions. On failure, revert all of them and re-raise the error.
 
-    `undo` runs before they go back, and restores what their replicas read when they start.
+    `undo` runs before the revert, to restore whatever the replicas read at startup.
     """
     written: list[Restart] = []
     try:
@@ -84,7 +85,7 @@ def apply_all(
 
 @contextlib.contextmanager
 def old_value_stays(secret: str) -> Iterator[None]:
-    """Add to an error that the secret wasn't replaced."""
+    """Add a hint that the secret wasn't replaced to any `BackendError`."""
     try:
         yield
     except BackendError as error:
@@ -107,5 +108,5 @@ def _wait(restart: Restart) -> None:
 def _put_back(restart: Restart) -> None:
     try:
         restart.put_back()
-    except BackendError as error:  # the other functions still have to go back
+    except BackendError as error:  # the other functions must still be reverted
         announce(f"{restart.name} can't be restored: {error.message}")

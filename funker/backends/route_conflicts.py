@@ -1,10 +1,11 @@
-"""Decides which function has an address, if several functions want it. Pure.
+"""Decides which function owns an address (host name and path) that several claim. Pure.
 
-A deploy can't take the address of another function. Two functions can still want the same address,
-because stack files are never refused, and because two deploys can happen at the same moment. Then
-the function that was created first keeps the address.
+A deploy can't take another function's address. Conflicts can still arise, because stack files are
+never rejected and because two deploys can race. The function that was created first then keeps the
+address.
 
-The copies of a function in a project's environments may want the same address. Production's has it.
+Copies of a function in a project's environments may claim the same address. The production copy
+owns it.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ def require_free(
 ) -> None:
     """Raise `AddressTaken` if the spec's address belongs to another function.
 
-    The functions in `leaving` are about to give up their addresses.
+    The functions in `releasing` are about to release their addresses, and are ignored.
     """
     if (address := spec.address) is None:
         return
@@ -43,13 +44,13 @@ def require_free(
 
 
 def owner_of_host(host: str, functions: Iterable[DeployedFunction]) -> str:
-    """Return the name of a function that is served at this host name. Empty: there is none."""
+    """Return the name of a function served at this host name, or an empty string."""
     hosts = ((each.name, _wanted(each.labels)) for each in functions)
     return next((name for name, address in hosts if address and address.host == host), "")
 
 
 def with_owners(functions: Sequence[DeployedFunction]) -> list[DeployedFunction]:
-    """Set `address_owner` of the functions whose address belongs to another function."""
+    """Set `address_owner` on the functions whose address belongs to another function."""
     rivals: defaultdict[Address, list[DeployedFunction]] = defaultdict(list)
     for function in functions:
         if address := _wanted(function.labels):
@@ -78,7 +79,7 @@ def _owner(rivals: Sequence[DeployedFunction]) -> DeployedFunction:
 
 
 def _original(name: str, labels: Mapping[str, str]) -> tuple[str, str]:
-    """Return the project and the production's name of a function in any environment."""
+    """Return a function's project and its name in production, whichever environment it is in."""
     if content := read(labels):
         return content.project, name.removesuffix(content.suffix)
     return labels.get(PROJECT_LABEL, "").partition("/")[0], name
@@ -89,7 +90,7 @@ def _without_address(
 ) -> DeployedFunction:
     function = replace(function, address_owner=owner.name)
     if _original(function.name, function.labels) == _original(owner.name, owner.labels):
-        return function  # as its project's file says
+        return function  # copies of one function: intended by the project file, so no warning
     warnings = (*function.warnings, f"{address} belongs to {owner.name}, which is older")
     problem = "; ".join(warnings) if function.has_only_warnings else function.problem
     return replace(function, warnings=warnings, problem=problem)

@@ -1,6 +1,7 @@
-"""Writes functions as a stack file for `docker stack deploy`. Pure.
+"""Exports functions as a stack file for `docker stack deploy`. Pure.
 
-The services follow the same rules as `swarm.service_spec`; docs/guides/stacks.md explains them.
+The services follow the same rules as `swarm.services.service_spec`. docs/guides/stacks.md explains
+them.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from funker.spec import Config, FunctionConfig, Mount, ScalePolicy, Secret
 from funker.spec.labels import FUNCTION_LABEL, write_policies
 from funker.spec.replica_env import environment
 
-#: Characters: enough to never wrap a line.
+#: YAML line width in characters, large enough that no line is wrapped.
 _WIDTH = 10_000
 _MIB = 1024 * 1024
 _EXTERNAL = {"external": True}
@@ -108,7 +109,7 @@ def _networks(function: FunctionConfig) -> Any:
 
 
 def _file(given: Secret | Config) -> dict[str, Any]:
-    """Return a secret or config without Docker's defaults."""
+    """Return the entry for a secret or config, omitting Docker's default values."""
     file: dict[str, Any] = {"source": given.source, "target": given.target}
     for name in ("uid", "gid"):
         if getattr(given, name) != "0":
@@ -134,7 +135,7 @@ def _volume(mount: Mount) -> dict[str, Any]:
 
 
 def _named_volume(mount: Mount) -> dict[str, Any]:
-    """Return a volume whose name has no prefix of the stack, as in a deploy."""
+    """Return a volume with an explicit name, so that Docker adds no stack prefix to it."""
     volume = {
         "name": mount.source,
         "driver": mount.volume_driver,
@@ -150,7 +151,7 @@ def _update(function: FunctionConfig) -> dict[str, str]:
 
 
 def _policies(function: FunctionConfig) -> dict[str, str]:
-    """Return policies as labels. One label turns scaling on, so other defaults are left out."""
+    """Return the policies as labels, omitting scaling defaults: one label enables autoscaling."""
     usual = write_policies(function.changed(scale=ScalePolicy()))
     labels = write_policies(function)
     return {
@@ -163,7 +164,7 @@ def _policies(function: FunctionConfig) -> dict[str, str]:
 
 
 def _amounts(resources: Mapping[str, Any]) -> dict[str, Any]:
-    """Translate limits or reservations of Docker's API."""
+    """Convert resource limits or reservations from Docker API format to stack file format."""
     amounts: dict[str, Any] = {}
     if cpus := resources.get("NanoCPUs"):
         amounts["cpus"] = DoubleQuotedScalarString(f"{cpus / CPU:g}")
@@ -186,7 +187,7 @@ def _quoted(values: Mapping[str, str]) -> dict[str, str]:
 
 
 def _escaped(value: Any) -> Any:
-    """Write `$` as `$$`, because Docker replaces `$NAME` by a variable."""
+    """Escape `$` as `$$`, because Docker interpolates `$NAME`."""
     if isinstance(value, str):
         return type(value)(value.replace("$", "$$"))
     if isinstance(value, dict):
