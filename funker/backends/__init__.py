@@ -47,6 +47,6 @@ def open_fleet(environ: Mapping[str, str]) -> tuple[Fleet, Backend]:
             from funker.backends.errors import BackendError
 
             raise BackendError(
-                f"no backend {other!r} has a controller",
+                f"unknown backend {other!r}",
                 hint="Set FUNKER_BACKEND to swarm or local.",
             )

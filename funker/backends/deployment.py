@@ -165,11 +165,9 @@ def deploy(
                 raise
             warnings.append(error.message)
     else:
-        warnings.append(f"{spec.name} has no replicas, so its calls get no answer")
+        warnings.append(f"{spec.name} has no replicas, so its calls get no response")
     if written.was_pinned and spec.scale:
-        warnings.append(
-            f"{spec.name} was pinned to a number of replicas, and is scaled by load again"
-        )
+        warnings.append(f"{spec.name} was pinned to a number of replicas, and is autoscaled again")
     outcome = written.outcome
     is_kept = not (written.restarted or written.was_pinned)
     if is_kept and is_same(rollout.old_spec(), rollout.new_spec()):
@@ -178,7 +176,7 @@ def deploy(
         if is_verified:  # otherwise the next deploy stores the version, if it works by then
             versions.add(spec.name, version_in(rollout.new_spec(), time.time()))
     except BackendError as error:
-        warnings.append(f"{spec.name} can't go back to this version: {error.message}")
+        warnings.append(f"{spec.name} can't be rolled back to this version: {error.message}")
     return Deployment(
         name=spec.name,
         outcome=outcome,
@@ -206,7 +204,7 @@ def old_version_note(name: str, versions_of: Callable[[str], Sequence[Version]])
     """Return the hint for a failed deploy, which tells the user that the old version remains."""
     with contextlib.suppress(BackendError):
         if not versions_of(name):  # only versions that worked are stored
-            return f"{name} is again what it was before."
+            return f"{name} was restored to its previous state."
     return f"The version of {name} that was deployed before still serves."
 
 
@@ -223,8 +221,8 @@ def old_version_serves(name: str, versions: VersionStore) -> Iterator[None]:
 
 
 def retry_note(name: str) -> str:
-    """Return a sentence for the error of a new function with a broken handler."""
-    return f"It stays and tries again; `funker rm {name}` removes it."
+    """Return the hint for a new function whose handler fails to load."""
+    return f"It stays deployed and keeps retrying; `funker rm {name}` removes it."
 
 
 @contextlib.contextmanager
@@ -248,8 +246,8 @@ def _require_unchanged(name: str, rollout: Rollout, seen: Seen | None) -> None:
         raise Removed(name)
     if seen.is_exact and not is_same(seen.spec, old):
         raise Overtaken(
-            f"{name} was changed by somebody else since this deploy began",
-            hint="Look at it with `--dry-run`, and deploy again.",
+            f"{name} was changed by another command since this deploy began",
+            hint="Review the differences with `--dry-run`, and deploy again.",
         )
 
 

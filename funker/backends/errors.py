@@ -23,7 +23,7 @@ class Unsupported(BackendError):
 
     def __init__(self, backend: str, option: str, *, hint: str) -> None:
         name = option.replace("_", "-")  # as in `--limit-memory`
-        super().__init__(f"{name}: the {backend} backend has no such thing", hint=hint)
+        super().__init__(f"{name}: the {backend} backend doesn't support this option", hint=hint)
         self.backend = backend
         self.option = option
 
@@ -52,8 +52,8 @@ class NoPolicy(BackendError):
     def __init__(self, name: str, *, stack: str = "") -> None:
         hint = "Deploy it without `--replicas`, or with `--min` and `--max`."
         if stack:
-            hint = f"Give it labels in the file of the stack {stack}, like `funker.scale.max: 20`."
-        super().__init__(f"{name} has a fixed number of replicas, and no policy", hint=hint)
+            hint = f"Add labels like `funker.scale.max: 20` in the file of the stack {stack}."
+        super().__init__(f"{name} has a fixed number of replicas, and no scaling policy", hint=hint)
 
 
 class NoController(BackendError):
@@ -92,8 +92,7 @@ class JobsOnSeveralNodes(BackendError):
         told = "; ".join(f"{name} has {jobs}" for name, jobs in nodes.items())
         super().__init__(
             f"there are jobs on several nodes: {told}",
-            hint="Say which to go on with: `funker up --jobs-on NODE`. The others stay on their "
-            "disks.",
+            hint="Choose which to use: `funker up --jobs-on NODE`. The others stay on their disks.",
         )
         #: A description of each node's jobs, by host name.
         self.nodes = nodes
@@ -145,7 +144,7 @@ class Removed(Overtaken):
 
     def __init__(self, name: str) -> None:
         super().__init__(
-            f"{name} was removed meanwhile", hint="Deploy it again if you still want it."
+            f"{name} was removed in the meantime", hint="Deploy it again if you still need it."
         )
 
 

@@ -163,7 +163,7 @@ class KeyStore:
         if self._store.items("config", KEY_LABEL, key.name) or not self._store.put(
             "config", name, _encoded(key), labels
         ):
-            raise NameTaken(f"there is a key {key.name} already")
+            raise NameTaken(f"a key {key.name} already exists")
 
     def replace(self, key: Key) -> None:
         name = item_name(key.name, f"-funker-key-{secrets.token_hex(4)}")
@@ -202,8 +202,8 @@ class StoreBackend:
                 return kept.name, is_new
             if known == before:
                 raise NameTaken(
-                    f"there is a {kind} {kept.name} already, and it isn't the project's",
-                    hint="Call the project's otherwise.",
+                    f"a {kind} {kept.name} already exists, and doesn't belong to the project",
+                    hint="Rename it in the project file.",
                 )
             before = known  # lost a race with another deploy
 

@@ -52,7 +52,7 @@ def verify_all(restarts: Sequence[Restart]) -> None:
         for trial in [trials.submit(restart.verify, stable_s=STABLE_S) for restart in restarts]:
             trial.result()
     except KeyboardInterrupt:
-        announce("waiting for the running trials to end")
+        announce("waiting for the running preflights to finish")
         raise
     finally:
         trials.shutdown(cancel_futures=True)
@@ -90,7 +90,7 @@ def old_value_stays(secret: str) -> Iterator[None]:
         yield
     except BackendError as error:
         error.add_hint(
-            f"The secret {secret} keeps its old value. `--force` replaces it without a trial."
+            f"The secret {secret} keeps its old value. `--force` replaces it without a preflight."
         )
         raise
 
