@@ -18,12 +18,12 @@ log = logging.getLogger("funker.progress_log")
 _function = ContextVar("function", default="")
 
 
-def announce(step: str) -> None:
+def announce(message: str) -> None:
     """Log a short progress message."""
     name = _function.get()
-    if name and not step.startswith(f"{name}: "):
-        step = f"{name}: {step.lstrip()}"
-    log.info("%s", step, extra={"function": name})
+    if name and not message.startswith(f"{name}: "):
+        message = f"{name}: {message.lstrip()}"
+    log.info("%s", message, extra={"function": name})
 
 
 @contextlib.contextmanager

@@ -35,8 +35,8 @@ def open_fleet(environ: Mapping[str, str]) -> tuple[Fleet, Backend]:
             from funker.backends.swarm.fleet import SwarmFleet
 
             # Fleet and backend need separate connections to the engine.
-            where = endpoint(None, environ)
-            return SwarmFleet(Engine(where)), Swarm(Engine(where))
+            engine_endpoint = endpoint(None, environ)
+            return SwarmFleet(Engine(engine_endpoint)), Swarm(Engine(engine_endpoint))
         case "local":
             from funker.backends.local.backend import Local
             from funker.backends.local.fleet import LocalFleet

@@ -154,7 +154,9 @@ CONTROLLER_SETTINGS = {row.variable: row for row in _ROWS}
 def without_defaults(settings: Mapping[str, str]) -> dict[str, str]:
     """Return the settings that are neither empty nor the default."""
     defaults = {name: row.default for name, row in CONTROLLER_SETTINGS.items()}
-    return {n: value for n, value in settings.items() if value not in ("", defaults.get(n))}
+    return {
+        name: value for name, value in settings.items() if value not in ("", defaults.get(name))
+    }
 
 
 def merged(
@@ -170,13 +172,13 @@ def merged(
     the settings `saved` by an earlier `up`. Raises `SpecError` for values that would make a
     controller process fail.
     """
-    rows = {n: row for n, row in CONTROLLER_SETTINGS.items() if row.only in (None, backend)}
-    by_up = {name for name, row in rows.items() if row.read_by in ("up", "both")}
-    new = {name: environ[name] for name in by_up if name in environ}
-    new |= {name: value for name, value in given.items() if name in rows}
-    replaced = {rows[name].instead_of for name in new}
-    kept = {name: value for name, value in remembered.items() if name not in replaced}
-    settings = without_defaults({**kept, **new})
+    rows = {name: row for name, row in CONTROLLER_SETTINGS.items() if row.only in (None, backend)}
+    read_from_environ = {name for name, row in rows.items() if row.read_by in ("up", "both")}
+    updates = {name: environ[name] for name in read_from_environ if name in environ}
+    updates |= {name: value for name, value in given.items() if name in rows}
+    replaced = {rows[name].instead_of for name in updates}
+    retained = {name: value for name, value in remembered.items() if name not in replaced}
+    settings = without_defaults({**retained, **updates})
     _check(settings)
     return settings
 

@@ -122,11 +122,11 @@ def begin(
     rollback redeploys.
     """
     stored = versions.of(spec.name)
-    known = known_versions(stored, running)
-    spec = numbered(spec, known, about, back_to=back_to)
-    is_lost = len(known) > len(stored) and known[0].number != number_in(spec.labels)
-    if is_lost and running and (back_to or running.works()):
-        versions.add(spec.name, known[0])
+    history = known_versions(stored, running)
+    spec = numbered(spec, history, about, back_to=back_to)
+    is_unrecorded = len(history) > len(stored) and history[0].number != number_in(spec.labels)
+    if is_unrecorded and running and (back_to or running.works()):
+        versions.add(spec.name, history[0])
     return spec
 
 
@@ -169,8 +169,8 @@ def deploy(
     if written.was_pinned and spec.scale:
         warnings.append(f"{spec.name} was pinned to a number of replicas, and is autoscaled again")
     outcome = written.outcome
-    is_kept = not (written.restarted or written.was_pinned)
-    if is_kept and is_same(rollout.old_spec(), rollout.new_spec()):
+    is_undisturbed = not (written.restarted or written.was_pinned)
+    if is_undisturbed and is_same(rollout.old_spec(), rollout.new_spec()):
         outcome = "unchanged"  # only Funker's internal labels have changed
     try:
         if is_verified:  # otherwise the next deploy stores the version, if it works by then
@@ -188,7 +188,7 @@ def deploy(
     )
 
 
-def with_replicas(spec: S, present: int | None) -> S:
+def with_replicas(spec: S, current_replicas: int | None) -> S:
     """Return the spec with the replica count to deploy.
 
     An autoscaled function keeps `current_replicas`, clamped to its limits, but gets at least one
@@ -196,8 +196,8 @@ def with_replicas(spec: S, present: int | None) -> S:
     """
     if spec.scale is None:
         return spec
-    now = spec.replicas if present is None else present
-    return spec.changed(replicas=max(1, spec.scale.clamp(now)))
+    replicas = spec.replicas if current_replicas is None else current_replicas
+    return spec.changed(replicas=max(1, spec.scale.clamp(replicas)))
 
 
 def old_version_note(name: str, versions_of: Callable[[str], Sequence[Version]]) -> str:

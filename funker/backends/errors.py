@@ -89,9 +89,9 @@ class JobsOnSeveralNodes(BackendError):
     """Raised when several nodes have a job database, and `up` was run without `--jobs-on`."""
 
     def __init__(self, nodes: Mapping[str, str]) -> None:
-        told = "; ".join(f"{name} has {jobs}" for name, jobs in nodes.items())
+        summary = "; ".join(f"{name} has {jobs}" for name, jobs in nodes.items())
         super().__init__(
-            f"there are jobs on several nodes: {told}",
+            f"there are jobs on several nodes: {summary}",
             hint="Choose which to use: `funker up --jobs-on NODE`. The others stay on their disks.",
         )
         #: A description of each node's jobs, by host name.

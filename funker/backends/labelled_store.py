@@ -75,11 +75,11 @@ class LabelledStore(Protocol):
         """Return a text that contains the name of every secret and config that functions use."""
 
 
-def item_name(owner: str, end: str) -> str:
+def item_name(owner: str, suffix: str) -> str:
     """Return `owner + suffix`, shortened with a hash of `owner` if it exceeds the length limit."""
-    if len(owner) + len(end) > _MAX_NAME:
-        end = f"-{hashlib.sha256(owner.encode()).hexdigest()[:8]}{end}"
-    return owner[: _MAX_NAME - len(end)] + end
+    if len(owner) + len(suffix) > _MAX_NAME:
+        suffix = f"-{hashlib.sha256(owner.encode()).hexdigest()[:8]}{suffix}"
+    return owner[: _MAX_NAME - len(suffix)] + suffix
 
 
 class VersionStore:
@@ -99,8 +99,8 @@ class VersionStore:
         """
         stored = self._stored(function)
         while not self._put(function, version):  # the number is taken
-            taken = next((v for v in self.of(function) if v.number == version.number), None)
-            if taken is not None and is_same(taken.spec, version.spec):
+            existing = next((v for v in self.of(function) if v.number == version.number), None)
+            if existing is not None and is_same(existing.spec, version.spec):
                 return
             version = replace(version, number=version.number + 1)
         for _, item in stored[KEPT - 1 :]:
@@ -110,9 +110,9 @@ class VersionStore:
         """Record a version that was tried, followed by a rollback to the current version."""
         versions = self.of(spec.name)
         self.add(spec.name, next_version(versions, spec, about))
-        if versions and (present := versions[0]).spec is not None:
-            back = next_version(self.of(spec.name), present.spec, about, back_to=present.number)
-            self.add(spec.name, back)
+        if versions and (current := versions[0]).spec is not None:
+            rollback = next_version(self.of(spec.name), current.spec, about, back_to=current.number)
+            self.add(spec.name, rollback)
 
     def all_text(self) -> str:
         """Return the stored text of all versions of all functions."""
@@ -129,11 +129,11 @@ class VersionStore:
         return self._store.put("config", name, text.encode(), {VERSION_LABEL: function})
 
     def _stored(self, function: str) -> list[tuple[Version, Item]]:
-        found = []
+        versions = []
         for item in self._store.items("config", VERSION_LABEL, function):
             with contextlib.suppress(ValueError, TypeError, KeyError):  # edited by hand
-                found.append((Version.from_json(json.loads(item.content)), item))
-        return sorted(found, key=lambda each: each[0].number, reverse=True)
+                versions.append((Version.from_json(json.loads(item.content)), item))
+        return sorted(versions, key=lambda entry: entry[0].number, reverse=True)
 
 
 class KeyStore:
@@ -147,13 +147,13 @@ class KeyStore:
         newest: dict[str, Item] = {}
         for item in self._store.items("config", KEY_LABEL):
             newest.setdefault(item.labels[KEY_LABEL], item)
-        found = []
+        keys = []
         for item in newest.values():
             with contextlib.suppress(ValueError, TypeError, AttributeError):  # edited by hand
                 fields = json.loads(item.content)
                 if fields.get("format", 1) == _KEY_FORMAT:
-                    found.append(Key.from_json(fields))
-        return sorted(found)
+                    keys.append(Key.from_json(fields))
+        return sorted(keys)
 
     def add(self, key: Key) -> None:
         """Store a new key. Raises `NameTaken`."""
@@ -193,14 +193,14 @@ class StoreBackend:
     def keep_content(
         self, kind: Kind, of: str, content: bytes, *, make: bool = True
     ) -> tuple[str, bool]:
-        before = None
+        previous_contents = None
         while True:
             known = self._contents(kind).keys()
             kept, is_new = same_or_next(known, of, content)
             labels = {CONTENT_LABEL: of, NUMBER_LABEL: str(kept.number), DIGEST_LABEL: kept.digest}
             if not (is_new and make) or self._store.put(kind, kept.name, content, labels):
                 return kept.name, is_new
-            if known == before:
+            if known == previous_contents:
                 raise NameTaken(
                     f"a {kind} {kept.name} already exists, and doesn't belong to the project",
                     hint="Rename it in the project file.",
@@ -211,14 +211,14 @@ class StoreBackend:
         kinds: tuple[Kind, ...] = ("secret", "config")
         for kind in kinds:
             stored = self._contents(kind)
-            ages = {kept: time.time() - item.created for kept, item in stored.items()}
+            ages = {entry: time.time() - item.created for entry, item in stored.items()}
             if not unused_contents(ages, (), gone):
                 continue
-            text = f"{self._store.held()}\n{self._versions.all_text()}"
-            used = {kept.name for kept in stored if kept.name in text}
-            for kept in unused_contents(ages, used, gone):
+            references = f"{self._store.held()}\n{self._versions.all_text()}"
+            used = {entry.name for entry in stored if entry.name in references}
+            for entry in unused_contents(ages, used, gone):
                 with contextlib.suppress(BackendError):  # a function has just started using it
-                    self._store.remove(stored[kept])
+                    self._store.remove(stored[entry])
 
     def pending_deploys(self) -> dict[str, str]:
         items = self._store.items("config", PENDING_LABEL)
@@ -248,10 +248,10 @@ class StoreBackend:
         self._keys.remove(name)
 
     def _contents(self, kind: Kind) -> dict[StoredContent, Item]:
-        found = {}
+        contents = {}
         for item in self._store.items(kind, CONTENT_LABEL):
             with contextlib.suppress(KeyError, ValueError):  # edited by hand
                 number = int(item.labels[NUMBER_LABEL])
                 digest = item.labels[DIGEST_LABEL]
-                found[StoredContent(item.labels[CONTENT_LABEL], number, digest)] = item
-        return found
+                contents[StoredContent(item.labels[CONTENT_LABEL], number, digest)] = item
+        return contents

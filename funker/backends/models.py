@@ -76,14 +76,14 @@ class DeployedFunction:
     @property
     def records(self) -> bool:
         """Whether payload samples (the first bytes of inputs and results) are recorded."""
-        wish = self.spec.calls.record
-        return self.records_by_default if wish is None else wish
+        configured = self.spec.calls.record
+        return self.records_by_default if configured is None else configured
 
     @property
     def env(self) -> dict[str, str]:
         """The user's environment variables, excluding the replica's settings (`FUNKER_...`)."""
-        given = self.spec.env.items()
-        return {name: value for name, value in given if not name.startswith("FUNKER_")}
+        variables = self.spec.env.items()
+        return {name: value for name, value in variables if not name.startswith("FUNKER_")}
 
     @property
     def http(self) -> dict[str, str | bool | int]:

@@ -47,15 +47,15 @@ class Restart(Protocol):
 
 def verify_all(restarts: Sequence[Restart]) -> None:
     """Run the preflights of all functions. Raises the error of the first one that fails."""
-    trials = ThreadPoolExecutor(_PARALLEL_TRIALS, thread_name_prefix="funker-trial")
+    executor = ThreadPoolExecutor(_PARALLEL_TRIALS, thread_name_prefix="funker-trial")
     try:
-        for trial in [trials.submit(restart.verify, stable_s=STABLE_S) for restart in restarts]:
+        for trial in [executor.submit(restart.verify, stable_s=STABLE_S) for restart in restarts]:
             trial.result()
     except KeyboardInterrupt:
         announce("waiting for the running preflights to finish")
         raise
     finally:
-        trials.shutdown(cancel_futures=True)
+        executor.shutdown(cancel_futures=True)
 
 
 def apply_all(

@@ -32,33 +32,33 @@ def require_free(
     if (address := spec.address) is None:
         return
     original = _original(spec.name, spec.labels)
-    rivals = [
-        each
-        for each in functions
-        if _wanted(each.labels) == address
-        and each.name not in leaving
-        and (each.name == spec.name or _original(each.name, each.labels) != original)
+    claimants = [
+        function
+        for function in functions
+        if _wanted(function.labels) == address
+        and function.name not in leaving
+        and (function.name == spec.name or _original(function.name, function.labels) != original)
     ]
-    if rivals and (owner := _owner(rivals)).name != spec.name:
+    if claimants and (owner := _owner(claimants)).name != spec.name:
         raise AddressTaken(str(address), owner.name, wanted_by=spec.name)
 
 
 def owner_of_host(host: str, functions: Iterable[DeployedFunction]) -> str:
     """Return the name of a function served at this host name, or an empty string."""
-    hosts = ((each.name, _wanted(each.labels)) for each in functions)
+    hosts = ((function.name, _wanted(function.labels)) for function in functions)
     return next((name for name, address in hosts if address and address.host == host), "")
 
 
 def with_owners(functions: Sequence[DeployedFunction]) -> list[DeployedFunction]:
     """Set `address_owner` on the functions whose address belongs to another function."""
-    rivals: defaultdict[Address, list[DeployedFunction]] = defaultdict(list)
+    claimants_by_address: defaultdict[Address, list[DeployedFunction]] = defaultdict(list)
     for function in functions:
         if address := _wanted(function.labels):
-            rivals[address].append(function)
+            claimants_by_address[address].append(function)
     taken: dict[str, tuple[Address, DeployedFunction]] = {}
-    for address, wanting in rivals.items():
+    for address, wanting in claimants_by_address.items():
         owner = _owner(wanting)
-        taken |= {each.name: (address, owner) for each in wanting if each is not owner}
+        taken |= {claimant.name: (address, owner) for claimant in wanting if claimant is not owner}
     return [
         _without_address(function, *taken[function.name]) if function.name in taken else function
         for function in functions
@@ -69,19 +69,26 @@ def _wanted(labels: Mapping[str, str]) -> Address | None:
     return Address.read(read_http(labels))
 
 
-def _owner(rivals: Sequence[DeployedFunction]) -> DeployedFunction:
-    originals = {each.name: _original(each.name, each.labels) for each in rivals}
-    first = min(rivals, key=lambda each: (each.created, each.name))
-    copies = [each for each in rivals if originals[each.name] == originals[first.name]]
+def _owner(claimants: Sequence[DeployedFunction]) -> DeployedFunction:
+    originals = {function.name: _original(function.name, function.labels) for function in claimants}
+    first = min(claimants, key=lambda function: (function.created, function.name))
+    copies = [
+        function for function in claimants if originals[function.name] == originals[first.name]
+    ]
     return min(
-        copies, key=lambda each: (each.name != originals[each.name][1], each.created, each.name)
+        copies,
+        key=lambda function: (
+            function.name != originals[function.name][1],
+            function.created,
+            function.name,
+        ),
     )
 
 
 def _original(name: str, labels: Mapping[str, str]) -> tuple[str, str]:
     """Return a function's project and its name in production, whichever environment it is in."""
-    if content := read(labels):
-        return content.project, name.removesuffix(content.suffix)
+    if environment := read(labels):
+        return environment.project, name.removesuffix(environment.suffix)
     return labels.get(PROJECT_LABEL, "").partition("/")[0], name
 
 

@@ -69,7 +69,7 @@ def _service(function: FunctionConfig) -> dict[str, Any]:
         "secrets": [CLIENT_SECRET, *map(_file, function.secrets)],
     }
     if function.configs:
-        service["configs"] = [_file(each) for each in function.configs]
+        service["configs"] = [_file(config) for config in function.configs]
     if function.user:
         service["user"] = DoubleQuotedScalarString(function.user)
     service["cap_drop"] = ["ALL"]
@@ -92,7 +92,9 @@ def _service(function: FunctionConfig) -> dict[str, Any]:
         deploy["replicas"] = function.replicas
     if function.constraints:
         deploy["placement"] = {"constraints": [*function.constraints]}
-    resources = {kind.lower(): _amounts(each) for kind, each in write_resources(function).items()}
+    resources = {
+        kind.lower(): _amounts(limits) for kind, limits in write_resources(function).items()
+    }
     if resources := {kind: amounts for kind, amounts in resources.items() if amounts}:
         deploy["resources"] = resources
     return {**service, "deploy": deploy}
@@ -108,14 +110,14 @@ def _networks(function: FunctionConfig) -> Any:
     }
 
 
-def _file(given: Secret | Config) -> dict[str, Any]:
+def _file(attachment: Secret | Config) -> dict[str, Any]:
     """Return the entry for a secret or config, omitting Docker's default values."""
-    file: dict[str, Any] = {"source": given.source, "target": given.target}
+    file: dict[str, Any] = {"source": attachment.source, "target": attachment.target}
     for name in ("uid", "gid"):
-        if getattr(given, name) != "0":
-            file[name] = DoubleQuotedScalarString(getattr(given, name))
-    if given.mode != 0o444:
-        file["mode"] = given.mode
+        if getattr(attachment, name) != "0":
+            file[name] = DoubleQuotedScalarString(getattr(attachment, name))
+    if attachment.mode != 0o444:
+        file["mode"] = attachment.mode
     return file
 
 
@@ -152,13 +154,13 @@ def _update(function: FunctionConfig) -> dict[str, str]:
 
 def _policies(function: FunctionConfig) -> dict[str, str]:
     """Return the policies as labels, omitting scaling defaults: one label enables autoscaling."""
-    usual = write_policies(function.changed(scale=ScalePolicy()))
+    defaults = write_policies(function.changed(scale=ScalePolicy()))
     labels = write_policies(function)
     return {
         label: text
         for label, text in labels.items()
         if not label.startswith("funker.scale.")
-        or text != usual[label]
+        or text != defaults[label]
         or label == "funker.scale.min"
     }
 
@@ -172,11 +174,11 @@ def _amounts(resources: Mapping[str, Any]) -> dict[str, Any]:
         amounts["memory"] = f"{memory // _MIB}M" if memory % _MIB == 0 else f"{memory}b"
     if pids := resources.get("Pids"):
         amounts["pids"] = pids
-    if counted := resources.get("GenericResources"):
-        units = [each["DiscreteResourceSpec"] for each in counted]
+    if generic_resources := resources.get("GenericResources"):
+        units = [resource["DiscreteResourceSpec"] for resource in generic_resources]
         amounts["generic_resources"] = [
-            {"discrete_resource_spec": {"kind": each["Kind"], "value": each["Value"]}}
-            for each in units
+            {"discrete_resource_spec": {"kind": unit["Kind"], "value": unit["Value"]}}
+            for unit in units
         ]
     return amounts
 
