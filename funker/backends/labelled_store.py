@@ -195,17 +195,21 @@ class StoreBackend:
     ) -> tuple[str, bool]:
         previous_contents = None
         while True:
-            known = self._contents(kind).keys()
-            kept, is_new = same_or_next(known, of, content)
-            labels = {CONTENT_LABEL: of, NUMBER_LABEL: str(kept.number), DIGEST_LABEL: kept.digest}
-            if not (is_new and make) or self._store.put(kind, kept.name, content, labels):
-                return kept.name, is_new
-            if known == previous_contents:
+            existing_contents = self._contents(kind).keys()
+            entry, is_new = same_or_next(existing_contents, of, content)
+            labels = {
+                CONTENT_LABEL: of,
+                NUMBER_LABEL: str(entry.number),
+                DIGEST_LABEL: entry.digest,
+            }
+            if not (is_new and make) or self._store.put(kind, entry.name, content, labels):
+                return entry.name, is_new
+            if existing_contents == previous_contents:
                 raise NameTaken(
-                    f"a {kind} {kept.name} already exists, and doesn't belong to the project",
+                    f"a {kind} {entry.name} already exists, and doesn't belong to the project",
                     hint="Rename it in the project file.",
                 )
-            before = known  # lost a race with another deploy
+            previous_contents = existing_contents  # lost a race with another deploy
 
     def clear_contents(self, gone: Collection[str] = ()) -> None:
         kinds: tuple[Kind, ...] = ("secret", "config")

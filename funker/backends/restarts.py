@@ -49,8 +49,8 @@ def verify_all(restarts: Sequence[Restart]) -> None:
     """Run the preflights of all functions. Raises the error of the first one that fails."""
     executor = ThreadPoolExecutor(_PARALLEL_TRIALS, thread_name_prefix="funker-trial")
     try:
-        for trial in [executor.submit(restart.verify, stable_s=STABLE_S) for restart in restarts]:
-            trial.result()
+        for future in [executor.submit(restart.verify, stable_s=STABLE_S) for restart in restarts]:
+            future.result()
     except KeyboardInterrupt:
         announce("waiting for the running preflights to finish")
         raise

@@ -55,12 +55,16 @@ def with_owners(functions: Sequence[DeployedFunction]) -> list[DeployedFunction]
     for function in functions:
         if address := _wanted(function.labels):
             claimants_by_address[address].append(function)
-    taken: dict[str, tuple[Address, DeployedFunction]] = {}
-    for address, wanting in claimants_by_address.items():
-        owner = _owner(wanting)
-        taken |= {claimant.name: (address, owner) for claimant in wanting if claimant is not owner}
+    conflicts: dict[str, tuple[Address, DeployedFunction]] = {}
+    for address, claimants in claimants_by_address.items():
+        owner = _owner(claimants)
+        conflicts |= {
+            claimant.name: (address, owner) for claimant in claimants if claimant is not owner
+        }
     return [
-        _without_address(function, *taken[function.name]) if function.name in taken else function
+        _without_address(function, *conflicts[function.name])
+        if function.name in conflicts
+        else function
         for function in functions
     ]
 
@@ -71,9 +75,9 @@ def _wanted(labels: Mapping[str, str]) -> Address | None:
 
 def _owner(claimants: Sequence[DeployedFunction]) -> DeployedFunction:
     originals = {function.name: _original(function.name, function.labels) for function in claimants}
-    first = min(claimants, key=lambda function: (function.created, function.name))
+    oldest = min(claimants, key=lambda function: (function.created, function.name))
     copies = [
-        function for function in claimants if originals[function.name] == originals[first.name]
+        function for function in claimants if originals[function.name] == originals[oldest.name]
     ]
     return min(
         copies,
