@@ -1,36 +1,29 @@
-"""The backend `local`: runs functions as processes of this machine, without Docker.
+"""The `local` backend: runs functions as processes on this machine, without Docker.
 
-backend            the commands' side
-fleet              the reconciler's side
-agent, agent_api   the process in the background, and requests to it
-supervisor         runs the replicas of all functions
-replica_restarts   decides which replicas of a function to start and stop (pure)
-process            one replica's process
-rollout            deploys a new version
-control_plane      `funker up` and `down`
-controller_process, forked_module
-                   the controller's processes
-caddy, caddy_process
-                   Caddy, for HTTPS
-controller_keys    keys of the controller and of functions
-up_options         the options of `funker up`
-temporary          a controller for one command
-state, paths       the state directory: functions' desired state, and everything else on disk
-file_store         versions, contents of projects and created keys in that directory
-function_secrets   secrets that people make for functions
-secret_replacement gives functions a new value of a secret
-trial              tries a change in a replica that gets no calls
-leftovers          processes and files of a killed agent
-snapshot           copies of functions' files
-restore            installs missing interpreters and packages of a snapshot
-runtime_files      the runtime for replicas
-dependencies, python_environment, node_environment
-                   requirements and build tools of functions
-dockerfile_reader  the command in a function's Dockerfile
-logs               output of functions
+backend             the `Backend` implementation, used by CLI commands
+fleet               the `Fleet` implementation, used by the reconciler
+agent, agent_api    the background daemon, and its socket API
+supervisor          runs the replicas of all functions
+restart_policy      decides which replicas of a function to start and stop (pure)
+process             one replica's process
+rollout             rolling updates and restarts
+preflight           tests a change in a replica that gets no calls
+control_plane       `funker up` and `down`, and the controller's processes
+forked_module       runs a controller process as a fork of the agent
+caddy               runs Caddy, for HTTPS
+controller_keys     key files of the controller and of functions
+temporary           a temporary controller for a single command
+state, paths        the state directory: functions' desired state, and everything else on disk
+store               versions, keys, and projects' secrets and configs in that directory
+function_secrets    user-created secrets
+secret_replacement  rolls out a new value of a secret
+orphans             cleans up the processes and files of a killed agent
+builder             builds snapshots, which take the place of images
+restore             reinstalls a snapshot's missing interpreter and packages
+logs                functions' log files
 
 Commands write the desired state to files, and the agent reads it. Nothing else outlives the agent:
-replicas, router and reconciler notice its end and exit.
+replicas, the router and the reconciler detect its exit and shut down.
 """
 
 from __future__ import annotations
@@ -47,6 +40,6 @@ def running(environ: Mapping[str, str]) -> bool:
     with socket.socket(socket.AF_UNIX) as sock:
         try:
             sock.connect(path)
-        except OSError:  # no socket, or one of a killed agent
+        except OSError:  # no socket, or a stale one from a killed agent
             return False
     return True

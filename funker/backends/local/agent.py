@@ -1,13 +1,14 @@
-"""The agent: the background process that runs the controller and the replicas of functions.
+"""The agent: the daemon that runs the controller's processes and the replicas of functions.
 
     python3 -m funker.backends.local.agent
 
-The agent holds the lock of the state directory. On SIGTERM all processes finish their calls and
-exit; functions' files stay. A second SIGTERM kills the processes. If the agent is killed, its
-children notice and exit.
+The agent holds the lock on the state directory. SIGTERM starts a graceful shutdown: all processes
+finish their calls and exit, and the functions' files are kept. A second SIGTERM kills the
+processes. If the agent is killed, its children detect that and exit.
 
-FUNKER_PARENT is one end of a pipe whose other end belongs to the command that needs this agent (see
-`temporary`). When the other end closes, the agent stops as on SIGTERM and removes the directory.
+FUNKER_PARENT is one end of a pipe whose other end belongs to the command that started a temporary
+agent (see `temporary`). When that end closes, the agent shuts down as on SIGTERM and removes the
+state directory.
 """
 
 from __future__ import annotations
@@ -42,18 +43,18 @@ from funker.util import process_log
 
 log = logging.getLogger("funker.backends.local.agent")  # this module runs as `__main__`
 
-#: Seconds between checks of processes from an earlier agent.
+#: How often to check on the processes that a previous agent left behind.
 STRAYS_S = 0.2
 
 
 class Agent:
     def __init__(self, state: StateDirectory, parent: int | None = None, http: str = "") -> None:
         self._state = state
-        #: Whether the command that needed this agent has ended.
+        #: Whether the command that started this temporary agent has exited.
         self.orphaned = False
         self._started_at = time.time()
-        self._program = program_version()  # before an update can change the files
-        self._leaving = 0  # SIGTERMs so far
+        self._program = program_version()  # read now, before an upgrade can change the files
+        self._leaving = 0  # number of shutdown requests so far
         self._child_ended = False
         self._selector = selectors.DefaultSelector()
         self._signals = _signal_descriptor()
@@ -73,7 +74,7 @@ class Agent:
         self._supervisor = Supervisor(state, self._selector)
         self._supervisor.serve_http(http)
         self._leftovers = LeftoverProcesses(state)
-        self._leftovers.wait(but_busy=True)  # two routers would share one address
+        self._leftovers.wait(but_busy=True)  # or two routers would share one address
         self._controller = controller_processes(state, os.environ)
         (self._gateway,) = (p for p in self._controller if isinstance(p, GatewayProcess))
         self._caddy = None
@@ -82,7 +83,7 @@ class Agent:
             self._controller.append(self._caddy)
 
     def introduce(self) -> None:
-        """Write the agent's process and addresses to a file for people."""
+        """Write the agent's PID and addresses to `controller.json`, for users to read."""
         fields = {
             "pid": os.getpid(),
             "started": self._started_at,
@@ -93,7 +94,7 @@ class Agent:
         self._state.write(self._state.controller, json.dumps(fields, indent=2) + "\n")
 
     def run(self) -> None:
-        """Return after SIGTERM, when all processes have ended."""
+        """Run the event loop until a shutdown is requested and all processes have exited."""
         while not (self._leaving and not self._supervisor and not self._leftovers):
             self._supervisor.scan()
             self._start_controller()
@@ -103,7 +104,7 @@ class Agent:
             for key, events in self._selector.select(max(wait, 0.0)):
                 key.data(events)
             self._look_after()
-        for process in reversed(self._controller):  # the router last: it delivers answers
+        for process in reversed(self._controller):  # the router last: it delivers results
             process.stop()
         self._server.close()
         self._supervisor.close()
@@ -157,7 +158,7 @@ class Agent:
         self._supervisor.carry_out()
 
     def _begin_trial(self, request: Request) -> None:
-        with contextlib.suppress(SpecError):  # from a later release: the status lacks the trial
+        with contextlib.suppress(SpecError):  # a newer release's spec: no preflight in the status
             spec = FunctionSpec(**request["spec"])
             variables = dict(request["variables"])
             self._supervisor.begin_trial(str(request["id"]), spec, variables, int(request["pid"]))
@@ -225,7 +226,7 @@ def main() -> None:
             if agent.orphaned:
                 orphans.clear(state)
                 remove_tree(state.root)
-            os._exit(0)  # at once, or the next agent would find this process
+            os._exit(0)  # skip interpreter shutdown, or the next agent would find this process
     except FunkerError as error:
         log.error(error)
         sys.exit(1)

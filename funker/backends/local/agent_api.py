@@ -1,25 +1,31 @@
-"""Requests to the agent: JSON lines over a socket in the state directory.
+"""The agent's API: JSON lines over a Unix socket. Every request returns the agent's status.
 
-    {"do": "status"}                        return the status
-    {"do": "look", "retry": NAME}           read the functions' files first; restart failed replicas
-                                            of the function NAME (may be empty) without delay
-    {"do": "http", "address": HOST:PORT}    have the gateway listen there first; empty: nowhere
+    {"do": "status"}                        only return the status
+    {"do": "look", "retry": NAME}           reload the functions' files, and restart the failed
+                                            replicas of NAME (may be empty) without delay
+    {"do": "http", "address": HOST:PORT}    move the gateway to this address; empty stops it
     {"do": "try", "id": ID, "pid": PID, "spec": {…}, "variables": {…}}
-                                            start a trial: a replica that gets no calls, and runs
-                                            at most as long as the process PID
-    {"do": "end_trial", "id": ID}           stop the trial's replica
+                                            start a preflight: a replica that gets no calls, and
+                                            doesn't outlive the process PID
+    {"do": "end_trial", "id": ID}           stop the preflight's replica
     {"do": "wait", "of": "generation", "since": n, "seconds": s}
-                                            return the status once its `generation` is above n, or
+                                            long poll: respond once `generation` is above n, or
                                             after s seconds
 
-Fields of the status: `pid`; `started`, a Unix time; `version` of the replicas' runtime and
-`program` of the whole of Funker; `functions` by name and `trials` by ID (see `Supervisor.status`);
-`children`, the process IDs of the controller; `http` with the gateway's `address`, and why the last
-other address was `refused`; `https` with Caddy's `port`, whether Caddy is `running`, and why not
-(`refused`), or null without HTTPS.
+Fields of the status:
 
-`generation` grows with each event, `edition` only when functions or their health change, or after a
-request to `look`.
+    pid, started  the agent's PID, and its start as a Unix time
+    version       the version of the replicas' runtime
+    program       the version of Funker as a whole
+    leaving       whether the agent is shutting down
+    functions     functions by name (see `Supervisor.status`)
+    trials        preflights by ID
+    children      the PIDs of the controller's processes
+    http          the gateway's `address`, and why the last requested address was `refused`
+    https         Caddy's `port`, whether it is `running`, and why not (`refused`); null if off
+    generation    a counter that increases with every event
+    edition       a counter that increases only when functions' health or desired replica counts
+                  change, or after a `look` request
 """
 
 from __future__ import annotations
@@ -37,16 +43,16 @@ from typing import Any
 from funker.backends.errors import NoController
 from funker.backends.local.state import StateDirectory
 
-#: Bytes. The longest request has a function's spec, with all its variables.
+#: The largest request contains a function's spec, with all its environment variables.
 _MAX_REQUEST = 4 * 1024 * 1024
-#: Bytes of one read.
+#: Bytes per read.
 _CHUNK = 65536
-#: Seconds for an answer.
+#: How long to wait for the agent's response, in addition to the duration of a long poll.
 _PATIENCE_S = 10.0
-#: Seconds for which the agent may hold a request for the next status.
+#: The maximum duration of a long poll for the next status.
 _LONG_POLL_S = 30.0
 
-#: Counters for `wait`. An unknown name is a `KeyError`, which ends the connection.
+#: The counters that `wait` accepts. An unknown name raises `KeyError`, which closes the connection.
 _NUMBERS = {"generation": "generation", "edition": "edition"}
 
 Request = dict[str, Any]
@@ -54,7 +60,7 @@ Status = dict[str, Any]
 
 
 def ask(state: StateDirectory, do: str, **fields: Any) -> Status:
-    """Send one request to the agent. Raises `NoController`."""
+    """Send one request to the agent, and return its status. Raises `NoController`."""
     request = json.dumps({"do": do, **fields}).encode() + b"\n"
     try:
         with socket.socket(socket.AF_UNIX) as sock:
@@ -73,7 +79,7 @@ def ask(state: StateDirectory, do: str, **fields: Any) -> Status:
 
 
 class Server:
-    """Answers requests in the agent's loop."""
+    """Handles requests in the agent's event loop."""
 
     def __init__(
         self,
@@ -83,14 +89,14 @@ class Server:
         actions: Mapping[str, Callable[[Request], None]],
         answer: Callable[[], Status],
     ) -> None:
-        """`actions` has what to do for a request before the answer, by the request's `do`."""
+        """`actions` maps a request's `do` to the handler that runs before the status is sent."""
         self._path = state.agent_socket
         self._selector = selector
         self._actions = actions
         self._answer = answer
         self._connections: dict[int, _Connection] = {}
         with contextlib.suppress(FileNotFoundError):
-            os.unlink(self._path)  # noqa: PTH108 - from an agent that was killed
+            os.unlink(self._path)  # noqa: PTH108 - a stale socket from a killed agent
         self._socket = socket.socket(socket.AF_UNIX)
         self._socket.bind(self._path)
         self._socket.listen(128)
@@ -102,7 +108,7 @@ class Server:
         return min((c.until for c in self._connections.values()), default=float("inf"))
 
     def changed(self, news: dict[str, int]) -> None:
-        """Answer each `wait` with an older counter or an expired time."""
+        """Respond to each long poll whose counter has advanced, or that has timed out."""
         now = time.monotonic()
         for connection in list(self._connections.values()):
             if connection.until <= now or connection.since < news[connection.number]:
@@ -195,7 +201,7 @@ class _Connection:
 
 
 def next_status(state: StateDirectory, generation: int, *, timeout_s: float = math.inf) -> Status:
-    """Return the status after the change that follows `generation`, or earlier without a change.
+    """Long-poll for a status newer than `generation`. On timeout, return the unchanged status.
 
     Raises `NoController`.
     """

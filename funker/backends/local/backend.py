@@ -1,7 +1,7 @@
-"""The backend `local`: runs functions as processes of this machine.
+"""The `Backend` implementation that runs functions as processes on this machine.
 
-Commands write the desired state of functions to files. The agent in the background starts and stops
-replicas to match; without an agent, the next `funker up` does.
+Commands write the desired state of functions to files, and the background agent starts and stops
+replicas to match. If no agent is running, changes take effect at the next `funker up`.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _NO_IMAGES = "Images are for a swarm: a local function is deployed from its sour
 
 
 class Local(StoreBackend):
-    """The backend for the state directory in `environ`."""
+    """The local backend, for the state directory that `environ` selects."""
 
     name = "local"
     network = ""
@@ -100,7 +100,7 @@ class Local(StoreBackend):
         base: str | None = None,  # noqa: ARG002
         registry: str | None = None,  # noqa: ARG002
     ) -> Prepared:
-        """Find the snapshot of a deployed function by the image in `funker ls`.
+        """Find an existing snapshot by the image name that `funker ls` shows.
 
         Raises `Unsupported` for other images.
         """
@@ -143,7 +143,7 @@ class Local(StoreBackend):
         return deployment.known_versions(self._versions.of(name), self._running(name))
 
     def roll_back(self, version: Version, *, about: About) -> Deployment:
-        """Stop all replicas of the current version at once. Raises as `deploy`."""
+        """Roll back, stopping the current version's replicas immediately. Raises like `deploy`."""
         assert version.spec is not None
         function_secrets.require(self._state, version.spec)
         seen = Seen(version.spec, is_exact=False)
@@ -195,7 +195,7 @@ class Local(StoreBackend):
         return logs.read(path, follow=follow, tail=tail, since=since)
 
     def scale(self, name: str, replicas: int, *, wait: bool = True) -> None:
-        """Change the number of replicas. With `wait`, return when the new replicas are ready.
+        """Set the replica count. With `wait`, block until the new replicas are ready.
 
         Surplus replicas may still finish a call. Raises `FunctionNotFound`, `StateUnusable`, or
         `DeployFailed` if replicas don't become ready.
@@ -295,13 +295,13 @@ class Local(StoreBackend):
         return int(caddy["port"]) if caddy["running"] else 0
 
     def up(self, given: Mapping[str, str], *, reset: bool = False) -> list[str]:
-        """Start the controller in the background, and return when the router answers.
+        """Start the controller in the background, and wait until the router responds.
 
         Raises `Unsupported`, `StateUnusable` or `ControllerFailed`.
         """
         for name in without_defaults(given):
             row = CONTROLLER_SETTINGS[name]
-            # Functions have the settings `base` and `registry`, too, so their variables may be set.
+            # `base` and `registry` are also function settings, so their variables may be set.
             if row.only == "swarm" and row.option not in SETTINGS:
                 _refuse(row.option, "Leave it out: it is for the controller of a swarm.")
         before = saved_settings.read(self._state, lifecycle.running(self._state))
@@ -311,11 +311,11 @@ class Local(StoreBackend):
         return lifecycle.up(self._state, environ=self._environ, options=wanted)
 
     def runtime_versions(self, names: Collection[str]) -> dict[str, str]:
-        """All functions have the controller's runtime."""
+        """Return the controller's runtime version, which all local functions use."""
         return dict.fromkeys(names, self._status().get("version") or "")
 
     def jobs_problem(self) -> BackendError | None:
-        """Return None: the jobs' process runs whenever the controller does."""
+        """Return None: the job service runs whenever the controller does."""
         return None
 
     def down(self) -> list[str]:

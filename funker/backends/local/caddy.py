@@ -1,6 +1,6 @@
-"""Runs Caddy for the agent, with the command of compose.https.yaml.
+"""Runs Caddy for the agent, with the command from compose.https.yaml.
 
-Caddy itself wouldn't notice that the agent was killed.
+This wrapper exists because Caddy itself wouldn't detect that the agent was killed.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from funker import packaged
 
 
 def command() -> list[str]:
-    """Return Caddy's command, in which a stack file writes `$` as `$$`."""
+    """Return Caddy's command line, with the stack file's `$$` unescaped to `$`."""
     services = YAML(typ="safe").load(packaged.text("compose.https.yaml"))["services"]
     return [word.replace("$$", "$") for word in services["caddy"]["entrypoint"]]
 
 
 def main() -> None:
-    """Return when Caddy has ended. SIGTERM ends Caddy."""
+    """Run Caddy, forward SIGTERM to it, and exit with its status."""
     process = subprocess.Popen(command(), stdin=subprocess.DEVNULL)
     signal.signal(signal.SIGTERM, lambda *_: process.terminate())
     sys.exit(process.wait())

@@ -13,9 +13,9 @@ from funker.service.caddy_secret import make_caddy_key
 
 
 def ensure_keys(state: StateDirectory) -> None:
-    """Create missing keys of the controller. Callers and replicas keep using existing keys.
+    """Create the controller's missing keys. Existing keys are kept, so callers can still use them.
 
-    The caller holds the lock. Raises `FunkerError` for an invalid key of the router.
+    The caller holds the lock. Raises `FunkerError` if the router's key is invalid.
     """
     if not (state.client_key.exists() and state.router_key.exists()):
         kept = router_keys(str(state.router_key)) if state.router_key.exists() else None
@@ -44,7 +44,7 @@ def make_function_key(state: StateDirectory, name: str) -> None:
 
 
 def public_half(file: Path) -> str:
-    """Return the public half of the key in a file. Raises `Unauthorized` for an invalid file."""
+    """Return the public key in a key file. Raises `Unauthorized` if the file is invalid."""
     return read(str(file), "CLIENT_PUBLIC")["CLIENT_PUBLIC"]
 
 

@@ -1,4 +1,4 @@
-"""Shows local functions to the reconciler, and lets the reconciler scale them."""
+"""The local backend's `Fleet`, through which the reconciler observes and scales functions."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ from funker.protocol.key_permissions import Key, function_key
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import read_policies, write_policies
 
-#: Seconds between two requests to an agent that doesn't answer.
+#: Delay before the next request to an agent that doesn't respond.
 _RETRY_S = 0.5
 
 
 class LocalFleet:
-    """`base.Fleet` over a state directory and its agent."""
+    """Implements `base.Fleet` on a state directory and its agent."""
 
     def __init__(self, state: StateDirectory) -> None:
         self._state = state
         self._edition = -1
         self._seen: dict[str, Record] = {}
         self._observed: dict[str, _Observation] = {}
-        #: By function: identity of the key file, and the public half of the key.
+        #: Caches each function's public key, with the key file's identity (inode, mtime).
         self._keys: dict[str, tuple[tuple[int, int], str]] = {}
 
     def observe(self) -> list[DeployedFunction]:
@@ -41,14 +41,15 @@ class LocalFleet:
         self._edition = status["edition"]
         stored = self._state.stored()
         before = self._observed
-        # Most of the time only a few of hundreds of functions have changed.
+        # Reuse observations: usually only a few of hundreds of functions have changed.
         self._observed = {
             name: before[name]
             if name in before and before[name].is_current(one, _status_of(name, status))
             else _Observation(one, _status_of(name, status), _deployed(name, one, status))
             for name, one in stored.items()
         }
-        # If a later release has changed a function, the old replicas run on with the old record.
+        # If a newer release has changed a function, its old replicas keep running on the old
+        # record.
         self._seen = {
             name: one if isinstance(one, Record) else self._seen[name]
             for name, one in stored.items()
@@ -84,7 +85,7 @@ class LocalFleet:
         started = time.monotonic()
         try:
             agent_api.ask(self._state, "wait", of="edition", since=self._edition, seconds=seconds)
-        except NoController:  # the agent ends, and soon this process too
+        except NoController:  # the agent is exiting, and this process will follow
             left = seconds - (time.monotonic() - started)
             time.sleep(min(max(left, 0.0), _RETRY_S))
 
@@ -95,7 +96,7 @@ class LocalFleet:
             def choose(record: Record, replicas: int = replicas) -> Record:
                 seen = self._seen.get(record.spec.name, record)
                 if seen.revision != record.revision and replicas < record.spec.replicas:
-                    return record  # deployed since the autoscaler has decided
+                    return record  # redeployed since the autoscaler's decision
                 return record.scaled(replicas) if record.autoscaled else record
 
             try:
@@ -105,17 +106,17 @@ class LocalFleet:
         notify_agent(self._state)
         return refused
 
-    def revive(self, name: str) -> bool:  # noqa: ARG002 - the protocol's
+    def revive(self, name: str) -> bool:  # noqa: ARG002 - required by `Fleet`
         """Do nothing: the agent never stops trying to start a replica."""
         return False
 
-    def put_back(self, name: str, version: str) -> bool:  # noqa: ARG002 - the protocol's
+    def put_back(self, name: str, version: str) -> bool:  # noqa: ARG002 - required by `Fleet`
         """Do nothing: a new version serves only after a successful start."""
         return False
 
 
 def change(state: StateDirectory, name: str, how: Callable[[Record], Record]) -> None:
-    """Change a function's record. The caller notifies the agent."""
+    """Update a function's record under the lock. The caller must notify the agent."""
     with state.changing():
         record = state.existing(name)
         changed = how(record)
@@ -125,7 +126,7 @@ def change(state: StateDirectory, name: str, how: Callable[[Record], Record]) ->
 
 
 def notify_agent(state: StateDirectory, *, retry: str = "") -> None:
-    """Have the agent and the reconciler read the functions' files, if a controller is up.
+    """Make the agent and the reconciler reload the functions' files, if a controller is up.
 
     The agent restarts failed replicas of the function `retry` without delay.
     """
@@ -134,7 +135,7 @@ def notify_agent(state: StateDirectory, *, retry: str = "") -> None:
 
 
 def deployed_functions(state: StateDirectory, status: agent_api.Status) -> list[DeployedFunction]:
-    """Return all functions, sorted by name. `problem` says which ones need a later release."""
+    """Return all functions, sorted by name. Those that need a newer release have a `problem`."""
     return [_deployed(name, one, status) for name, one in state.stored().items()]
 
 
@@ -158,7 +159,7 @@ def _status_of(name: str, status: agent_api.Status) -> dict[str, Any]:
 
 
 class _Observation(NamedTuple):
-    """A function, and the record and status behind `function`."""
+    """A cached `DeployedFunction`, with the record and status that it was built from."""
 
     stored: Record | NotUnderstood
     status: dict[str, Any]
@@ -182,7 +183,7 @@ def deployed_function(record: Record, status: agent_api.Status) -> DeployedFunct
     seen = _status_of(spec.name, status)
     problem = (seen.get("failure") or {"message": ""})["message"].partition("\n")[0]
     return DeployedFunction(
-        # Labels can have triggers, too: those of swarm-cronjob.
+        # Labels can define triggers too: those of swarm-cronjob.
         spec=spec.changed(triggers=read_policies(labels).triggers),
         names=(spec.name,),
         image=spec.image_name or spec.image,
@@ -196,7 +197,7 @@ def deployed_function(record: Record, status: agent_api.Status) -> DeployedFunct
         cores=len(os.sched_getaffinity(0)),
         needs_router=True,
         updating=_is_updating(record, seen),
-        records_by_default=True,  # only this machine's user can read them
+        records_by_default=True,  # only the local user can read payload samples
         warnings=(problem,) if problem else (),
         problem=problem,
     )

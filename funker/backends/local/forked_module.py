@@ -1,9 +1,9 @@
-"""Runs a module as a program in a fork of the agent.
+"""Runs a module as `__main__` in a fork of the agent.
 
-A new Python process needs a third of a second of computing time or more, nearly all for imports. A
-fork only imports modules that the agent hasn't loaded.
+A new Python process needs at least a third of a second of CPU time, nearly all of it for imports. A
+fork imports only the modules that the agent hasn't loaded.
 
-When the agent ends or is killed, the program gets SIGTERM, and later SIGKILL.
+When the agent exits or is killed, the child gets SIGTERM, and SIGKILL after a grace period.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from multiprocessing.context import ForkProcess
 from pathlib import Path
 from typing import Any
 
-#: Seconds from SIGTERM to SIGKILL. A router exits within half a second, on a busy machine within a
-#: few. Killing a router leaves a gap in the history of calls.
+#: Time from SIGTERM to SIGKILL. A router exits within half a second, or a few seconds on a busy
+#: machine. Killing a router leaves a gap in the call history.
 GRACE_S = 10.0
 
-#: Signals for which the agent has handlers, and the default handlers for a program.
+#: The signals that the agent handles, with the default handlers to restore in the child.
 _SIGNALS: Mapping[signal.Signals, Any] = {
     signal.SIGTERM: signal.SIG_DFL,
     signal.SIGINT: signal.default_int_handler,
@@ -39,9 +39,9 @@ _SIGNALS: Mapping[signal.Signals, Any] = {
 def start(
     module: str, *, environment: Mapping[str, str], descriptors: Collection[int]
 ) -> ForkProcess:
-    """Run `module` with this environment. The program inherits only these descriptors.
+    """Run `module` with this environment. The child inherits only `descriptors` and stdio.
 
-    Forking is safe: the agent's other thread only removes files, and holds no lock that the fork
+    Forking is safe: the agent's only other thread removes files, and holds no lock that the child
     needs. Raises `OSError`.
     """
     before = _open_files()
@@ -49,7 +49,7 @@ def start(
     process = multiprocessing.get_context("fork").Process(
         target=_run, args=[module, environment, agents], name=module, daemon=True
     )
-    # The fork starts with the agent's handlers, which would pass signals on to the agent.
+    # Block signals: the child starts with the agent's handlers, which would wake the agent.
     signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
     try:
         process.start()
@@ -72,11 +72,11 @@ def _open_files() -> dict[int, os.stat_result]:
 
 
 def _run(module: str, environment: Mapping[str, str], agents: Mapping[int, os.stat_result]) -> None:
-    """Run in the fork. `agents` are the agent's files, such as locks and pipes."""
-    # Never collect the agent's garbage: a file object could close a descriptor of this process.
+    """The child's entry point. Closes `agent_files`, such as the agent's locks and pipes."""
+    # Never garbage-collect inherited objects: a file object could close a reused descriptor.
     gc.freeze()
     for descriptor, file in agents.items():
-        # The number may belong to another file by now.
+        # The descriptor number may have been reused for another file.
         with contextlib.suppress(OSError):
             if os.path.samestat(os.fstat(descriptor), file):
                 os.close(descriptor)
@@ -95,10 +95,10 @@ def _run(module: str, environment: Mapping[str, str], agents: Mapping[int, os.st
 
 
 def _set_command_line(*words: str) -> None:
-    """Change the command line in `ps` from the agent's to these words."""
+    """Set the process title that `ps` shows, which would otherwise be the agent's."""
     line = b"".join(os.fsencode(word) + b"\0" for word in words)
     with contextlib.suppress(OSError), open("/proc/self/stat") as fields:
-        # The name, in parentheses, may contain spaces. The third field follows.
+        # Skip the process name, which may contain spaces. Read `arg_start` and `arg_end`.
         start, end = map(int, fields.read().rpartition(")")[2].split()[45:47])
         with open("/proc/self/mem", "wb") as memory:
             memory.seek(start)

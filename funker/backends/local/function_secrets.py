@@ -1,7 +1,7 @@
-"""The secrets that people make for local functions, and the paths of functions' files.
+"""User-created secrets for local functions, and the paths of functions' secrets and configs.
 
-`funker secret create` writes `secrets/NAME`. There is also `.NAME.of-deployers` if the value comes
-from a key for `funker.fleet`. Files of projects have a number too: see `file_store`.
+`funker secret create` writes `secrets/NAME`. The marker file `.NAME.of-deployers` exists if the
+value was set with a key for `funker.fleet`. Projects' secrets have a numeric suffix: see `store`.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from funker.backends.local.state import Record, StateDirectory
 from funker.spec import Config, FunctionSpec, Secret, SpecError
 from funker.spec.content import Kind
 
-#: Valid names. `token.1` is reserved for projects.
+#: Valid secret names. Names with a numeric suffix, like `token.1`, are reserved for projects.
 _NAME = re.compile(r"(?!.+\.\d+$)[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 
 
 def paths(state: StateDirectory, spec: FunctionSpec) -> dict[str, str]:
-    """Return variables with the paths of a function's files: `PAY_TOKEN_FILE` for `pay-token`."""
+    """Return the paths of a function's secrets and configs, by variable (`PAY_TOKEN_FILE`)."""
     given: dict[Kind, Sequence[Secret | Config]] = {"secret": spec.secrets, "config": spec.configs}
     return {
         _variable(each.target): str(state.contents(kind) / each.source)
@@ -30,7 +30,7 @@ def paths(state: StateDirectory, spec: FunctionSpec) -> dict[str, str]:
 
 
 def require(state: StateDirectory, spec: FunctionSpec) -> None:
-    """Raise `MissingResource` if a file of the function doesn't exist."""
+    """Raise `MissingResource` if a secret or config of the function doesn't exist."""
     for path in map(Path, paths(state, spec).values()):
         if not path.exists():
             kind = path.parent.name.removesuffix("s")
@@ -39,7 +39,7 @@ def require(state: StateDirectory, spec: FunctionSpec) -> None:
 
 
 def made(state: StateDirectory, *, of_deployers: bool = False) -> list[str]:
-    """Return the names of the secrets that people have made, sorted: all, or the deployers'."""
+    """Return the sorted names of user-created secrets: all, or only the deployer-owned ones."""
     with state.errors():
         names = {path.name for path in state.contents("secret").glob("*")}
     return sorted(
@@ -50,7 +50,7 @@ def made(state: StateDirectory, *, of_deployers: bool = False) -> list[str]:
 
 
 def read(state: StateDirectory, name: str) -> bytes | None:
-    """Return the value of a secret that a person has made, or None if there is none."""
+    """Return the value of a user-created secret, or None if it doesn't exist."""
     if name not in made(state):
         return None
     with state.errors():
@@ -58,7 +58,7 @@ def read(state: StateDirectory, name: str) -> bytes | None:
 
 
 def holders(state: StateDirectory, name: str) -> list[Record]:
-    """Return the functions that have the secret."""
+    """Return the functions that use the secret."""
     records = state.records().values()
     return [each for each in records if any(secret.source == name for secret in each.spec.secrets)]
 
@@ -66,14 +66,14 @@ def holders(state: StateDirectory, name: str) -> list[Record]:
 def put(
     state: StateDirectory, name: str, value: bytes, *, replace: bool, of_deployers: bool = False
 ) -> None:
-    """Raises `NameTaken` or `SpecError`."""
+    """Store a secret. Raises `NameTaken` or `SpecError`."""
     if not _NAME.fullmatch(name):
         hint = "Use letters, digits, -, _ and dots; a number after the last dot is a project's."
         raise SpecError("secret", f'"{name}" can\'t be the name of one', hint=hint)
     file = state.contents("secret") / name
     if file.exists() and not replace:
         raise NameTaken(f"there is a secret {name} already", hint="`--replace` changes it.")
-    with state.errors():  # before the new value, which may be an operator's
+    with state.errors():  # remove the marker first: the new value may be an operator's
         _mark(state, name).unlink(missing_ok=True)
     state.write(file, value)
     if of_deployers:
@@ -81,7 +81,7 @@ def put(
 
 
 def remove(state: StateDirectory, name: str) -> None:
-    """Raises `MissingResource`, or `NameTaken` if a function has the secret."""
+    """Remove a secret. Raises `MissingResource`, or `NameTaken` if a function uses it."""
     if name not in made(state):
         raise MissingResource(f"there is no secret {name}")
     if records := holders(state, name):
@@ -96,5 +96,5 @@ def _mark(state: StateDirectory, name: str) -> Path:
 
 
 def _variable(target: str) -> str:
-    """Return the variable with the path of a local function's file, such as `PAY_TOKEN_FILE`."""
+    """Return the name of the variable that holds a file's path, such as `PAY_TOKEN_FILE`."""
     return re.sub(r"\W", "_", target.rpartition("/")[2]).upper() + "_FILE"

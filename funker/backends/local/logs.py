@@ -1,8 +1,8 @@
-"""Stores the output of functions: a file for each, with time, stream and replica in every line.
+"""Functions' log files: one per function, with the time, stream and replica on every line.
 
     2026-01-31T12:00:00.123456Z stdout add.1.0123456789ab the text
 
-A file above `MAX_SIZE` replaces NAME.log.1.
+A file larger than `MAX_LOG_BYTES` is rotated to NAME.log.1.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from funker.protocol.defaults import LOG_LINE
 from funker.protocol.messages import whole_characters
 from funker.spec.parse.values import rfc3339
 
-#: Bytes of one file. A function has at most two.
+#: The size at which a log file is rotated. A function has at most two files.
 MAX_SIZE = 4 * 1024 * 1024
-#: Seconds between polls for new lines, because no portable event reports them.
+#: How often to poll for new lines. There is no portable notification for them.
 POLL_S = 0.1
-#: Lines of output in the error of a failed deploy or trial.
+#: Lines of output to include in the error of a failed deploy or preflight.
 ERROR_LINES = 20
 
 Stream = Literal["stdout", "stderr"]
@@ -49,7 +49,7 @@ class Lines:
 
 
 def _pieces(line: bytes) -> list[bytes]:
-    """Split a line into pieces of at most `LOG_LINE` bytes, between characters."""
+    """Split a line into chunks that fit the line length limit, at UTF-8 character boundaries."""
     pieces = []
     while len(line) > LOG_LINE:
         pieces.append(whole_characters(line[:LOG_LINE]))
@@ -58,7 +58,7 @@ def _pieces(line: bytes) -> list[bytes]:
 
 
 class Journal:
-    """Writes the logs. Only the agent has one."""
+    """Writes the log files. Only the agent has an instance."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -96,7 +96,7 @@ class Journal:
 
     def _open(self, function: str) -> IO[bytes]:
         if function not in self._files:
-            # Unbuffered, so that readers see whole lines at once.
+            # Unbuffered, so that readers see complete lines immediately.
             self._files[function] = path_of(self._directory, function).open("ab", buffering=0)
         return self._files[function]
 
@@ -119,13 +119,13 @@ def path_of(directory: Path, function: str) -> Path:
 def read(path: Path, *, follow: bool, tail: int | None, since: float | None) -> Iterator[LogLine]:
     """Return the lines of a log; with `follow` also new lines, until the log is removed.
 
-    Opens the log at once, so the caller gets all lines even if the log is removed meanwhile.
+    Opens the log eagerly, so the caller gets all lines even if the log is removed afterwards.
     """
     return _lines(path, _opened(path), follow=follow, tail=tail, since=since)
 
 
 def tail(directory: Path, function: str, lines: int, *, since: float) -> str:
-    """Return the last lines of a function's log since a Unix time, as one text."""
+    """Return the last lines of a function's log since a Unix time, as one string."""
     path = path_of(directory, function)
     last = read(path, follow=False, tail=lines, since=since)
     return "\n".join(line.text for line in last)

@@ -1,4 +1,4 @@
-"""Cleans up after an agent that was killed: stops remaining processes and removes their files."""
+"""Cleans up after a killed agent: stops its orphaned processes and removes their files."""
 
 from __future__ import annotations
 
@@ -13,15 +13,16 @@ from funker.backends.local.paths import CADDY, GATEWAY
 from funker.backends.local.process import ProcessFiles, kill_group
 from funker.backends.local.state import StateDirectory
 
-#: Seconds between checks. No portable event reports the end of a process that isn't a child.
+#: How often to poll. There is no portable notification for the exit of a process that isn't a
+#: child.
 POLL_S = 0.05
 
 
 class LeftoverProcesses:
-    """The remaining processes of an earlier agent.
+    """The processes that a previous agent left behind.
 
-    Idle replicas exit by themselves at once, busy replicas when the router has fetched the answer.
-    This class kills processes after their grace period.
+    Idle replicas exit on their own immediately, busy ones once the router has fetched their result.
+    This class kills processes that outlive their grace period.
     """
 
     def __init__(self, state: StateDirectory) -> None:
@@ -32,7 +33,7 @@ class LeftoverProcesses:
             name = entry.name.removesuffix(".lock")
             files = ProcessFiles(state, name)
             grace = float(files.stored_pids().get("grace", 0.0))
-            if "." not in name:  # a process of the controller
+            if "." not in name:  # a controller process
                 grace = GRACE_S
             self._left[name] = files, now + grace
         self.check()
@@ -41,23 +42,23 @@ class LeftoverProcesses:
         return len(self._left)
 
     def check(self) -> None:
-        """Remove the files of ended processes, and kill processes after their grace period."""
+        """Remove the files of exited processes, and kill processes past their grace period."""
         for name, (files, kill_at) in list(self._left.items()):
             if files.has_ended():
                 files.clear()
                 del self._left[name]
                 continue
             leaders = _leaders(files)
-            # A replica without a worker waits only for a router to fetch an answer.
+            # A replica without a worker is only waiting for a router to fetch a result.
             done = self._final and "worker" not in leaders
-            # A worker without its replica can't pass on an answer.
+            # A worker without its replica can't deliver a result.
             done = done or ("pid" not in leaders and "worker" in leaders)
             if done or time.monotonic() >= kill_at:
                 for leader in leaders.values():
                     kill_group(leader)
 
     def terminate(self) -> None:
-        """Ask all processes to exit without delivering answers: no other router will start."""
+        """Send SIGTERM to all processes. Results are dropped, because no new router will start."""
         self._final = True
         for files, _ in self._left.values():
             if (pid := _leaders(files).get("pid")) is not None:
@@ -65,7 +66,7 @@ class LeftoverProcesses:
                     os.kill(pid, signal.SIGTERM)
 
     def wait(self, *, but_busy: bool = False) -> None:
-        """Return when all processes have ended, or with `but_busy` all processes without calls."""
+        """Wait until all processes have exited. `skip_draining` ignores those that serve calls."""
         while any(not (but_busy and _finishes_calls(name)) for name in self._left):
             time.sleep(POLL_S)
             self.check()
@@ -84,7 +85,7 @@ def clear(state: StateDirectory) -> None:
 
 
 def _leaders(files: ProcessFiles) -> dict[str, int]:
-    """Return the stored process IDs, if the processes still lead their sessions."""
+    """Return the stored PIDs of the processes that are still session leaders."""
     stored = files.stored_pids()
     found = {}
     for key in ("pid", "worker"):

@@ -1,6 +1,6 @@
-"""Paths of the local controller. Loads quickly, because every command checks for a controller.
+"""Paths of the local controller. Fast to import, because every command checks for a controller.
 
-FUNKER_STATE_DIR  the directory with its functions, keys and jobs (`$XDG_STATE_HOME/funker`, else
+FUNKER_STATE_DIR  the directory for functions, keys and jobs (`$XDG_STATE_HOME/funker`, else
                   `~/.local/state/funker`)
 """
 
@@ -10,12 +10,12 @@ import hashlib
 import os
 from collections.abc import Mapping
 
-#: The first parts of the names of processes that finish their requests after an agent was killed.
+#: Name prefixes of the processes that finish in-flight requests after their agent is killed.
 GATEWAY = "gateway"
 CADDY = "caddy"
-#: Bytes of a socket's path: the limit of macOS. Linux allows 107.
+#: Maximum length of a Unix socket's path on macOS. Linux allows 107 bytes.
 MAX_SOCKET_PATH = 103
-#: Bytes of the longest name of a socket.
+#: Length of the longest socket file name, including the slash.
 _LONGEST = len("/replica-0123456789ab")
 
 
@@ -27,7 +27,7 @@ def root(environ: Mapping[str, str]) -> str:
 
 
 def xdg_home(environ: Mapping[str, str], variable: str, default: str) -> str:
-    """Return the directory in a variable of the XDG specification, which ignores relative paths."""
+    """Return an XDG base directory. Relative paths are ignored, as the specification requires."""
     home = environ.get(variable) or ""
     if home.startswith("/"):
         return home
@@ -35,9 +35,9 @@ def xdg_home(environ: Mapping[str, str], variable: str, default: str) -> str:
 
 
 def sockets(root: str) -> str:
-    """Return the directory of sockets: in the state directory, or in /tmp if the path is too long.
+    """Return the socket directory: in the state directory, or in /tmp if that path is too long.
 
-    Local replicas have no TCP ports, because every user of the machine could connect to a port.
+    Local replicas use Unix sockets, because any user of the machine could connect to a TCP port.
     """
     own = f"{root}/sockets"
     if len(os.fsencode(own)) + _LONGEST <= MAX_SOCKET_PATH:

@@ -1,7 +1,7 @@
-"""Tries a change of a local function in a replica that gets no calls.
+"""Preflight: tests a change to a local function in a replica that gets no calls.
 
 The agent runs the replica, so that it has the same environment as the function's other replicas.
-It stops the replica when `try_out` returns, or when the calling process has ended.
+It stops the replica when `run_preflight` returns, or when the calling process exits.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ def try_out(
     variables: Mapping[str, str] | None = None,
     stable_s: float = 0.0,
 ) -> None:
-    """Return when a replica has loaded its handler, and has stayed up for `stable_s` seconds.
+    """Start a replica, and wait until it has loaded its handler and stayed up for `stable_s`.
 
-    `variables` override the replica's own. Raises `DeployFailed` or `Unverified`.
+    `variables` override the replica's environment. Raises `DeployFailed` or `Unverified`.
     """
     id = secrets.token_hex(6)
     started = time.time()

@@ -1,8 +1,8 @@
 """Starts, monitors and stops the process of one replica, and cleans up afterwards.
 
-Each replica has a scratch directory (TMPDIR and HOME), a session of its own, and a lock file. The
-replica, its worker and all their children hold the lock, so the file can be locked only after the
-last of them has ended.
+Each replica has a scratch directory (TMPDIR and HOME), its own session, and a lock file. The
+replica, its worker and all their children inherit the lock, so it is released only when the last of
+them has exited.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from typing import Any
 from funker.backends.local.logs import Journal, Lines, Stream
 from funker.backends.local.state import StateDirectory
 
-#: Bytes of one read, and of a full pipe.
+#: Bytes per read, equal to the capacity of a pipe.
 _CHUNK = 65536
 
 
@@ -131,7 +131,7 @@ class ReplicaProcess:
         journal.write(self.function, self.name, self.streams[fd], lines)
 
     def terminate(self) -> None:
-        """Ask the replica to finish its calls and exit."""
+        """Send SIGTERM, so that the replica finishes its calls and exits."""
         with contextlib.suppress(ProcessLookupError):
             self.popen.terminate()
 
@@ -140,12 +140,12 @@ class ReplicaProcess:
         self._kill_worker()
 
     def _kill_worker(self) -> None:
-        """Kill the worker's process group, unless the system has reused the worker's ID."""
+        """Kill the worker's process group, unless its PID has been reused."""
         if birth(self.worker) in ("", self._worker_birth):
             kill_group(self.worker)
 
     def ended(self) -> str | None:
-        """Return None while the replica runs, then how it crashed; empty if it didn't."""
+        """Return how the replica crashed: empty after a clean exit, None if it is still running."""
         status = self.popen.poll()
         if status is None:
             return None
@@ -154,7 +154,7 @@ class ReplicaProcess:
         return f"exited with status {status}" if status else ""
 
     def clean_up(self, journal: Journal) -> ProcessFiles:
-        """Clean up after a replica has ended, and save the rest of the output.
+        """Clean up after the replica has exited, and log its remaining output.
 
         Returns the files for the caller to remove.
         """
@@ -199,8 +199,8 @@ class ProcessFiles:
         return lock
 
     def store_pids(self, pid: int, worker: int, grace: float) -> None:
-        """Store process IDs, so that the next agent can stop the processes of a killed one."""
-        with contextlib.suppress(OSError):  # a full disk: the process still ends by itself
+        """Store the PIDs, so that the next agent can stop these processes if this one is killed."""
+        with contextlib.suppress(OSError):  # a full disk: the process still exits on its own
             self.lock.write_text(json.dumps({"pid": pid, "worker": worker, "grace": grace}))
 
     def stored_pids(self) -> dict[str, Any]:
@@ -211,7 +211,7 @@ class ProcessFiles:
         return stored
 
     def has_ended(self) -> bool:
-        """Whether all processes with this lock have ended."""
+        """Whether all processes that hold this lock have exited."""
         try:
             with self.lock.open("r+") as file:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -245,17 +245,17 @@ def remove_tree(directory: Path) -> None:
 def birth(pid: int) -> str:
     """Return the start time of a process, or an empty string if unknown.
 
-    The system reuses IDs: ID and start time together identify a process.
+    PIDs are reused, so it takes the PID and the start time to identify a process.
     """
     try:
-        # The name, in parentheses, may contain spaces and parentheses.
+        # Skip the process name, which may contain spaces and parentheses.
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19]
     except OSError:
         return ""
 
 
 def kill_group(leader: int) -> None:
-    """Send SIGKILL to a process group, unless `leader` is 0 for unknown."""
+    """Send SIGKILL to a process group. Does nothing if `leader` is 0, which means unknown."""
     if leader > 1:
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(leader, signal.SIGKILL)

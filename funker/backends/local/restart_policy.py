@@ -1,13 +1,13 @@
 """Decides which replicas of one function to start and stop. Pure: no processes, no clock.
 
-Each slot should have one replica of the target, the newest revision. Rules:
+Each slot should have one replica of the target, which is the newest revision. Rules:
 
-- A replica that has exited is replaced at once, but with growing delays if it was never ready.
-- In an update each slot keeps its old replica until the new one is ready. Until then the old
-  revision is also restarted, if it was ever ready: each call uses up a replica, and a broken update
-  must not use up the working ones.
-- After a rollback all replicas of the revision that was given up are stopped at once.
-- A replica is stopped once, and may then take as long as its grace period.
+- A replica that exits is replaced immediately, or with exponential backoff if it was never ready.
+- In a rolling update, each slot keeps its old replica until the new one is ready. Until then the
+  old revision is also restarted, if it was ever ready: a replica may exit after each call, and a
+  broken update must not exhaust the working ones.
+- After a rollback, all replicas of the rolled-back revision are stopped immediately.
+- A replica is stopped only once, and then has its grace period to exit.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Replica:
 class Start:
     slot: int
     revision: str
-    #: For the log.
+    #: The reason to log.
     reason: str = field(default="", compare=False)
 
 
@@ -60,29 +60,30 @@ class Stop:
 
 @dataclass(slots=True)
 class _Slot:
-    #: Failed starts in a row, and the time of the next start.
+    #: Consecutive failed starts.
     failures: int = 0
+    #: The earliest time of the next start.
     due: float = 0.0
 
 
 @dataclass(slots=True)
 class Pool:
-    """All replicas of one function. Times are seconds of one monotonic clock."""
+    """All replicas of one function. Times are seconds on one monotonic clock."""
 
     target: str = ""
     wanted: int = 0
-    #: The revision that a rollback has given up.
+    #: The revision that was rolled back.
     given_up: str = ""
-    #: The last revision with a ready replica.
+    #: The last revision that had a ready replica.
     proven: str = ""
     #: Slots in which the target has been ready.
     settled: set[int] = field(default_factory=set)
     failure: Failure | None = None
     replicas: dict[str, Replica] = field(default_factory=dict)
     _slots: dict[int, _Slot] = field(default_factory=dict)
-    #: Failed replicas that would otherwise wait for their next try.
+    #: IDs of failed replicas to replace now, instead of waiting for their next attempt.
     _given_up: set[str] = field(default_factory=set)
-    #: Replicas with outdated variables.
+    #: IDs of replicas with outdated environment variables.
     _outdated: set[str] = field(default_factory=set)
 
     def want(self, revision: str, replicas: int, given_up: str = "") -> None:
@@ -104,11 +105,11 @@ class Pool:
         self._given_up = {r.id for r in self.replicas.values() if r.state == "failed"}
 
     def renew(self) -> None:
-        """Replace all replicas as in an update, because their environment has changed."""
+        """Replace all replicas with a rolling restart, because their environment has changed."""
         self._outdated = {*self.replicas}
 
     def plan(self, now: float) -> list[Start | Stop]:
-        """Return the next steps. The caller reports each with `started` or `stopping`."""
+        """Return the next actions. The caller reports each with `started` or `stopping`."""
         plan: list[Start | Stop] = []
         for replica in self.replicas.values():
             other = replica.revision != self.target or replica.id in self._given_up
@@ -158,9 +159,9 @@ class Pool:
                 self.settled.add(replica.slot)
 
     def failed(self, id: str, message: str, traceback: str, *, killed: bool = False) -> None:
-        """A replica reports that it can't load its handler, and will exit.
+        """Record that a replica failed to load its handler, and is about to exit.
 
-        A replica that was `killed` while loading counts as a crash instead.
+        A replica that was `killed` while loading counts as crashed instead.
         """
         replica = self.replicas[id]
         replica.failure = Failure(replica.revision, message, traceback)
@@ -170,7 +171,7 @@ class Pool:
                 self.failure = replica.failure
 
     def exited(self, id: str, how: str, now: float) -> None:
-        """`how` is empty unless the replica crashed."""
+        """Record a replica's exit. `reason` is empty unless the replica crashed."""
         replica = self.replicas.pop(id)
         self._given_up.discard(id)
         if replica.state == "stopping" or replica.revision != self.target:
@@ -180,7 +181,7 @@ class Pool:
         self.start_failed(replica.slot, how or "ended before it was ready", now, replica.failure)
 
     def start_failed(self, slot: int, how: str, now: float, failure: Failure | None = None) -> None:
-        """A replica of the target has ended before it was ready, or could not be started."""
+        """Record that a replica of the target exited before it was ready, or couldn't start."""
         state = self._slots.setdefault(slot, _Slot())
         state.failures += 1
         if state.failures > 1:

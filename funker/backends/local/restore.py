@@ -1,10 +1,10 @@
-"""The process that runs in place of a replica whose interpreter or packages are missing.
+"""Reinstalls a snapshot's missing interpreter or packages. Runs in place of a replica.
 
     python3 -m funker.backends.local.restore HASH
 
-The process installs both again and exits; the agent then starts a replica. So the installation may
-take minutes without delaying other functions, writes to the function's log, and is retried like the
-start of a replica.
+When this process exits, the agent starts a real replica. Because it runs in a replica's slot, the
+installation can take minutes without delaying other functions, writes to the function's log, and is
+retried like a replica that failed to start.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from funker.progress_log import shown_by
 from funker.protocol.errors import FunkerError
 from funker_runtime.parent_pipe import lifeline
 
-#: Seconds before the next try after a failure.
+#: How long to wait before exiting after a failure, which delays the next attempt.
 RETRY_S = 30.0
 
 
@@ -30,7 +30,7 @@ def command(name: str) -> list[str]:
 
 
 def environment(environ: Mapping[str, str]) -> dict[str, str]:
-    """Return the user's environment, with which `funker deploy` installs too."""
+    """Return the user's environment, the same one that `funker deploy` installs with."""
     return {"HOME": str(Path.home()), **environ}
 
 
@@ -43,7 +43,7 @@ def main() -> None:
         _print(error)
         if (link := lifeline(os.environ)) is not None:
             link.says({"state": "failed", "message": str(error), "traceback": ""})
-            select.select([link.fd], [], [], RETRY_S)  # returns early if the agent ends
+            select.select([link.fd], [], [], RETRY_S)  # returns early if the agent exits
         sys.exit(1)
 
 

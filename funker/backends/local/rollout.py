@@ -1,6 +1,6 @@
-"""Rolls out a new version of a local function: writes the file, waits for replicas, or reverts.
+"""Rolling updates of local functions: writes the function's file, waits for replicas, or reverts.
 
-The agent starts the new version beside the old one (see `replica_restarts`).
+The agent starts the new version alongside the old one (see `restart_policy`).
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from funker.backends.local.store import FileStore
 from funker.progress_log import announce
 from funker.spec import FunctionSpec
 
-#: Seconds for a new replica to register with the router.
+#: How long to wait for a new replica to register with the router.
 _HEARD_S = 5.0
 
 
 class LocalRollout:
-    """`deployment.Rollout` for a function's file in the state directory."""
+    """Implements `deployment.Rollout` on a function's file in the state directory."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class LocalRollout:
         at_once: bool = False,
         permit: Permit = nullcontext,
     ) -> None:
-        """With `at_once`, replicas of the current version take no further call."""
+        """With `immediate`, replicas of the current version stop accepting calls at once."""
         self._at_once = at_once
         self._permit = permit
         self._is_update = False
@@ -59,7 +59,7 @@ class LocalRollout:
         return self._spec
 
     def write(self) -> Written:
-        """Write the function's file unless nothing changes, and notify the agent.
+        """Write the function's file unless it is unchanged, and notify the agent.
 
         Raises `NoController`, `ImageMissing`, `StateUnusable` or `Removed`.
         """
@@ -90,7 +90,7 @@ class LocalRollout:
             raise
 
     def put_back(self) -> bool:
-        """Write the previous file, but keep the autoscaler's number of replicas."""
+        """Restore the previous file, but keep the autoscaler's replica count."""
         assert self._after is not None
         name = self._spec.name
         with self._state.changing():
@@ -107,7 +107,7 @@ class LocalRollout:
         return True
 
     def _verify_without_replicas(self) -> bool:
-        """Run a trial if no replica will start to verify the update. Return whether one has run."""
+        """Run a preflight if no replica will start to verify the update. Return whether one ran."""
         before = self._state.record(self._spec.name)
         spec = self._spec
         if before is None or with_replicas(spec, None).replicas:
@@ -119,7 +119,7 @@ class LocalRollout:
         return True
 
     def _put(self) -> tuple[Record | None, Record]:
-        """Return the records before and after: the same object if nothing has changed."""
+        """Write the record. Return the old and the new one: the same object if nothing changed."""
         now = time.time()
         with self._permit(), self._state.changing():
             before = self._before = self._state.record(self._spec.name)
@@ -137,12 +137,12 @@ class LocalRollout:
 
 
 class LocalRestart:
-    """`restarts.Restart` for a function's file in the state directory."""
+    """Implements `restarts.Restart` on a function's file in the state directory."""
 
     def __init__(
         self, state: StateDirectory, record: Record, variables: Mapping[str, str] | None = None
     ) -> None:
-        """`variables` override those of the function in the trial."""
+        """`variables` override the function's environment variables in the preflight."""
         self._state = state
         self._before = self.after = record
         self._variables = variables
@@ -179,7 +179,7 @@ class LocalRestart:
 
 
 def wait_for_replicas(state: StateDirectory, record: Record) -> None:
-    """Return when all replicas of this version have been ready, and others get no more calls.
+    """Wait until all replicas of this version have been ready, and all others are draining.
 
     Raises `DeployFailed` with the replicas' output, `Unverified`, `Overtaken` or `NoController`.
     """
@@ -197,7 +197,7 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
                 traceback=seen["failure"]["traceback"],
                 output_tail=logs.tail(state.logs, name, logs.ERROR_LINES, since=record.updated),
             )
-        # The autoscaler may have reduced the number meanwhile.
+        # The autoscaler may have scaled down in the meantime.
         wanted = min(record.spec.replicas, now.spec.replicas)
         was_ready = was_ready or seen["settled"] > 0
         if record.spec.replicas and not wanted and not was_ready:
@@ -214,10 +214,10 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
 
 
 def rotate_key(state: StateDirectory, name: str) -> str:
-    """Replace the replicas of a function by replicas with a new key.
+    """Give a function a new key, and replace its replicas with a rolling restart.
 
-    Returns the public half of the old key once no replica has the old key. Raises as `try_out`, or
-    as `wait_for_replicas`: both keys then stay valid.
+    Returns the old public key once no replica uses it. Raises the errors of `run_preflight` and
+    `wait_for_replicas`. After the latter, both keys stay valid.
     """
     agent_api.ask(state, "status")
     restart = LocalRestart(state, state.existing(name))
@@ -226,7 +226,7 @@ def rotate_key(state: StateDirectory, name: str) -> str:
         with state.changing():
             record = state.existing(name)
             old = public_half(state.function_key(name))
-            # In this order every replica has a valid key, even if this process is killed midway.
+            # This order keeps every replica's key valid, even if this process is killed midway.
             state.put(replace(record, retired=(*record.retired, old)))
             make_function_key(state, name)
         restarts.apply_all([restart])
@@ -247,7 +247,7 @@ def rotate_key(state: StateDirectory, name: str) -> str:
 
 
 def wait_for_removal(state: StateDirectory, name: str) -> None:
-    """Return when a removed function has no replicas left, or has been deployed again.
+    """Wait until a removed function has no replicas left, or has been deployed again.
 
     Raises `NoController`.
     """
@@ -270,7 +270,7 @@ def _still(state: StateDirectory, record: Record) -> Record:
 
 
 def _news(state: StateDirectory) -> Iterator[agent_api.Status]:
-    """Yield the agent's status now and after each change."""
+    """Yield the agent's status now, and again after each change (long poll)."""
     generation = -1
     while True:
         status = agent_api.next_status(state, generation)

@@ -1,4 +1,4 @@
-"""Gives local functions a new value of a secret, if all of them start with it."""
+"""Rolls out a new value of a secret to local functions, provided that all of them start with it."""
 
 from __future__ import annotations
 
@@ -53,10 +53,10 @@ def set_secret(
 
 @contextlib.contextmanager
 def _staged(state: StateDirectory, name: str, value: bytes) -> Iterator[Path]:
-    """Yield a temporary file with the new value, which only trials read."""
+    """Yield a temporary file with the new value, which only preflights read."""
     directory = state.contents("secret")
     with state.errors():
-        for leftover in directory.glob(f".{name}.staged-*"):  # of a killed command
+        for leftover in directory.glob(f".{name}.staged-*"):  # from a killed command
             leftover.unlink(missing_ok=True)
     staged = directory / f".{name}.staged-{secrets.token_hex(4)}"
     state.write(staged, value)
@@ -70,7 +70,7 @@ def _staged(state: StateDirectory, name: str, value: bytes) -> Iterator[Path]:
 def _trial_variables(
     state: StateDirectory, holder: Record, name: str, staged: Path
 ) -> dict[str, str]:
-    """Return the variables that point a function's trial at the staged value."""
+    """Return the environment variables that point a function's preflight at the staged value."""
     real = str(state.contents("secret") / name)
     paths = function_secrets.paths(state, holder.spec)
     return {variable: str(staged) for variable, path in paths.items() if path == real}

@@ -1,24 +1,24 @@
 """The local backend's state directory: desired state, keys, sockets and scratch space.
 
-    functions/NAME.json      what a function should be; `functions/.lock` is held for each change
-    functions/NAME.key       the key of the replicas
-    functions/NAME.versions  the last versions
+    functions/NAME.json      a function's desired state; writers hold `functions/.lock`
+    functions/NAME.key       the key of the function's replicas
+    functions/NAME.versions  the version history
     code/HASH                an immutable snapshot of a function's files, described by HASH.json
-    secrets/, configs/       files for functions
-    keys/NAME.json           a created key, without the secret half
+    secrets/, configs/       secrets and configs for functions
+    keys/NAME.json           a user-created key, without its secret
     client-key               the key of the owner's programs; see `funker.protocol.key_files`
     router-key, gateway-key  the keys of the router and the gateway
     jobs.db                  jobs and results; see `funker.jobs.queue.store`
-    options.json             the options of `funker up`
-    controller.json          the agent's process and addresses, for people
-    lock                     locked by the agent, and names the agent's process
-    run/                     for each replica a scratch directory and a lock file
-    sockets/                 of router, agent and replicas; elsewhere if the path is too long
+    options.json             the saved options of `funker up`
+    controller.json          the agent's PID and addresses, for users to read
+    lock                     locked by the agent, and contains its PID
+    run/                     a scratch directory and a lock file for each replica
+    sockets/                 of the router, agent and replicas; elsewhere if the path is too long
     logs/                    output of functions and of the controller
 
-Only the owner can enter the directory. Files are replaced as a whole, so readers never see half a
-file. Files of functions and keys name the release of their writer. A release keeps unknown fields,
-and leaves functions alone if they need a later release.
+Only the owner has access to the directory. Files are replaced atomically, so readers never see a
+partial file. Function and key files record the release that wrote them. For forward compatibility,
+a release preserves unknown fields, and doesn't touch functions that need a newer release.
 """
 
 from __future__ import annotations
@@ -45,15 +45,15 @@ from funker.spec import FunctionSpec, SpecError
 from funker.spec.content import Kind
 from funker.spec.replica_env import environment
 
-#: The version of functions' files; the oldest files have none. A new version is for changes
-#: that older releases would misread, not for new fields.
+#: Format version of function files; the oldest files have none. Increment it for changes that older
+#: releases would misread, not for new fields.
 FORMAT = 1
 _FIELDS = {
     *("format", "funker", "spec", "created", "updated", "pinned", "rotated", "retired"),
     "given_up",
 }
 _SETTINGS = FunctionSpec.model_fields.keys()
-#: Nanoseconds: more than a tick of the kernel's clock for file times.
+#: An upper bound on the granularity of file modification times (one kernel clock tick).
 _CLOCK_NS = 50_000_000
 
 
@@ -62,11 +62,11 @@ class StateUnusable(BackendError):
 
 
 class AgentRunning(BackendError):
-    """Another agent holds the state directory."""
+    """Another agent holds the lock on the state directory."""
 
 
 class NotUnderstood(BackendError):
-    """This release can't use a file from another release. The file stays unchanged."""
+    """A file is invalid, or in a format that this release doesn't support. It isn't modified."""
 
     def __init__(self, what: str, release: str, why: str) -> None:
         hint = "Use that release, or a later one."
@@ -88,14 +88,15 @@ class Record:
     updated: float
     #: Whether `funker scale` has suspended the function's scaling policy.
     pinned: bool = False
-    #: The Unix time of the last key rotation or new secret value, both of which replace the
-    #: replicas, and the old keys that replicas may still have.
+    #: Unix time of the last key rotation or secret change. Changing it replaces the replicas.
     rotated: float = 0.0
+    #: Old public keys that replicas may still be using.
     retired: tuple[str, ...] = ()
-    #: The revision that a rollback has given up: its replicas must not take another call.
+    #: The revision that was rolled back. Its replicas must not accept another call.
     given_up: str = ""
-    #: Fields of the file and of its spec that only other releases know.
+    #: Fields of the file that only other releases support. Preserved on write.
     unknown: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    #: Fields of the spec that only other releases support. Preserved on write.
     unknown_settings: Mapping[str, Any] = dataclasses.field(default_factory=dict)
 
     @property
@@ -103,7 +104,7 @@ class Record:
         return self.spec.scale is not None and not self.pinned
 
     def continues(self, earlier: Record) -> bool:
-        """Whether only the autoscaler has changed the function since `earlier`."""
+        """Whether the function is unchanged since `earlier`, apart from autoscaling."""
         if self.autoscaled and earlier.autoscaled:
             earlier = earlier.scaled(self.spec.replicas)
         return (self.spec, self.rotated) == (earlier.spec, earlier.rotated)
@@ -150,8 +151,8 @@ class StateDirectory:
         self.jobs = root / "jobs.db"
         self.agent_log = self.logs / "controller.log"
         self.sockets = Path(paths.sockets(str(root)))
-        # By function: identity, bytes and record of the last file read. Each change of one
-        # function makes the agent and the reconciler read all of them.
+        # Caches each function's file identity (inode, mtime, size), content and parsed record. A
+        # change to one function makes the agent and the reconciler reread all of them.
         self._cache: dict[
             str, tuple[tuple[int, ...] | None, bytes, Record | NotUnderstood | None]
         ] = {}
@@ -172,7 +173,7 @@ class StateDirectory:
 
     @property
     def handouts(self) -> Path:
-        """The file in which a router notes calls for its successor."""
+        """The dispatch log, in which a router records in-flight calls for its successor."""
         return self.root / "handouts"
 
     @property
@@ -181,7 +182,7 @@ class StateDirectory:
         return f"ipc://{self.sockets}/control"
 
     def create(self) -> None:
-        """Create missing directories, except the ones only for a controller."""
+        """Create missing directories, except those that only a running controller needs."""
         with self.errors():
             self.root.mkdir(parents=True, exist_ok=True, mode=0o700)
             if self.root.stat().st_uid != os.getuid():
@@ -217,22 +218,22 @@ class StateDirectory:
         return {name: one for name, one in self.stored().items() if isinstance(one, Record)}
 
     def record(self, name: str) -> Record | None:
-        """Return a function, or None. Raises `NotUnderstood`."""
+        """Return a function's record, or None if there is none. Raises `NotUnderstood`."""
         found = self._record(name)
         if isinstance(found, NotUnderstood):
             raise found.with_traceback(None)
         return found
 
     def existing(self, name: str) -> Record:
-        """Return a function. Raises `FunctionNotFound` or `NotUnderstood`."""
+        """Return a function's record. Raises `FunctionNotFound` or `NotUnderstood`."""
         if (record := self.record(name)) is None:
             raise FunctionNotFound(f'no function "{name}"', function=name)
         return record
 
     def stored(self) -> dict[str, Record | NotUnderstood]:
-        """Return all functions, sorted by name. Files that describe none are ignored.
+        """Return all functions, sorted by name. Files that don't describe a function are ignored.
 
-        While a function's file doesn't change, each call returns the same object.
+        Each call returns the same object for a function as long as its file is unchanged.
         """
         with self.errors():
             names = sorted(path.stem for path in self.functions.glob("*.json"))
@@ -252,7 +253,8 @@ class StateDirectory:
             except FileNotFoundError:
                 return None
         parsed = known[2] if known is not None and known[1] == text else _parse(name, text)
-        # Another write within the same tick of the clock could leave the same identity.
+        # Don't trust the identity of a fresh file: a write in the same clock tick may not change
+        # it.
         is_settled = time.time_ns() > file.st_mtime_ns + _CLOCK_NS
         self._cache[name] = identity if is_settled else None, text, parsed
         return parsed
@@ -290,7 +292,7 @@ class StateDirectory:
 
     @contextlib.contextmanager
     def changing(self) -> Iterator[None]:
-        """Keep other processes from changing functions while the caller changes one."""
+        """Hold the inter-process lock that serializes changes to functions."""
         with self.errors():
             file = (self.functions / ".lock").open("w")
         with file:
@@ -300,7 +302,7 @@ class StateDirectory:
     # The agent
 
     def hold(self) -> IO[str]:
-        """Lock the directory for this agent until the file is closed or the process ends.
+        """Lock the directory for this agent, until the file is closed or the process exits.
 
         Raises `AgentRunning`.
         """
@@ -342,7 +344,7 @@ class StateDirectory:
 
 
 def _parse(name: str, text: bytes) -> Record | NotUnderstood | None:
-    """Return what a function's file says, or None if the file doesn't describe a function."""
+    """Parse a function's file. Return None if it doesn't describe a function."""
     try:
         fields = json.loads(text)
         settings = dict(fields["spec"])
@@ -377,9 +379,9 @@ def _parse(name: str, text: bytes) -> Record | NotUnderstood | None:
 
 
 def _make_private(directory: Path) -> None:
-    """Create a directory, or check that only the owner can enter.
+    """Create a directory that only the owner can access, or verify an existing one.
 
-    In /tmp another user may have been first.
+    In /tmp, another user may have created it first.
     """
     with contextlib.suppress(FileExistsError):
         directory.mkdir(mode=0o700)

@@ -1,10 +1,10 @@
-"""Stores labelled items in a state directory, in the files of earlier releases.
+"""Implements `LabelledStore` on the state directory, in the file layout of earlier releases.
 
 functions/NAME.versions  the versions of a function: a list of JSON objects, newest first
-keys/NAME.json           a created key
+keys/NAME.json           a user-created key
 pending/NAME             marks a function that a project deploy has yet to change
-secrets/OF.NUMBER        a content of a project's secret, with a digest in `.OF.NUMBER.digest`
-configs/OF.NUMBER        a content of a project's config, likewise
+secrets/BASE.NUMBER      the content of a project's secret, with a digest in `.BASE.NUMBER.digest`
+configs/BASE.NUMBER      the content of a project's config, likewise
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class FileStore:
         return name
 
     def items(self, kind: Kind, label: str, value: str = "") -> list[Item]:
-        """Return the items; secrets and configs of projects without their contents."""
+        """Return the matching items. Projects' secrets and configs come without their content."""
         find = {
             VERSION_LABEL: self._versions,
             KEY_LABEL: self._keys,
@@ -82,7 +82,7 @@ class FileStore:
                 _digest_file(file).unlink(missing_ok=True)
 
     def held(self) -> str:
-        """Return the text of all functions' files, also of later releases."""
+        """Return the text of all function files, including those written by newer releases."""
         with self._state.errors():
             files = self._state.functions.glob("*.json")
             return "\n".join(file.read_text("utf-8", "replace") for file in files)
@@ -129,7 +129,7 @@ def _digest_file(content: Path) -> Path:
 
 
 def _read_versions(file: Path) -> dict[str, Any]:
-    """Return the fields of each version by the name of its item."""
+    """Return the fields of each version, by item name."""
     try:
         stored = json.loads(file.read_bytes())
     except (FileNotFoundError, ValueError):

@@ -1,7 +1,7 @@
-"""Runs the replicas of all functions, as the functions' files say.
+"""Runs the replicas of all functions, according to the desired state in the functions' files.
 
-`replica_restarts` decides which replicas to start and stop. The supervisor works in the agent's
-loop; a thread beside the loop removes files.
+`restart_policy` decides which replicas to start and stop. The supervisor runs in the agent's event
+loop, and a background thread removes files.
 """
 
 from __future__ import annotations
@@ -34,9 +34,10 @@ from funker.spec.replica_env import IMAGE_VARIABLE, environment
 
 log = logging.getLogger(__name__)
 
-#: Seconds between checks for changed files without a request to the agent.
+#: How often to check for files that changed without a notification to the agent.
 SCAN_S = 2.0
-#: Seconds for which a start holds back others. Replicas that load a large model take longer.
+#: How long a starting replica counts against the limit on concurrent starts. This keeps slow
+#: starts, such as loading a large model, from blocking others.
 _START_S = 3.0
 
 
@@ -47,9 +48,9 @@ class Function:
     name: str
     pool: Pool = field(default_factory=Pool)
     records: dict[str, Record] = field(default_factory=dict)
-    #: The last start of a replica.
+    #: When the last replica was started, on the monotonic clock.
     started_at: float = 0.0
-    #: The interpreter and packages with which the last replica started.
+    #: Paths of the interpreter and packages that the last replica started with.
     dependencies: tuple[Path, ...] = ()
 
     @property
@@ -57,24 +58,24 @@ class Function:
         return not self.pool.replicas and not self.pool.target
 
     def turn(self) -> tuple[int, float]:
-        """Sort functions for the next start: first those without replicas, where calls may wait."""
+        """Sort key for starts. Functions without replicas come first, as calls may be waiting."""
         return len(self.pool.replicas), self.started_at
 
 
 @dataclass(slots=True, kw_only=True)
 class Trial(Function):
-    """One replica that shows whether a change works. It doesn't join the router."""
+    """A single replica that tests a change. It doesn't register with the router."""
 
-    #: Override the function's variables.
+    #: Overrides for the function's environment variables.
     variables: dict[str, str]
-    #: The process that waits for the result.
+    #: The PID of the process that is waiting for the result.
     owner: int
-    #: How the process ended after the replica was ready. Empty: it hasn't.
+    #: How the process exited after the replica was ready. Empty if it hasn't.
     crash: str = ""
 
 
 class Supervisor:
-    """Starts, monitors and stops replicas in the agent's loop."""
+    """Starts, monitors and stops replicas in the agent's event loop."""
 
     def __init__(self, state: StateDirectory, selector: selectors.BaseSelector) -> None:
         self._state = state
@@ -85,13 +86,13 @@ class Supervisor:
         self._functions: dict[str, Function] = {}
         self._trials: dict[str, Trial] = {}
         self._processes: dict[str, ReplicaProcess] = {}
-        #: The function or trial of each process.
+        #: The function or preflight of each process, by replica ID.
         self._function_of: dict[str, Function] = {}
         self._health: dict[str, tuple[int, Failure | None]] = {}
         self._generation = self._edition = 0
         self._seen = -1  # the directory's modification time
         self._next_scan = 0.0
-        #: Hashes of snapshots in use, and the time of the next pruning.
+        #: Hashes of the snapshots in use.
         self._used: set[str] = set()
         self._next_pruning = 0.0
         self._leaving = False
@@ -107,7 +108,7 @@ class Supervisor:
         return len(self._processes)
 
     def leave(self, *, at_once: bool) -> None:
-        """Stop all replicas. They finish their calls, unless `at_once`."""
+        """Stop all replicas: gracefully, or with `immediate` by killing them."""
         self._leaving = True
         self.scan(now=True)
         if at_once:
@@ -115,12 +116,12 @@ class Supervisor:
                 process.kill_at = 0.0
 
     def close(self) -> None:
-        """Return when the files of all ended replicas are removed."""
+        """Close the logs, and wait until the files of all exited replicas are removed."""
         self._journal.close()
         self._cleaner.finish()
 
     def wakeup(self) -> float:
-        """Return when to call `scan`, `carry_out` or `reap` next, on the monotonic clock."""
+        """Return when to call `scan`, `reconcile` or `reap` next, on the monotonic clock."""
         now = time.monotonic()
         dues = [self._next_scan, *(process.kill_at for process in self._processes.values())]
         if len(starting := self._starting()) < self._limit:
@@ -130,9 +131,10 @@ class Supervisor:
     # Desired state
 
     def scan(self, *, now: bool = False) -> None:
-        """Read the functions' files if any has changed. Raises `StateUnusable`.
+        """Reload the functions' files if any has changed. Raises `StateUnusable`.
 
-        `now` is for requests from commands: the reconciler then looks at functions as well.
+        Requests from commands pass `force`, which reloads unconditionally and also wakes the
+        reconciler.
         """
         if time.monotonic() < self._next_scan and not now:
             return
@@ -169,9 +171,9 @@ class Supervisor:
         self._generation += 1
 
     def _renew_without_dependencies(self) -> None:
-        """Replace replicas whose packages were deleted with the cache, so that late imports work.
+        """Replace replicas whose cached packages were deleted, so that lazy imports keep working.
 
-        The start of their successors installs the packages again.
+        Starting the replacements reinstalls the packages.
         """
         for function in self._functions.values():
             # `os.path.exists` also returns False for an unreadable directory.
@@ -180,7 +182,7 @@ class Supervisor:
                 function.pool.renew()
 
     def serve_http(self, address: str) -> None:
-        """Tell replicas the gateway's address, HOST:PORT or empty, by replacing them."""
+        """Set the gateway's address (HOST:PORT or empty). Replicas are replaced if it changed."""
         host, _, port = address.rpartition(":")
         host = {"0.0.0.0": "127.0.0.1", "[::]": "[::1]"}.get(host, host)  # noqa: S104
         url = f"http://{host}:{port}" if address else ""
@@ -228,7 +230,7 @@ class Supervisor:
         return [*self._functions.values(), *self._trials.values()]
 
     def _starting(self) -> list[float]:
-        """Return, for each starting replica, until when the start holds back others."""
+        """Return, for each starting replica, when it stops counting against the start limit."""
         now = time.monotonic()
         pools = (function.pool for function in self._all())
         replicas = (r for pool in pools for r in pool.replicas.values() if r.state == "starting")
@@ -279,7 +281,7 @@ class Supervisor:
         candidate = pool.proven not in ("", record.revision)
         own = runtime_files.environment(self._runtime, image.interpreter, os.environ)
         given = environment(record.spec)
-        # The calls of a sandbox can't write to their function's files anyway.
+        # Sandboxed calls can't write to their function's files anyway.
         writes = not record.spec.read_only and record.spec.isolation != "process"
         return {
             **own,
@@ -332,7 +334,7 @@ class Supervisor:
         return read
 
     def reap(self) -> None:
-        """Clean up after ended replicas, and kill replicas after their grace period."""
+        """Clean up after exited replicas, and kill replicas past their grace period."""
         now = time.monotonic()
         for process in list(self._processes.values()):
             if now >= process.kill_at:
@@ -406,7 +408,7 @@ def _log_change(process: ReplicaProcess, change: str, reason: str) -> None:
 
 
 class Cleaner:
-    """A thread that removes files, because a replica may leave gigabytes."""
+    """Removes files in a background thread, because a replica may leave gigabytes behind."""
 
     def __init__(self) -> None:
         self._tasks: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()

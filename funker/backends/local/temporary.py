@@ -1,7 +1,7 @@
-"""Runs a controller for one command, in a temporary state directory.
+"""Runs a controller for a single command, in a temporary state directory.
 
-The controller shares nothing with the user's controller in the background. Even if the command is
-killed, nothing remains: the agent cleans up when the command's end of a pipe closes.
+It shares nothing with the user's background controller. Nothing is left behind even if the command
+is killed: the agent cleans up when the command's end of a pipe closes.
 """
 
 from __future__ import annotations
@@ -20,18 +20,18 @@ from funker.backends.local.state import StateDirectory
 
 class TemporaryController:
     def __init__(self, state: StateDirectory, environ: Mapping[str, str]) -> None:
-        #: Variables with which other programs find the controller.
+        #: Environment variables that point other programs at this controller.
         self.variables = {"FUNKER_STATE_DIR": str(state.root)}
-        # The user's own key is for another router.
+        # The user's own key belongs to another router.
         self.backend = Local({**environ, **self.variables, "FUNKER_KEY_FILE": ""})
         self._at_once = False
 
     def hurry(self) -> None:
-        """Make `end` kill running calls."""
+        """Make `stop` kill in-flight calls instead of waiting for them."""
         self._at_once = True
 
     def end(self, state: StateDirectory) -> None:
-        """Stop the controller after the last call. Ctrl-C kills running calls."""
+        """Shut the controller down gracefully. Ctrl-C kills in-flight calls."""
         if self._at_once:
             lifecycle.hurry(state)
         try:
@@ -42,7 +42,7 @@ class TemporaryController:
 
 @contextlib.contextmanager
 def temporary_controller(environ: Mapping[str, str]) -> Iterator[TemporaryController]:
-    """Run a controller until the context ends. Raises `StateUnusable` or `ControllerFailed`."""
+    """Run a controller until the context exits. Raises `StateUnusable` or `ControllerFailed`."""
     root = Path(tempfile.mkdtemp(prefix="funker-"))
     state = StateDirectory(root)
     reader, writer = os.pipe()
