@@ -46,7 +46,7 @@ from funker.spec.versions import NOTHING_SAID, About, Version, unnumbered
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
 
-_NO_IMAGES = "Images are for a swarm: a local function is deployed from its source."
+_NO_IMAGES = "Images require a swarm. A local function is deployed from its source."
 
 
 class Local(StoreBackend):
@@ -287,7 +287,7 @@ class Local(StoreBackend):
         return options.settings.get(name, "")
 
     def gateway(self) -> str:
-        http = self._status().get("http") or {"problem": "nobody listens"}
+        http = self._status().get("http") or {"problem": "not listening"}
         return "" if http["problem"] else str(http["address"])
 
     def https(self) -> int:
@@ -303,7 +303,7 @@ class Local(StoreBackend):
             row = CONTROLLER_SETTINGS[name]
             # `base` and `registry` are also function settings, so their variables may be set.
             if row.only == "swarm" and row.option not in SETTINGS:
-                _refuse(row.option, "Leave it out: it is for the controller of a swarm.")
+                _refuse(row.option, "Remove it: it applies only to a controller on a swarm.")
         before = saved_settings.read(self._state, lifecycle.running(self._state))
         wanted = before.updated(given, self._environ, reset=reset)
         if wanted.https:

@@ -34,7 +34,9 @@ def require(state: StateDirectory, spec: FunctionSpec) -> None:
     for path in map(Path, paths(state, spec).values()):
         if not path.exists():
             kind = path.parent.name.removesuffix("s")
-            hint = f"`funker secret create {path.name} FILE` makes one." if kind == "secret" else ""
+            hint = (
+                f"Create it: `funker secret create {path.name} FILE`." if kind == "secret" else ""
+            )
             raise MissingResource(f"there is no {kind} {path.name}", hint=hint)
 
 
@@ -68,8 +70,8 @@ def put(
 ) -> None:
     """Store a secret. Raises `NameTaken` or `SpecError`."""
     if not _NAME.fullmatch(name):
-        hint = "Use letters, digits, -, _ and dots; a number after the last dot is a project's."
-        raise SpecError("secret", f'"{name}" can\'t be the name of one', hint=hint)
+        hint = "Use letters, digits, -, _ and dots. Endings like .1 are reserved for projects."
+        raise SpecError("secret", f'"{name}" isn\'t a valid name', hint=hint)
     file = state.contents("secret") / name
     if file.exists() and not replace:
         raise NameTaken(f"there is a secret {name} already", hint="`--replace` changes it.")
@@ -85,7 +87,10 @@ def remove(state: StateDirectory, name: str) -> None:
     if name not in made(state):
         raise MissingResource(f"there is no secret {name}")
     if records := holders(state, name):
-        raise NameTaken(f"{records[0].spec.name} has the secret {name}", hint="Deploy it without.")
+        raise NameTaken(
+            f"{records[0].spec.name} has the secret {name}",
+            hint="Redeploy the function without the secret first.",
+        )
     with state.errors():
         for file in (_mark(state, name), state.contents("secret") / name):
             file.unlink(missing_ok=True)

@@ -117,9 +117,9 @@ class Pool:
             if replica.state == "stopping":
                 continue
             if replica.revision == self.given_up != self.target:
-                plan.append(Stop(replica.id, "its version was given up"))
+                plan.append(Stop(replica.id, "its version was rolled back"))
             elif replica.slot > self.wanted:
-                plan.append(Stop(replica.id, f"{self.wanted} wanted"))
+                plan.append(Stop(replica.id, f"scaled down to {self.wanted}"))
             elif stale:
                 plan.append(Stop(replica.id, "it can't load its handler and is replaced"))
         by_slot: dict[int, list[Replica]] = {}
@@ -178,7 +178,7 @@ class Pool:
             return
         if replica.ready_at is not None and (not how or now - replica.ready_at >= STEADY_S):
             return
-        self.start_failed(replica.slot, how or "ended before it was ready", now, replica.failure)
+        self.start_failed(replica.slot, how or "exited before it was ready", now, replica.failure)
 
     def start_failed(self, slot: int, how: str, now: float, failure: Failure | None = None) -> None:
         """Record that a replica of the target exited before it was ready, or couldn't start."""

@@ -75,7 +75,9 @@ class LocalRollout:
             restarted=before is None or before.revision != after.revision,
             is_verified=is_verified,
             was_pinned=before is not None and before.pinned,
-            warnings=(f"packages.txt: nobody installs {missing} here; have them already",)
+            warnings=(
+                f"packages.txt: the local backend doesn't install {missing}; install them yourself",
+            )
             if missing
             else (),
         )
@@ -201,7 +203,7 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
         wanted = min(record.spec.replicas, now.spec.replicas)
         was_ready = was_ready or seen["settled"] > 0
         if record.spec.replicas and not wanted and not was_ready:
-            raise Unverified(name, "it was scaled to zero meanwhile")
+            raise Unverified(name, "it was scaled to zero in the meantime")
         if seen["settled"] != said:
             said = seen["settled"]
             announce(f"{name}: {said} of {wanted} replicas up")
@@ -239,7 +241,7 @@ def rotate_key(state: StateDirectory, name: str) -> str:
         replicas = status["functions"].get(name, {}).get("replicas", [])
         if all(replica["revision"] == record.revision for replica in replicas):
             break
-        announce(f"{name}: replicas with the old key finish their calls")
+        announce(f"{name}: draining the replicas with the old key")
     with state.changing():
         state.put(replace(_still(state, record), retired=()))
     notify_agent(state)
@@ -263,8 +265,8 @@ def _still(state: StateDirectory, record: Record) -> Record:
     now = state.record(record.spec.name)
     if now is None or not now.continues(record):
         raise Overtaken(
-            f"{record.spec.name} was changed by somebody else meanwhile",
-            hint="`funker inspect` shows what it is now.",
+            f"{record.spec.name} was changed by another command in the meantime",
+            hint="`funker inspect` shows its current state.",
         )
     return now
 

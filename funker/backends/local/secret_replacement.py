@@ -34,7 +34,7 @@ def set_secret(
         put(value, of_deployers=of_deployers)
         return
     if not running({"FUNKER_STATE_DIR": str(state.root)}):
-        announce(f"the new value of {name} isn't tried, because no controller is up")
+        announce(f"skipping the preflight for the new value of {name}: no controller is up")
         put(value, of_deployers=of_deployers)
         return
     was_of_deployers = name in function_secrets.made(state, of_deployers=True)

@@ -315,8 +315,8 @@ class StateDirectory:
             holder = file.read().strip() or "another process"
             file.close()
             raise AgentRunning(
-                f"a local controller is up already: {holder} holds {self.lock}",
-                hint="`funker down --backend local` ends it.",
+                f"a local controller is already up: {holder} holds {self.lock}",
+                hint="`funker down --backend local` stops it.",
             ) from None
         with self.errors():
             file.truncate(0)
