@@ -76,7 +76,9 @@ class Agent:
         self._leftovers = LeftoverProcesses(state)
         self._leftovers.wait(but_busy=True)  # or two routers would share one address
         self._controller = controller_processes(state, os.environ)
-        (self._gateway,) = (p for p in self._controller if isinstance(p, GatewayProcess))
+        (self._gateway,) = (
+            process for process in self._controller if isinstance(process, GatewayProcess)
+        )
         self._caddy = None
         if os.environ.get("FUNKER_HTTPS") == "1":
             self._caddy = CaddyProcess(state, os.environ, self._gateway.answer_caddy())
@@ -100,8 +102,8 @@ class Agent:
             self._start_controller()
             self._supervisor.carry_out()
             self._server.changed(self._supervisor.news())
-            wait = self._wakeup() - time.monotonic()
-            for key, events in self._selector.select(max(wait, 0.0)):
+            timeout_s = self._wakeup() - time.monotonic()
+            for key, events in self._selector.select(max(timeout_s, 0.0)):
                 key.data(events)
             self._look_after()
         for process in reversed(self._controller):  # the router last: it delivers results
@@ -123,20 +125,20 @@ class Agent:
             self._child_ended = False
             self._supervisor.reap()
             for process in self._controller:
-                if end := process.ended():
-                    log.warning(end)
+                if exit_message := process.ended():
+                    log.warning(exit_message)
         self._leftovers.check()
 
     def _wakeup(self) -> float:
-        dues = [self._supervisor.wakeup(), self._server.wakeup()]
-        dues += [process.due for process in self._controller]
+        deadlines = [self._supervisor.wakeup(), self._server.wakeup()]
+        deadlines += [process.due for process in self._controller]
         if self._leftovers:
-            dues.append(time.monotonic() + STRAYS_S)
-        return min(dues)
+            deadlines.append(time.monotonic() + STRAYS_S)
+        return min(deadlines)
 
     def _on_signals(self, _: int) -> None:
-        for number in os.read(self._signals, 4096):
-            if number == signal.SIGCHLD:
+        for signum in os.read(self._signals, 4096):
+            if signum == signal.SIGCHLD:
                 self._child_ended = True
             else:
                 self._leave()
@@ -196,8 +198,8 @@ def _signal_descriptor() -> int:
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
     signal.set_wakeup_fd(writer)
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGCHLD):
-        signal.signal(number, lambda *_: None)
+    for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGCHLD):
+        signal.signal(signum, lambda *_: None)
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     return reader
 

@@ -67,15 +67,15 @@ def ask(state: StateDirectory, do: str, **fields: Any) -> Status:
             sock.settimeout(_PATIENCE_S + float(fields.get("seconds", 0.0)))
             sock.connect(state.agent_socket)
             sock.sendall(request)
-            with sock.makefile("rb") as answers:
-                line = answers.readline()
-        answer: Status = json.loads(line)
+            with sock.makefile("rb") as reader:
+                line = reader.readline()
+        status: Status = json.loads(line)
     except (OSError, ValueError) as error:
         raise NoController(
             f"no local controller is up for {state.root}",
             hint="`funker up --backend local` starts one.",
         ) from error
-    return answer
+    return status
 
 
 class Server:
@@ -105,13 +105,15 @@ class Server:
 
     def wakeup(self) -> float:
         """Return when the next `wait` times out, on the monotonic clock."""
-        return min((c.until for c in self._connections.values()), default=float("inf"))
+        return min(
+            (connection.until for connection in self._connections.values()), default=float("inf")
+        )
 
-    def changed(self, news: dict[str, int]) -> None:
+    def changed(self, counters: dict[str, int]) -> None:
         """Respond to each long poll whose counter has advanced, or that has timed out."""
         now = time.monotonic()
         for connection in list(self._connections.values()):
-            if connection.until <= now or connection.since < news[connection.number]:
+            if connection.until <= now or connection.since < counters[connection.number]:
                 connection.rest()
                 self._reply(connection)
 
@@ -177,10 +179,10 @@ class Server:
             while connection.unsent:
                 connection.unsent = connection.unsent[connection.sock.send(connection.unsent) :]
         finally:
-            wanted = selectors.EVENT_READ | (selectors.EVENT_WRITE if connection.unsent else 0)
+            events = selectors.EVENT_READ | (selectors.EVENT_WRITE if connection.unsent else 0)
             key = self._selector.get_key(connection.sock)
-            if key.events != wanted:
-                self._selector.modify(connection.sock, wanted, key.data)
+            if key.events != events:
+                self._selector.modify(connection.sock, events, key.data)
 
     def _drop(self, connection: _Connection) -> None:
         if self._connections.pop(connection.sock.fileno(), None):

@@ -88,8 +88,8 @@ class Local(StoreBackend):
             _refuse("tag")
         check_syntax(source)
         self._state.create()
-        taken = snapshot.take(self._state, source, environ=self._environ)
-        return Prepared(image=f"sha256:{taken}", image_name=f"{source.name}:{taken[:12]}")
+        digest = snapshot.take(self._state, source, environ=self._environ)
+        return Prepared(image=f"sha256:{digest}", image_name=f"{source.name}:{digest[:12]}")
 
     def adopt(
         self,
@@ -104,9 +104,9 @@ class Local(StoreBackend):
 
         Raises `Unsupported` for other images.
         """
-        if (found := snapshot.find(self._state, reference)) is None:
+        if (digest := snapshot.find(self._state, reference)) is None:
             _refuse("image")
-        return Prepared(image=f"sha256:{found}", image_name=f"{name}:{found[:12]}")
+        return Prepared(image=f"sha256:{digest}", image_name=f"{name}:{digest[:12]}")
 
     def push(self, reference: str, registry: str) -> str:  # noqa: ARG002
         _refuse("push")
@@ -146,13 +146,13 @@ class Local(StoreBackend):
         """Roll back, stopping the current version's replicas immediately. Raises like `deploy`."""
         assert version.spec is not None
         function_secrets.require(self._state, version.spec)
-        seen = Seen(version.spec, is_exact=False)
+        expected = Seen(version.spec, is_exact=False)
         running = self._running(version.spec.name)
         spec = deployment.begin(
             version.spec, running, self._versions, about=about, back_to=version.number
         )
         rollout = LocalRollout(self._state, spec, at_once=True)
-        return deployment.deploy(spec, rollout, self._versions, network="", seen=seen)
+        return deployment.deploy(spec, rollout, self._versions, network="", seen=expected)
 
     def functions(self) -> list[DeployedFunction]:
         return with_owners(deployed_functions(self._state, self._status()))
@@ -161,7 +161,9 @@ class Local(StoreBackend):
         return deployed_function(self._record(name), self._status())
 
     def nodes(self) -> list[NodeReport]:
-        running = {each.name: each.running for each in self.functions() if each.running}
+        running = {
+            function.name: function.running for function in self.functions() if function.running
+        }
         return [
             NodeReport(name=socket.gethostname(), state="ready", role="alone", functions=running)
         ]
@@ -170,7 +172,7 @@ class Local(StoreBackend):
         record = self._record(name)
         status = self._status()
         function = deployed_function(record, status)
-        seen = status["functions"].get(function.name, {})
+        function_status = status["functions"].get(function.name, {})
         return {
             "name": function.name,
             "stack": "",
@@ -178,7 +180,7 @@ class Local(StoreBackend):
             "replicas": {"wanted": function.wanted, "running": function.running},
             **function.policies(),
             "settings": record.settings(),
-            "tasks": seen.get("replicas", []),
+            "tasks": function_status.get("replicas", []),
             "warnings": list(function.warnings),
             "advice": [],
         }
@@ -265,8 +267,8 @@ class Local(StoreBackend):
         if name is not None:
             self._full_name(name)
         agent_api.ask(self._state, "status")
-        given = self._environ.get("FUNKER_KEY_FILE")
-        return lifecycle.connected(self._state, keys_in(given) if given else None)
+        key_file = self._environ.get("FUNKER_KEY_FILE")
+        return lifecycle.connected(self._state, keys_in(key_file) if key_file else None)
 
     @contextlib.contextmanager
     def controller(self) -> Iterator[Controller]:
@@ -304,11 +306,11 @@ class Local(StoreBackend):
             # `base` and `registry` are also function settings, so their variables may be set.
             if row.only == "swarm" and row.option not in SETTINGS:
                 _refuse(row.option, "Remove it: it applies only to a controller on a swarm.")
-        before = saved_settings.read(self._state, lifecycle.running(self._state))
-        wanted = before.updated(given, self._environ, reset=reset)
-        if wanted.https:
-            _require_caddy(wanted, self._environ)
-        return lifecycle.up(self._state, environ=self._environ, options=wanted)
+        saved_options = saved_settings.read(self._state, lifecycle.running(self._state))
+        options = saved_options.updated(given, self._environ, reset=reset)
+        if options.https:
+            _require_caddy(options, self._environ)
+        return lifecycle.up(self._state, environ=self._environ, options=options)
 
     def runtime_versions(self, names: Collection[str]) -> dict[str, str]:
         """Return the controller's runtime version, which all local functions use."""
@@ -323,8 +325,8 @@ class Local(StoreBackend):
         changes = lifecycle.down(self._state)
         count = len(self._state.records()) if changes else 0
         if count:
-            names = "1 function stays" if count == 1 else f"{count} functions stay"
-            changes.append(f"{names}: `funker up --backend local` starts them again")
+            summary = "1 function stays" if count == 1 else f"{count} functions stay"
+            changes.append(f"{summary}: `funker up --backend local` starts them again")
         return changes
 
     def init_keys(self) -> list[str]:
@@ -357,9 +359,13 @@ class Local(StoreBackend):
             return None
 
         def works() -> bool:
-            seen = self._status()["functions"].get(name, {})
+            function_status = self._status()["functions"].get(name, {})
             if record.spec.replicas:
-                return bool(seen) and not seen["failure"] and seen["settled"] > 0
+                return (
+                    bool(function_status)
+                    and not function_status["failure"]
+                    and function_status["settled"] > 0
+                )
             try:
                 try_out(self._state, record.spec)
             except BackendError:
@@ -379,9 +385,9 @@ class Local(StoreBackend):
 
 
 def _require_possible(spec: FunctionSpec) -> None:
-    given = spec.non_defaults()
+    non_default_fields = spec.non_defaults()
     for setting in SETTINGS.values():
-        if setting.without_swarm and setting.field in given:
+        if setting.without_swarm and setting.field in non_default_fields:
             _refuse(setting.option, setting.without_swarm)
 
 

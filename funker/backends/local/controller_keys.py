@@ -18,11 +18,11 @@ def ensure_keys(state: StateDirectory) -> None:
     The caller holds the lock. Raises `FunkerError` if the router's key is invalid.
     """
     if not (state.client_key.exists() and state.router_key.exists()):
-        kept = router_keys(str(state.router_key)) if state.router_key.exists() else None
-        if kept is None:  # other keys only work with the lost one
+        existing_keys = router_keys(str(state.router_key)) if state.router_key.exists() else None
+        if existing_keys is None:  # the other keys work only with the lost router key
             for file in (state.gateway_key, *state.functions.glob("*.key")):
                 file.unlink(missing_ok=True)
-        router, client = make_keys(address=state.router_endpoint, router=kept)
+        router, client = make_keys(address=state.router_endpoint, router=existing_keys)
         state.write(state.router_key, router)
         state.write(state.client_key, client)
     if not state.caddy_key.exists():

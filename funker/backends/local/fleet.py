@@ -40,23 +40,23 @@ class LocalFleet:
         status = agent_api.ask(self._state, "status")
         self._edition = status["edition"]
         stored = self._state.stored()
-        before = self._observed
+        previous = self._observed
         # Reuse observations: usually only a few of hundreds of functions have changed.
         self._observed = {
-            name: before[name]
-            if name in before and before[name].is_current(one, _status_of(name, status))
-            else _Observation(one, _status_of(name, status), _deployed(name, one, status))
-            for name, one in stored.items()
+            name: previous[name]
+            if name in previous and previous[name].is_current(entry, _status_of(name, status))
+            else _Observation(entry, _status_of(name, status), _deployed(name, entry, status))
+            for name, entry in stored.items()
         }
         # If a newer release has changed a function, its old replicas keep running on the old
         # record.
         self._seen = {
-            name: one if isinstance(one, Record) else self._seen[name]
-            for name, one in stored.items()
-            if isinstance(one, Record) or name in self._seen
+            name: entry if isinstance(entry, Record) else self._seen[name]
+            for name, entry in stored.items()
+            if isinstance(entry, Record) or name in self._seen
         }
         self._keys = {name: key for name, key in self._keys.items() if name in stored}
-        return [each.function for each in self._observed.values()]
+        return [observation.function for observation in self._observed.values()]
 
     def lost_nodes(self) -> list[str]:
         return []
@@ -66,17 +66,20 @@ class LocalFleet:
         for name, record in self._seen.items():
             with contextlib.suppress(Unauthorized):  # the agent is about to create the key
                 public = self._public_half(name)
-                valid = dict.fromkeys((public, *record.retired))
-                keys += [function_key(name, each, record.spec.may_call) for each in valid]
+                valid_keys = dict.fromkeys((public, *record.retired))
+                keys += [
+                    function_key(name, public_key, record.spec.may_call)
+                    for public_key in valid_keys
+                ]
         return keys
 
     def _public_half(self, name: str) -> str:
         path = self._state.function_key(name)
         try:
-            file = path.stat()
+            file_stat = path.stat()
         except OSError:
             return public_half(path)  # raises a typed error
-        identity = file.st_ino, file.st_mtime_ns
+        identity = file_stat.st_ino, file_stat.st_mtime_ns
         if name not in self._keys or self._keys[name][0] != identity:
             self._keys[name] = identity, public_half(path)
         return self._keys[name][1]
@@ -86,25 +89,25 @@ class LocalFleet:
         try:
             agent_api.ask(self._state, "wait", of="edition", since=self._edition, seconds=seconds)
         except NoController:  # the agent is exiting, and this process will follow
-            left = seconds - (time.monotonic() - started)
-            time.sleep(min(max(left, 0.0), _RETRY_S))
+            remaining_s = seconds - (time.monotonic() - started)
+            time.sleep(min(max(remaining_s, 0.0), _RETRY_S))
 
     def scale(self, numbers: Mapping[str, int]) -> dict[str, FunkerError]:
-        refused: dict[str, FunkerError] = {}
+        errors: dict[str, FunkerError] = {}
         for name, replicas in numbers.items():
 
             def choose(record: Record, replicas: int = replicas) -> Record:
-                seen = self._seen.get(record.spec.name, record)
-                if seen.revision != record.revision and replicas < record.spec.replicas:
+                observed = self._seen.get(record.spec.name, record)
+                if observed.revision != record.revision and replicas < record.spec.replicas:
                     return record  # redeployed since the autoscaler's decision
                 return record.scaled(replicas) if record.autoscaled else record
 
             try:
                 change(self._state, name, choose)
             except FunkerError as error:
-                refused[name] = error
+                errors[name] = error
         notify_agent(self._state)
-        return refused
+        return errors
 
     def revive(self, name: str) -> bool:  # noqa: ARG002 - required by `Fleet`
         """Do nothing: the agent never stops trying to start a replica."""
@@ -115,11 +118,11 @@ class LocalFleet:
         return False
 
 
-def change(state: StateDirectory, name: str, how: Callable[[Record], Record]) -> None:
+def change(state: StateDirectory, name: str, update: Callable[[Record], Record]) -> None:
     """Update a function's record under the lock. The caller must notify the agent."""
     with state.changing():
         record = state.existing(name)
-        changed = how(record)
+        changed = update(record)
         if changed == record:
             return
         state.put(dataclasses.replace(changed, updated=time.time()))
@@ -136,26 +139,28 @@ def notify_agent(state: StateDirectory, *, retry: str = "") -> None:
 
 def deployed_functions(state: StateDirectory, status: agent_api.Status) -> list[DeployedFunction]:
     """Return all functions, sorted by name. Those that need a newer release have a `problem`."""
-    return [_deployed(name, one, status) for name, one in state.stored().items()]
+    return [_deployed(name, entry, status) for name, entry in state.stored().items()]
 
 
-def _deployed(name: str, one: Record | NotUnderstood, status: agent_api.Status) -> DeployedFunction:
-    if isinstance(one, Record):
-        return deployed_function(one, status)
+def _deployed(
+    name: str, entry: Record | NotUnderstood, status: agent_api.Status
+) -> DeployedFunction:
+    if isinstance(entry, Record):
+        return deployed_function(entry, status)
     running = _status_of(name, status).get("running", 0)
     return DeployedFunction(
         spec=FunctionSettings(name=name),
         names=(name,),
         wanted=running,
         running=running,
-        warnings=(one.message,),
-        problem=one.message,
+        warnings=(entry.message,),
+        problem=entry.message,
     )
 
 
 def _status_of(name: str, status: agent_api.Status) -> dict[str, Any]:
-    found: dict[str, Any] = status["functions"].get(name, {})
-    return found
+    function_status: dict[str, Any] = status["functions"].get(name, {})
+    return function_status
 
 
 class _Observation(NamedTuple):
@@ -169,19 +174,19 @@ class _Observation(NamedTuple):
         return self.stored is stored and self.status == status
 
 
-def _is_updating(record: Record, seen: Mapping[str, Any]) -> bool:
+def _is_updating(record: Record, function_status: Mapping[str, Any]) -> bool:
     """Whether replicas of another revision still get calls."""
     return any(
         replica["revision"] != record.revision and replica["state"] != "stopping"
-        for replica in seen.get("replicas", ())
+        for replica in function_status.get("replicas", ())
     )
 
 
 def deployed_function(record: Record, status: agent_api.Status) -> DeployedFunction:
     spec = record.spec
     labels = {**spec.labels, **write_policies(spec)}
-    seen = _status_of(spec.name, status)
-    problem = (seen.get("failure") or {"message": ""})["message"].partition("\n")[0]
+    function_status = _status_of(spec.name, status)
+    problem = (function_status.get("failure") or {"message": ""})["message"].partition("\n")[0]
     return DeployedFunction(
         # Labels can define triggers too: those of swarm-cronjob.
         spec=spec.changed(triggers=read_policies(labels).triggers),
@@ -192,11 +197,11 @@ def deployed_function(record: Record, status: agent_api.Status) -> DeployedFunct
         created=record.created,
         updated=record.updated,
         wanted=spec.replicas,
-        running=seen.get("running", 0),
+        running=function_status.get("running", 0),
         pinned=record.pinned,
         cores=len(os.sched_getaffinity(0)),
         needs_router=True,
-        updating=_is_updating(record, seen),
+        updating=_is_updating(record, function_status),
         records_by_default=True,  # only the local user can read payload samples
         warnings=(problem,) if problem else (),
         problem=problem,

@@ -44,10 +44,10 @@ def start(
     Forking is safe: the agent's only other thread removes files, and holds no lock that the child
     needs. Raises `OSError`.
     """
-    before = _open_files()
-    agents = {fd: file for fd, file in before.items() if fd > 2 and fd not in descriptors}
+    open_before = _open_files()
+    agent_files = {fd: file for fd, file in open_before.items() if fd > 2 and fd not in descriptors}
     process = multiprocessing.get_context("fork").Process(
-        target=_run, args=[module, environment, agents], name=module, daemon=True
+        target=_run, args=[module, environment, agent_files], name=module, daemon=True
     )
     # Block signals: the child starts with the agent's handlers, which would wake the agent.
     signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
@@ -55,7 +55,7 @@ def start(
         process.start()
     except OSError:  # multiprocessing leaves its pipes open
         for descriptor, file in _open_files().items():
-            if descriptor not in before and stat.S_ISFIFO(file.st_mode):
+            if descriptor not in open_before and stat.S_ISFIFO(file.st_mode):
                 os.close(descriptor)
         raise
     finally:
@@ -64,26 +64,28 @@ def start(
 
 
 def _open_files() -> dict[int, os.stat_result]:
-    found = {}
+    files = {}
     for entry in Path("/dev/fd").iterdir():
         with contextlib.suppress(OSError):  # the listing's own descriptor
-            found[int(entry.name)] = os.fstat(int(entry.name))
-    return found
+            files[int(entry.name)] = os.fstat(int(entry.name))
+    return files
 
 
-def _run(module: str, environment: Mapping[str, str], agents: Mapping[int, os.stat_result]) -> None:
+def _run(
+    module: str, environment: Mapping[str, str], agent_files: Mapping[int, os.stat_result]
+) -> None:
     """The child's entry point. Closes `agent_files`, such as the agent's locks and pipes."""
     # Never garbage-collect inherited objects: a file object could close a reused descriptor.
     gc.freeze()
-    for descriptor, file in agents.items():
+    for descriptor, file in agent_files.items():
         # The descriptor number may have been reused for another file.
         with contextlib.suppress(OSError):
             if os.path.samestat(os.fstat(descriptor), file):
                 os.close(descriptor)
     os.setsid()
     signal.set_wakeup_fd(-1)
-    for number, handler in _SIGNALS.items():
-        signal.signal(number, handler)
+    for signum, handler in _SIGNALS.items():
+        signal.signal(signum, handler)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
     logging.getLogger("funker").handlers.clear()
     os.environ.clear()

@@ -21,11 +21,14 @@ _NAME = re.compile(r"(?!.+\.\d+$)[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 
 def paths(state: StateDirectory, spec: FunctionSpec) -> dict[str, str]:
     """Return the paths of a function's secrets and configs, by variable (`PAY_TOKEN_FILE`)."""
-    given: dict[Kind, Sequence[Secret | Config]] = {"secret": spec.secrets, "config": spec.configs}
+    files_by_kind: dict[Kind, Sequence[Secret | Config]] = {
+        "secret": spec.secrets,
+        "config": spec.configs,
+    }
     return {
-        _variable(each.target): str(state.contents(kind) / each.source)
-        for kind, files in given.items()
-        for each in files
+        _variable(file.target): str(state.contents(kind) / file.source)
+        for kind, files in files_by_kind.items()
+        for file in files
     }
 
 
@@ -62,7 +65,9 @@ def read(state: StateDirectory, name: str) -> bytes | None:
 def holders(state: StateDirectory, name: str) -> list[Record]:
     """Return the functions that use the secret."""
     records = state.records().values()
-    return [each for each in records if any(secret.source == name for secret in each.spec.secrets)]
+    return [
+        record for record in records if any(secret.source == name for secret in record.spec.secrets)
+    ]
 
 
 def put(

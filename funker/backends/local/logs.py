@@ -45,16 +45,16 @@ class Lines:
             return [rest] if rest else []
         *lines, rest = (self._rest + data).split(b"\n")
         *complete, self._rest = _pieces(rest)
-        return [piece for line in lines for piece in _pieces(line)] + complete
+        return [chunk for line in lines for chunk in _pieces(line)] + complete
 
 
 def _pieces(line: bytes) -> list[bytes]:
     """Split a line into chunks that fit the line length limit, at UTF-8 character boundaries."""
-    pieces = []
+    chunks = []
     while len(line) > LOG_LINE:
-        pieces.append(whole_characters(line[:LOG_LINE]))
-        line = line[len(pieces[-1]) :]
-    return [*pieces, line]
+        chunks.append(whole_characters(line[:LOG_LINE]))
+        line = line[len(chunks[-1]) :]
+    return [*chunks, line]
 
 
 class Journal:
@@ -69,10 +69,10 @@ class Journal:
         if not lines:
             return
         now = rfc3339(datetime.now(UTC), "microseconds")
-        head = f"{now} {stream} {replica} ".encode()
+        prefix = f"{now} {stream} {replica} ".encode()
         with contextlib.suppress(OSError):
             file = self._open(function)
-            file.write(b"".join(head + line + b"\n" for line in lines))
+            file.write(b"".join(prefix + line + b"\n" for line in lines))
             if file.tell() > MAX_SIZE:
                 self._close(function)
                 path = path_of(self._directory, function)
@@ -86,9 +86,9 @@ class Journal:
     def forget(self, function: str) -> None:
         self._close(function)
         path = path_of(self._directory, function)
-        for old in (path, _rolled(path)):
+        for log_file in (path, _rolled(path)):
             with contextlib.suppress(OSError):
-                old.unlink(missing_ok=True)
+                log_file.unlink(missing_ok=True)
 
     def close(self) -> None:
         for function in list(self._files):
@@ -135,8 +135,8 @@ def _lines(
     path: Path, file: IO[bytes] | None, *, follow: bool, tail: int | None, since: float | None
 ) -> Iterator[LogLine]:
     try:
-        kept = _older(path) + (file.readlines() if file else [])
-        lines = [line for line in kept if since is None or _time(line) >= since]
+        all_lines = _older(path) + (file.readlines() if file else [])
+        lines = [line for line in all_lines if since is None or _time(line) >= since]
         for line in lines[len(lines) - tail if tail is not None and tail < len(lines) else 0 :]:
             yield from _line(line)
         while follow:
@@ -146,16 +146,16 @@ def _lines(
                 continue
             if file and line:  # an incomplete line
                 file.seek(-len(line), os.SEEK_CUR)
-            following = _opened(path)
-            if file and not following and not _rolled(path).exists():
+            latest_file = _opened(path)
+            if file and not latest_file and not _rolled(path).exists():
                 return  # the function was removed
-            if following and (not file or not _same(following, file)):
+            if latest_file and (not file or not _same(latest_file, file)):
                 if file:
                     file.close()
-                file = following
+                file = latest_file
                 continue
-            if following:
-                following.close()
+            if latest_file:
+                latest_file.close()
             time.sleep(POLL_S)
     finally:
         if file:
@@ -174,8 +174,8 @@ def _older(path: Path) -> list[bytes]:
     return []
 
 
-def _same(one: IO[bytes], other: IO[bytes]) -> bool:
-    return os.path.sameopenfile(one.fileno(), other.fileno())
+def _same(first: IO[bytes], second: IO[bytes]) -> bool:
+    return os.path.sameopenfile(first.fileno(), second.fileno())
 
 
 def _time(line: bytes) -> float:
@@ -185,9 +185,9 @@ def _time(line: bytes) -> float:
 
 
 def _line(line: bytes) -> Iterator[LogLine]:
-    parts = line.decode(errors="replace").rstrip("\n").split(" ", 3)
-    if len(parts) == 4:  # else a line was cut off by a full disk
-        at, stream, replica, text = parts
+    fields = line.decode(errors="replace").rstrip("\n").split(" ", 3)
+    if len(fields) == 4:  # otherwise the line was truncated by a full disk
+        timestamp, stream, replica, text = fields
         name, _, task = replica.rpartition(".")
         yield unwrapped(
             LogLine(
@@ -195,6 +195,6 @@ def _line(line: bytes) -> Iterator[LogLine]:
                 stream="stderr" if stream == "stderr" else "stdout",
                 replica=name,
                 task=task,
-                time=at,
+                time=timestamp,
             )
         )

@@ -50,10 +50,10 @@ class LeftoverProcesses:
                 continue
             leaders = _leaders(files)
             # A replica without a worker is only waiting for a router to fetch a result.
-            done = self._final and "worker" not in leaders
+            is_useless = self._final and "worker" not in leaders
             # A worker without its replica can't deliver a result.
-            done = done or ("pid" not in leaders and "worker" in leaders)
-            if done or time.monotonic() >= kill_at:
+            is_useless = is_useless or ("pid" not in leaders and "worker" in leaders)
+            if is_useless or time.monotonic() >= kill_at:
                 for leader in leaders.values():
                     kill_group(leader)
 
@@ -87,10 +87,10 @@ def clear(state: StateDirectory) -> None:
 def _leaders(files: ProcessFiles) -> dict[str, int]:
     """Return the stored PIDs of the processes that are still session leaders."""
     stored = files.stored_pids()
-    found = {}
+    leaders = {}
     for key in ("pid", "worker"):
         pid = int(stored.get(key, 0))
         with contextlib.suppress(ProcessLookupError, PermissionError):
             if pid > 1 and os.getsid(pid) == pid:
-                found[key] = pid
-    return found
+                leaders[key] = pid
+    return leaders

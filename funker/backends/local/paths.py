@@ -39,11 +39,11 @@ def sockets(root: str) -> str:
 
     Local replicas use Unix sockets, because any user of the machine could connect to a TCP port.
     """
-    own = f"{root}/sockets"
-    if len(os.fsencode(own)) + _LONGEST <= MAX_SOCKET_PATH:
-        return own
-    which = hashlib.sha256(os.fsencode(root)).hexdigest()[:12]
-    return f"/tmp/funker-{os.getuid()}-{which}"  # noqa: S108 - the agent checks the owner
+    preferred = f"{root}/sockets"
+    if len(os.fsencode(preferred)) + _LONGEST <= MAX_SOCKET_PATH:
+        return preferred
+    root_hash = hashlib.sha256(os.fsencode(root)).hexdigest()[:12]
+    return f"/tmp/funker-{os.getuid()}-{root_hash}"  # noqa: S108 - the agent checks the owner
 
 
 def agent_socket(root: str) -> str:

@@ -34,10 +34,10 @@ def try_out(
     """
     id = secrets.token_hex(6)
     started = time.time()
-    trial = {"id": id, "pid": os.getpid(), "variables": dict(variables or {})}
+    request_fields = {"id": id, "pid": os.getpid(), "variables": dict(variables or {})}
     announce(f"{spec.name}: trying the change in a replica that gets no calls")
     try:
-        status = agent_api.ask(state, "try", spec=spec.model_dump(mode="json"), **trial)
+        status = agent_api.ask(state, "try", spec=spec.model_dump(mode="json"), **request_fields)
         _watch(state, spec.name, id, status, stable_s)
     except NoController as error:
         raise Unverified(spec.name, error.message, hint=error.hint) from error
@@ -54,16 +54,18 @@ def _watch(
 ) -> None:
     stable_at = math.inf
     while True:
-        trial: dict[str, Any] | None = status.get("trials", {}).get(id)
-        if trial is None:
+        preflight: dict[str, Any] | None = status.get("trials", {}).get(id)
+        if preflight is None:
             problem = "the controller has restarted, or is from an earlier release"
             raise Unverified(name, problem, hint="Run `funker up`, and try again.")
-        if failure := trial["failure"]:
+        if failure := preflight["failure"]:
             raise DeployFailed(f"{name}: {failure['message']}", traceback=failure["traceback"])
-        if trial["crash"]:
-            raise DeployFailed(f"{name} crashes after it is ready: its process {trial['crash']}")
+        if preflight["crash"]:
+            raise DeployFailed(
+                f"{name} crashes after it is ready: its process {preflight['crash']}"
+            )
         now = time.monotonic()
-        if trial["settled"]:
+        if preflight["settled"]:
             stable_at = min(stable_at, now + stable_s)
         if now >= stable_at:
             return

@@ -53,7 +53,7 @@ class ReplicaProcess:
         self._received = b""
         self._files = ProcessFiles(state, self.name)
         lock = self._files.create()
-        ours, theirs = socket.socketpair()
+        agent_socket, replica_socket = socket.socketpair()
         try:
             fcntl.flock(lock, fcntl.LOCK_EX)
             self.popen = subprocess.Popen(
@@ -66,22 +66,22 @@ class ReplicaProcess:
                     "FUNKER_REPLICA": self.name,
                     "FUNKER_SCRATCH": str(self._files.scratch),
                     "FUNKER_LISTEN": self._files.endpoint,
-                    "FUNKER_LIFELINE": str(theirs.fileno()),
+                    "FUNKER_LIFELINE": str(replica_socket.fileno()),
                 },
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
-                pass_fds=(theirs.fileno(), lock),
+                pass_fds=(replica_socket.fileno(), lock),
                 start_new_session=True,  # so Ctrl-C at a terminal doesn't stop the replica
             )
         except OSError:
-            ours.close()
+            agent_socket.close()
             self._files.clear()
             raise
         finally:
-            theirs.close()
+            replica_socket.close()
             os.close(lock)
-        self.link = ours
+        self.link = agent_socket
         self.link.setblocking(False)
         assert self.popen.stdout is not None
         assert self.popen.stderr is not None
@@ -229,17 +229,20 @@ class ProcessFiles:
 
 
 def remove_tree(directory: Path) -> None:
-    """Remove a directory with read-only directories in it. Ignores errors."""
+    """Remove a directory tree, including read-only directories. Ignores errors."""
 
-    def again(function: Any, name: str, _: Any) -> None:
+    def make_writable_and_retry(function: Any, name: str, _: Any) -> None:
         path = Path(name)
         with contextlib.suppress(OSError):
-            for one in (path.parent, path):
-                if one.is_dir() and not one.is_symlink():  # never what a link leads to
-                    one.chmod(0o700)
-            function(name) if function is os.rmdir or not path.is_dir() else remove_tree(path)
+            for candidate in (path.parent, path):
+                if candidate.is_dir() and not candidate.is_symlink():  # never follow symlinks
+                    candidate.chmod(0o700)
+            if function is os.rmdir or not path.is_dir():
+                function(name)
+            else:
+                remove_tree(path)
 
-    shutil.rmtree(directory, onerror=again)
+    shutil.rmtree(directory, onerror=make_writable_and_retry)
 
 
 def birth(pid: int) -> str:

@@ -15,12 +15,13 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Literal
 
-#: Seconds before the next start in a slot whose replica never became ready: after the second
-#: failure, and at most. The delay doubles each time.
-BACKOFF_S, BACKOFF_MAX_S = 0.1, 5.0
-#: Seconds after which the crash of a ready replica no longer counts as a failed start.
+#: Restart delay after the second consecutive failed start in a slot. Doubles with each failure.
+BACKOFF_S = 0.1
+#: Upper limit of the restart delay.
+BACKOFF_MAX_S = 5.0
+#: How long a replica must have been ready for a crash not to count as a failed start.
 STEADY_S = 1.0
-#: Failed starts in a row that make a revision a failure.
+#: Consecutive failed starts after which a revision is reported as failed.
 PATIENCE = 3
 
 State = Literal["starting", "ready", "failed", "stopping"]
@@ -92,7 +93,9 @@ class Pool:
             self.proven = ""
         if revision != self.target:
             self.target = revision
-            self.settled = {r.slot for r in self._of(revision) if r.state == "ready"}
+            self.settled = {
+                replica.slot for replica in self._of(revision) if replica.state == "ready"
+            }
             self.failure = None
             self._slots.clear()
         self.wanted = replicas
@@ -102,7 +105,9 @@ class Pool:
         """Replace failed replicas without delay."""
         self.failure = None
         self._slots.clear()
-        self._given_up = {r.id for r in self.replicas.values() if r.state == "failed"}
+        self._given_up = {
+            replica.id for replica in self.replicas.values() if replica.state == "failed"
+        }
 
     def renew(self) -> None:
         """Replace all replicas with a rolling restart, because their environment has changed."""
@@ -112,15 +117,15 @@ class Pool:
         """Return the next actions. The caller reports each with `started` or `stopping`."""
         plan: list[Start | Stop] = []
         for replica in self.replicas.values():
-            other = replica.revision != self.target or replica.id in self._given_up
-            stale = replica.state == "failed" and other
+            is_replaceable = replica.revision != self.target or replica.id in self._given_up
+            is_stale = replica.state == "failed" and is_replaceable
             if replica.state == "stopping":
                 continue
             if replica.revision == self.given_up != self.target:
                 plan.append(Stop(replica.id, "its version was rolled back"))
             elif replica.slot > self.wanted:
                 plan.append(Stop(replica.id, f"scaled down to {self.wanted}"))
-            elif stale:
+            elif is_stale:
                 plan.append(Stop(replica.id, "it can't load its handler and is replaced"))
         by_slot: dict[int, list[Replica]] = {}
         for replica in self.replicas.values():
@@ -132,11 +137,17 @@ class Pool:
 
     def wakeup(self, now: float) -> float:
         """Return the time of the next delayed start, or infinity."""
-        held = {
-            r.slot for r in self.replicas.values() if self._is_current(r) and r.state != "stopping"
+        occupied_slots = {
+            replica.slot
+            for replica in self.replicas.values()
+            if self._is_current(replica) and replica.state != "stopping"
         }
-        dues = (s.due for slot, s in self._slots.items() if slot not in held and s.due > now)
-        return min(dues, default=float("inf"))
+        start_times = (
+            state.due
+            for slot, state in self._slots.items()
+            if slot not in occupied_slots and state.due > now
+        )
+        return min(start_times, default=float("inf"))
 
     # Events
 
@@ -195,9 +206,13 @@ class Pool:
     def _is_current(self, replica: Replica) -> bool:
         return replica.revision == self.target and replica.id not in self._outdated
 
-    def _plan_slot(self, slot: int, here: list[Replica], now: float) -> list[Start | Stop]:
-        current = [r for r in here if self._is_current(r)]
-        older = [r for r in here if not self._is_current(r) and r.state != "failed"]
+    def _plan_slot(self, slot: int, slot_replicas: list[Replica], now: float) -> list[Start | Stop]:
+        current = [replica for replica in slot_replicas if self._is_current(replica)]
+        older = [
+            replica
+            for replica in slot_replicas
+            if not self._is_current(replica) and replica.state != "failed"
+        ]
         if any(replica.state == "ready" for replica in current):
             return [Stop(replica.id, "a newer one is ready in its slot") for replica in older]
         plan: list[Start | Stop] = []

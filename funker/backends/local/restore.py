@@ -47,8 +47,8 @@ def main() -> None:
         sys.exit(1)
 
 
-def _print(what: object) -> None:
-    print(what, file=sys.stderr, flush=True)
+def _print(message: object) -> None:
+    print(message, file=sys.stderr, flush=True)
 
 
 if __name__ == "__main__":

@@ -64,11 +64,11 @@ class LocalRollout:
         Raises `NoController`, `ImageMissing`, `StateUnusable` or `Removed`.
         """
         agent_api.ask(self._state, "status")
-        code = snapshot.load(self._state, self._spec.image.rpartition("sha256:")[2])
+        code_snapshot = snapshot.load(self._state, self._spec.image.rpartition("sha256:")[2])
         is_verified = self._verify_without_replicas()
         before, after = self._put()
         notify_agent(self._state, retry=self._spec.name)
-        missing = ", ".join(code.packages)
+        missing = ", ".join(code_snapshot.packages)
         return Written(
             outcome="created" if not before else "unchanged" if before is after else "updated",
             replicas=after.spec.replicas,
@@ -96,13 +96,13 @@ class LocalRollout:
         assert self._after is not None
         name = self._spec.name
         with self._state.changing():
-            now = self._state.record(name)
-            if now is None or not now.continues(self._after):
+            current = self._state.record(name)
+            if current is None or not current.continues(self._after):
                 return False
             if self._before is None:
                 self._state.drop(name)
             elif self._before.autoscaled:
-                self._state.put(self._before.scaled(now.spec.replicas))
+                self._state.put(self._before.scaled(current.spec.replicas))
             else:
                 self._state.put(self._before)
         notify_agent(self._state)
@@ -132,8 +132,10 @@ class LocalRollout:
                 self._after = before
             else:
                 old = before or Record(spec=spec, created=now, updated=now)
-                given_up = old.revision if self._at_once else ""
-                self._after = replace(old, spec=spec, updated=now, pinned=False, given_up=given_up)
+                rolled_back_revision = old.revision if self._at_once else ""
+                self._after = replace(
+                    old, spec=spec, updated=now, pinned=False, given_up=rolled_back_revision
+                )
                 self._state.put(self._after)
         return before, self._after
 
@@ -172,10 +174,10 @@ class LocalRestart:
 
     def put_back(self) -> bool:
         with self._state.changing():
-            now = self._state.record(self.name)
-            if now is None or not now.continues(self.after):
+            current = self._state.record(self.name)
+            if current is None or not current.continues(self.after):
                 return False
-            self._state.put(replace(now, rotated=self._before.rotated))
+            self._state.put(replace(current, rotated=self._before.rotated))
         notify_agent(self._state)
         return True
 
@@ -186,33 +188,39 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
     Raises `DeployFailed` with the replicas' output, `Unverified`, `Overtaken` or `NoController`.
     """
     name = record.spec.name
-    said = -1
+    last_reported = -1
     was_ready = False
     for status in _news(state):
-        now = _still(state, record)
-        seen = status["functions"].get(name)
-        if seen is None or seen["revision"] != record.revision:
+        current = _still(state, record)
+        function_status = status["functions"].get(name)
+        if function_status is None or function_status["revision"] != record.revision:
             continue
-        if seen["failure"]:
+        if function_status["failure"]:
             raise DeployFailed(
-                f"{name}: {seen['failure']['message']}",
-                traceback=seen["failure"]["traceback"],
+                f"{name}: {function_status['failure']['message']}",
+                traceback=function_status["failure"]["traceback"],
                 output_tail=logs.tail(state.logs, name, logs.ERROR_LINES, since=record.updated),
             )
         # The autoscaler may have scaled down in the meantime.
-        wanted = min(record.spec.replicas, now.spec.replicas)
-        was_ready = was_ready or seen["settled"] > 0
-        if record.spec.replicas and not wanted and not was_ready:
+        desired = min(record.spec.replicas, current.spec.replicas)
+        was_ready = was_ready or function_status["settled"] > 0
+        if record.spec.replicas and not desired and not was_ready:
             raise Unverified(name, "it was scaled to zero in the meantime")
-        if seen["settled"] != said:
-            said = seen["settled"]
-            announce(f"{name}: {said} of {wanted} replicas up")
-        others = [each for each in seen["replicas"] if each["revision"] != record.revision]
-        if seen["settled"] >= wanted and all(each["state"] == "stopping" for each in others):
+        if function_status["settled"] != last_reported:
+            last_reported = function_status["settled"]
+            announce(f"{name}: {last_reported} of {desired} replicas up")
+        other_replicas = [
+            replica
+            for replica in function_status["replicas"]
+            if replica["revision"] != record.revision
+        ]
+        if function_status["settled"] >= desired and all(
+            replica["state"] == "stopping" for replica in other_replicas
+        ):
             break
     if record.spec.replicas:
-        old = {each["replica"] for each in others}
-        wait_for_replica(state, name, instead_of=old, patience=_HEARD_S)
+        old_names = {replica["replica"] for replica in other_replicas}
+        wait_for_replica(state, name, instead_of=old_names, patience=_HEARD_S)
 
 
 def rotate_key(state: StateDirectory, name: str) -> str:
@@ -227,9 +235,9 @@ def rotate_key(state: StateDirectory, name: str) -> str:
         restarts.verify_all([restart])
         with state.changing():
             record = state.existing(name)
-            old = public_half(state.function_key(name))
+            old_public_key = public_half(state.function_key(name))
             # This order keeps every replica's key valid, even if this process is killed midway.
-            state.put(replace(record, retired=(*record.retired, old)))
+            state.put(replace(record, retired=(*record.retired, old_public_key)))
             make_function_key(state, name)
         restarts.apply_all([restart])
     except BackendError as error:
@@ -245,7 +253,7 @@ def rotate_key(state: StateDirectory, name: str) -> str:
     with state.changing():
         state.put(replace(_still(state, record), retired=()))
     notify_agent(state)
-    return old
+    return old_public_key
 
 
 def wait_for_removal(state: StateDirectory, name: str) -> None:
@@ -254,21 +262,21 @@ def wait_for_removal(state: StateDirectory, name: str) -> None:
     Raises `NoController`.
     """
     for status in _news(state):
-        left = status["functions"].get(name, {}).get("replicas", [])
-        if not left or state.record(name) is not None:
+        remaining = status["functions"].get(name, {}).get("replicas", [])
+        if not remaining or state.record(name) is not None:
             return
-        announce(f"{name}: {len(left)} replica{'' if len(left) == 1 else 's'} left")
+        announce(f"{name}: {len(remaining)} replica{'' if len(remaining) == 1 else 's'} left")
 
 
 def _still(state: StateDirectory, record: Record) -> Record:
     """Return the current record. Raises `Overtaken` if another command has changed the function."""
-    now = state.record(record.spec.name)
-    if now is None or not now.continues(record):
+    current = state.record(record.spec.name)
+    if current is None or not current.continues(record):
         raise Overtaken(
             f"{record.spec.name} was changed by another command in the meantime",
             hint="`funker inspect` shows its current state.",
         )
-    return now
+    return current
 
 
 def _news(state: StateDirectory) -> Iterator[agent_api.Status]:

@@ -28,16 +28,16 @@ def set_secret(
     def put(content: bytes, *, of_deployers: bool) -> None:
         function_secrets.put(state, name, content, replace=replace, of_deployers=of_deployers)
 
-    old = function_secrets.read(state, name) if replace else None
+    old_value = function_secrets.read(state, name) if replace else None
     holders = function_secrets.holders(state, name)
-    if old is None or old == value or not holders:
+    if old_value is None or old_value == value or not holders:
         put(value, of_deployers=of_deployers)
         return
     if not running({"FUNKER_STATE_DIR": str(state.root)}):
         announce(f"skipping the preflight for the new value of {name}: no controller is up")
         put(value, of_deployers=of_deployers)
         return
-    was_of_deployers = name in function_secrets.made(state, of_deployers=True)
+    was_deployer_owned = name in function_secrets.made(state, of_deployers=True)
     with restarts.old_value_stays(name), _staged(state, name, value) as staged:
         changes = [
             LocalRestart(state, holder, _trial_variables(state, holder, name, staged))
@@ -47,7 +47,7 @@ def set_secret(
             restarts.verify_all(changes)
         put(value, of_deployers=of_deployers)
         restarts.apply_all(
-            changes, wait=not force, undo=lambda: put(old, of_deployers=was_of_deployers)
+            changes, wait=not force, undo=lambda: put(old_value, of_deployers=was_deployer_owned)
         )
 
 
@@ -71,6 +71,6 @@ def _trial_variables(
     state: StateDirectory, holder: Record, name: str, staged: Path
 ) -> dict[str, str]:
     """Return the environment variables that point a function's preflight at the staged value."""
-    real = str(state.contents("secret") / name)
+    live_path = str(state.contents("secret") / name)
     paths = function_secrets.paths(state, holder.spec)
-    return {variable: str(staged) for variable, path in paths.items() if path == real}
+    return {variable: str(staged) for variable, path in paths.items() if path == live_path}

@@ -48,8 +48,16 @@ from funker.spec.replica_env import environment
 #: Format version of function files; the oldest files have none. Increment it for changes that older
 #: releases would misread, not for new fields.
 FORMAT = 1
+#: The top-level fields of a function file that this release supports.
 _FIELDS = {
-    *("format", "funker", "spec", "created", "updated", "pinned", "rotated", "retired"),
+    "format",
+    "funker",
+    "spec",
+    "created",
+    "updated",
+    "pinned",
+    "rotated",
+    "retired",
     "given_up",
 }
 _SETTINGS = FunctionSpec.model_fields.keys()
@@ -68,14 +76,14 @@ class AgentRunning(BackendError):
 class NotUnderstood(BackendError):
     """A file is invalid, or in a format that this release doesn't support. It isn't modified."""
 
-    def __init__(self, what: str, release: str, why: str) -> None:
+    def __init__(self, subject: str, release: str, reason: str) -> None:
         hint = "Use that release, or a later one."
         if release in ("", __version__):  # edited by hand
-            needs = "can't be used as it is stored"
-            hint = "Remove it, or put back what was there."
+            problem = "is stored in an invalid form"
+            hint = "Remove it, or restore its previous content."
         else:
-            needs = f"needs funker {release}, and this is {__version__}"
-        super().__init__(f"{what} {needs}: {why}", hint=hint)
+            problem = f"needs funker {release}, and this is {__version__}"
+        super().__init__(f"{subject} {problem}: {reason}", hint=hint)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -119,10 +127,10 @@ class Record:
     @functools.cached_property
     def revision(self) -> str:
         """A hash of everything replicas depend on. Replicas of another revision are outdated."""
-        what: list[object] = [self.spec.image, environment(self.spec), self.rotated]
-        if files := [each.source for each in (*self.spec.secrets, *self.spec.configs)]:
-            what.append(files)
-        text = json.dumps(what, sort_keys=True)
+        inputs: list[object] = [self.spec.image, environment(self.spec), self.rotated]
+        if files := [attachment.source for attachment in (*self.spec.secrets, *self.spec.configs)]:
+            inputs.append(files)
+        text = json.dumps(inputs, sort_keys=True)
         return hashlib.sha256(text.encode()).hexdigest()[:12]
 
     def settings(self) -> dict[str, Any]:
@@ -169,7 +177,7 @@ class StateDirectory:
     @property
     def router_endpoint(self) -> str:
         """The router's address for callers and replicas, also after a restart."""
-        return f"ipc://{self.sockets}/router"
+        """The router's address for callers and replicas. Stable across restarts."""
 
     @property
     def handouts(self) -> Path:
@@ -205,9 +213,9 @@ class StateDirectory:
         try:
             yield
         except OSError as error:
-            place = error.filename or self.root
+            path = error.filename or self.root
             raise StateUnusable(
-                f"the state directory can't be used: {place}: {error.strerror or error}",
+                f"the state directory can't be used: {path}: {error.strerror or error}",
                 hint="Make it writable, free space, or choose another with FUNKER_STATE_DIR.",
             ) from error
 
@@ -215,14 +223,14 @@ class StateDirectory:
 
     def records(self) -> dict[str, Record]:
         """Return the functions this release can run, sorted by name."""
-        return {name: one for name, one in self.stored().items() if isinstance(one, Record)}
+        return {name: entry for name, entry in self.stored().items() if isinstance(entry, Record)}
 
     def record(self, name: str) -> Record | None:
         """Return a function's record, or None if there is none. Raises `NotUnderstood`."""
-        found = self._record(name)
-        if isinstance(found, NotUnderstood):
-            raise found.with_traceback(None)
-        return found
+        entry = self._record(name)
+        if isinstance(entry, NotUnderstood):
+            raise entry.with_traceback(None)
+        return entry
 
     def existing(self, name: str) -> Record:
         """Return a function's record. Raises `FunctionNotFound` or `NotUnderstood`."""
@@ -237,25 +245,25 @@ class StateDirectory:
         """
         with self.errors():
             names = sorted(path.stem for path in self.functions.glob("*.json"))
-        found = ((name, self._record(name)) for name in names)
-        return {name: one for name, one in found if one is not None}
+        entries = ((name, self._record(name)) for name in names)
+        return {name: entry for name, entry in entries if entry is not None}
 
     def _record(self, name: str) -> Record | NotUnderstood | None:
         path = self.functions / f"{name}.json"
         with self.errors():
             try:
-                file = path.stat()
-                identity = file.st_ino, file.st_mtime_ns, file.st_size
-                known = self._cache.get(name)
-                if known is not None and known[0] == identity:
-                    return known[2]
+                file_stat = path.stat()
+                identity = file_stat.st_ino, file_stat.st_mtime_ns, file_stat.st_size
+                cached = self._cache.get(name)
+                if cached is not None and cached[0] == identity:
+                    return cached[2]
                 text = path.read_bytes()
             except FileNotFoundError:
                 return None
-        parsed = known[2] if known is not None and known[1] == text else _parse(name, text)
+        parsed = cached[2] if cached is not None and cached[1] == text else _parse(name, text)
         # Don't trust the identity of a fresh file: a write in the same clock tick may not change
         # it.
-        is_settled = time.time_ns() > file.st_mtime_ns + _CLOCK_NS
+        is_settled = time.time_ns() > file_stat.st_mtime_ns + _CLOCK_NS
         self._cache[name] = identity if is_settled else None, text, parsed
         return parsed
 
@@ -357,7 +365,7 @@ def _parse(name: str, text: bytes) -> Record | NotUnderstood | None:
         return NotUnderstood(name, release, f"its file has the format {fields['format']}")
     try:
         spec = FunctionSpec(
-            **{k: settings[k] for k in settings.keys() & _SETTINGS} | {"name": name}
+            **{key: settings[key] for key in settings.keys() & _SETTINGS} | {"name": name}
         )
         return Record(
             spec=spec,

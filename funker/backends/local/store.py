@@ -103,8 +103,8 @@ class FileStore:
                 if not file.name.startswith("."):  # still being written
                     yield Item(kind, file.name, {PENDING_LABEL: file.name}, file.read_bytes())
 
-    def _contents(self, kind: Kind, of: str) -> Iterator[Item]:
-        for file in self._state.contents(kind).glob(f"{of}.*"):
+    def _contents(self, kind: Kind, base_name: str) -> Iterator[Item]:
+        for file in self._state.contents(kind).glob(f"{base_name}.*"):
             with contextlib.suppress(FileNotFoundError):  # no digest: not a project's file
                 digest = _digest_file(file).read_text()
                 created = file.stat().st_mtime
@@ -134,5 +134,7 @@ def _read_versions(file: Path) -> dict[str, Any]:
         stored = json.loads(file.read_bytes())
     except (FileNotFoundError, ValueError):
         return {}
-    fields = [each for each in stored if isinstance(each, dict)]
-    return {item_name(file.stem, f"-version-{each.get('number')}"): each for each in fields}
+    versions = [entry for entry in stored if isinstance(entry, dict)]
+    return {
+        item_name(file.stem, f"-version-{version.get('number')}"): version for version in versions
+    }

@@ -89,8 +89,10 @@ class Supervisor:
         #: The function or preflight of each process, by replica ID.
         self._function_of: dict[str, Function] = {}
         self._health: dict[str, tuple[int, Failure | None]] = {}
-        self._generation = self._edition = 0
-        self._seen = -1  # the directory's modification time
+        # The change counters of the agent's status; see `agent_api`.
+        self._generation = 0
+        self._edition = 0
+        self._seen = -1  # modification time of the functions' directory at the last scan
         self._next_scan = 0.0
         #: Hashes of the snapshots in use.
         self._used: set[str] = set()
@@ -123,10 +125,10 @@ class Supervisor:
     def wakeup(self) -> float:
         """Return when to call `scan`, `reconcile` or `reap` next, on the monotonic clock."""
         now = time.monotonic()
-        dues = [self._next_scan, *(process.kill_at for process in self._processes.values())]
+        deadlines = [self._next_scan, *(process.kill_at for process in self._processes.values())]
         if len(starting := self._starting()) < self._limit:
-            dues += [function.pool.wakeup(now) for function in self._all()]
-        return min([*dues, *starting])
+            deadlines += [function.pool.wakeup(now) for function in self._all()]
+        return min([*deadlines, *starting])
 
     # Desired state
 
@@ -140,30 +142,35 @@ class Supervisor:
             return
         self._next_scan = time.monotonic() + SCAN_S
         self._renew_without_dependencies()
-        for id, trial in self._trials.items():
-            if self._leaving or not _is_alive(trial.owner):
+        for id, preflight in self._trials.items():
+            if self._leaving or not _is_alive(preflight.owner):
                 self.end_trial(id)
         with self._state.errors():
-            changed = self._state.functions.stat().st_mtime_ns
-        if changed == self._seen and not now:
+            mtime_ns = self._state.functions.stat().st_mtime_ns
+        if mtime_ns == self._seen and not now:
             return
-        self._edition += now
-        self._seen = changed
+        if now:
+            self._edition += 1
+        self._seen = mtime_ns
         stored = {} if self._leaving else self._state.stored()
         # Replicas keep running if this release can't read their function's file.
-        records = {name: one for name, one in stored.items() if isinstance(one, Record)}
+        records = {name: entry for name, entry in stored.items() if isinstance(entry, Record)}
         for name, record in records.items():
             ensure_function_key(self._state, name)
             function = self._functions.setdefault(name, Function(name))
             function.pool.want(record.revision, record.spec.replicas, record.given_up)
-            alive = {r.revision for r in function.pool.replicas.values()}
-            alive |= {function.pool.target, function.pool.proven}
-            function.records = {rev: r for rev, r in function.records.items() if rev in alive}
+            live_revisions = {replica.revision for replica in function.pool.replicas.values()}
+            live_revisions |= {function.pool.target, function.pool.proven}
+            function.records = {
+                revision: old_record
+                for revision, old_record in function.records.items()
+                if revision in live_revisions
+            }
             function.records[record.revision] = record
         for name, function in self._functions.items():
             if name not in stored:
                 function.pool.want("", 0)
-        used = {r.snapshot for f in self._all() for r in f.records.values()}
+        used = {record.snapshot for function in self._all() for record in function.records.values()}
         if used != self._used or time.monotonic() >= self._next_pruning:
             self._used = used
             self._next_pruning = time.monotonic() + snapshot.KEEP_S
@@ -203,9 +210,9 @@ class Supervisor:
         record = Record(spec=spec, created=0.0, updated=0.0)
         records = {record.revision: record}
         variables = {**variables, "FUNKER_TRIAL": "1"}
-        trial = Trial(spec.name, records=records, variables=variables, owner=owner)
-        trial.pool.want(record.revision, 1)
-        self._trials[id] = trial
+        preflight = Trial(spec.name, records=records, variables=variables, owner=owner)
+        preflight.pool.want(record.revision, 1)
+        self._trials[id] = preflight
 
     def end_trial(self, id: str) -> None:
         if id in self._trials:
@@ -219,9 +226,11 @@ class Supervisor:
                         self._start(function, step)
                     case Stop():
                         self._stop(function, step)
-        self._trials = {id: trial for id, trial in self._trials.items() if not trial.is_gone}
+        self._trials = {
+            id: preflight for id, preflight in self._trials.items() if not preflight.is_gone
+        }
         if not self._leaving:
-            for name in [name for name, each in self._functions.items() if each.is_gone]:
+            for name in [name for name, function in self._functions.items() if function.is_gone]:
                 del self._functions[name]
                 self._journal.forget(name)
                 self._generation += 1
@@ -233,9 +242,14 @@ class Supervisor:
         """Return, for each starting replica, when it stops counting against the start limit."""
         now = time.monotonic()
         pools = (function.pool for function in self._all())
-        replicas = (r for pool in pools for r in pool.replicas.values() if r.state == "starting")
-        untils = (self._processes[replica.id].started_at + _START_S for replica in replicas)
-        return [until for until in untils if until > now]
+        replicas = (
+            replica
+            for pool in pools
+            for replica in pool.replicas.values()
+            if replica.state == "starting"
+        )
+        deadlines = (self._processes[replica.id].started_at + _START_S for replica in replicas)
+        return [deadline for deadline in deadlines if deadline > now]
 
     # Replicas
 
@@ -247,11 +261,11 @@ class Supervisor:
             if image.is_complete:
                 function.dependencies = image.dependencies
                 command = image.command
-                given = self._environment(function.pool, record, image)
-                given |= function.variables if isinstance(function, Trial) else {}
+                variables = self._environment(function.pool, record, image)
+                variables |= function.variables if isinstance(function, Trial) else {}
             else:
                 command = restore.command(record.snapshot)
-                given = restore.environment(os.environ)
+                variables = restore.environment(os.environ)
             process = ReplicaProcess(
                 self._state,
                 function=function.name,
@@ -260,7 +274,7 @@ class Supervisor:
                 grace=record.spec.stop_grace,
                 command=command,
                 directory=image.directory,
-                environment=given,
+                environment=variables,
             )
         except (OSError, FunkerError) as error:
             function.pool.start_failed(start.slot, f"can't be started: {error}", time.monotonic())
@@ -278,28 +292,28 @@ class Supervisor:
         self._generation += 1
 
     def _environment(self, pool: Pool, record: Record, image: snapshot.Snapshot) -> dict[str, str]:
-        candidate = pool.proven not in ("", record.revision)
-        own = runtime_files.environment(self._runtime, image.interpreter, os.environ)
-        given = environment(record.spec)
+        is_candidate = pool.proven not in ("", record.revision)
+        runtime_variables = runtime_files.environment(self._runtime, image.interpreter, os.environ)
+        function_variables = environment(record.spec)
         # Sandboxed calls can't write to their function's files anyway.
-        writes = not record.spec.read_only and record.spec.isolation != "process"
+        is_writable = not record.spec.read_only and record.spec.isolation != "process"
         return {
-            **own,
+            **runtime_variables,
             "FUNKER_HANDLER": image.handler,
             "FUNKER_JAVASCRIPT": image.node,
             **function_secrets.paths(self._state, record.spec),
             "FUNKER_URL": self._url,
-            **given,
-            "PYTHONPATH": own["PYTHONPATH"],
-            "FUNKER_PYTHONPATH": given.get("PYTHONPATH", ""),
+            **function_variables,
+            "PYTHONPATH": runtime_variables["PYTHONPATH"],
+            "FUNKER_PYTHONPATH": function_variables.get("PYTHONPATH", ""),
             "FUNKER_FUNCTION": record.spec.name,
             IMAGE_VARIABLE: record.spec.image,
             "FUNKER_NODE": self._node,
             "FUNKER_VERSION": self._runtime.version,
             "FUNKER_ROUTER": self._state.router_endpoint,
             "FUNKER_KEY_FILE": str(self._state.function_key(record.spec.name)),
-            "FUNKER_CANDIDATE": "1" if candidate else "",
-            "FUNKER_COPY_OF": str(self._state.code / record.snapshot) if writes else "",
+            "FUNKER_CANDIDATE": "1" if is_candidate else "",
+            "FUNKER_COPY_OF": str(self._state.code / record.snapshot) if is_writable else "",
         }
 
     def _stop(self, function: Function, stop: Stop) -> None:
@@ -325,8 +339,8 @@ class Supervisor:
                         function.pool.ready(process.id, time.monotonic())
                     case {"state": "failed", **failure}:
                         function.pool.failed(process.id, **failure)
-                    case {"crash": how} if isinstance(function, Trial):
-                        function.crash = how
+                    case {"crash": crash} if isinstance(function, Trial):
+                        function.crash = crash
                 self._generation += 1
             if process.is_disconnected:
                 self._selector.unregister(process.link)
@@ -340,46 +354,52 @@ class Supervisor:
             if now >= process.kill_at:
                 process.kill()
                 process.kill_at = now + 1.0
-            how = process.ended()
-            if how is None:
+            exit_reason = process.ended()
+            if exit_reason is None:
                 continue
             del self._processes[process.id]
-            _log_change(process, "ended", how or "in order")
-            unread = self._selector.get_map().get(process.link)
-            if unread is not None:
-                unread.data(selectors.EVENT_READ)
+            _log_change(process, "ended", exit_reason or "clean exit")
+            link_key = self._selector.get_map().get(process.link)
+            if link_key is not None:
+                link_key.data(selectors.EVENT_READ)
             for descriptor in (*process.streams, process.link.fileno()):
                 with contextlib.suppress(KeyError):  # already unregistered
                     self._selector.unregister(descriptor)
             self._cleaner.do(process.clean_up(self._journal).clear)
             function = self._function_of.pop(process.id)
             if isinstance(function, Trial) and function.pool.settled:
-                function.crash = function.crash or how or "exited"
-            function.pool.exited(process.id, how, now)
+                function.crash = function.crash or exit_reason or "exited"
+            function.pool.exited(process.id, exit_reason, now)
             self._generation += 1
 
     # Status
 
     def news(self) -> dict[str, int]:
-        health = {name: (f.pool.wanted, f.pool.failure) for name, f in self._functions.items()}
+        health = {
+            name: (function.pool.wanted, function.pool.failure)
+            for name, function in self._functions.items()
+        }
         if health != self._health:
             self._health = health
             self._edition += 1
         return {"generation": self._generation, "edition": self._edition}
 
     def status(self) -> dict[str, Any]:
-        return {name: self._described(f.pool) for name, f in self._functions.items()}
+        return {name: self._described(function.pool) for name, function in self._functions.items()}
 
     def trials(self) -> dict[str, Any]:
-        trials = self._trials.items()
-        return {id: self._described(trial.pool) | {"crash": trial.crash} for id, trial in trials}
+        preflights = self._trials.items()
+        return {
+            id: self._described(preflight.pool) | {"crash": preflight.crash}
+            for id, preflight in preflights
+        }
 
     def _described(self, pool: Pool) -> dict[str, Any]:
         failure = pool.failure
         return {
             "revision": pool.target,
             "wanted": pool.wanted,
-            "running": sum(r.state == "ready" for r in pool.replicas.values()),
+            "running": sum(replica.state == "ready" for replica in pool.replicas.values()),
             "settled": len(pool.settled),
             "failure": failure and {"message": failure.message, "traceback": failure.traceback},
             "replicas": [
@@ -403,8 +423,8 @@ def _is_alive(pid: int) -> bool:
 
 
 def _log_change(process: ReplicaProcess, change: str, reason: str) -> None:
-    about = {"function": process.function, "replica": process.name}
-    log.debug("%s is %s: %s", process.name, change, reason, extra=about)
+    log_fields = {"function": process.function, "replica": process.name}
+    log.debug("%s is %s: %s", process.name, change, reason, extra=log_fields)
 
 
 class Cleaner:

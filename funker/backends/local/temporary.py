@@ -47,12 +47,12 @@ def temporary_controller(environ: Mapping[str, str]) -> Iterator[TemporaryContro
     state = StateDirectory(root)
     reader, writer = os.pipe()
     try:
-        made = TemporaryController(state, environ)
+        controller = TemporaryController(state, environ)
         try:
             lifecycle.up(state, environ=environ, parent=reader)
-            yield made
+            yield controller
         finally:
-            made.end(state)
+            controller.end(state)
     finally:
         remove_tree(root)
         os.close(reader)
