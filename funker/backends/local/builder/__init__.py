@@ -1,1 +1,9 @@
-"""Builds snapshots, which the local backend runs in place of images."""
+"""Builds snapshots, which the local backend runs in place of images.
+
+snapshot            read-only copies of functions' files
+runtime_files       the runtime directory that replicas import from
+dependencies        runs build tools, and caches their output
+python_environment  virtual environments with functions' requirements
+node_environment    Node.js and npm
+dockerfile_reader   extracts the command from a function's Dockerfile
+"""

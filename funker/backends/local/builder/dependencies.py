@@ -1,7 +1,8 @@
 """Runs build tools and package managers for functions, and caches their results.
 
-The cache is $XDG_CACHE_HOME/funker/envs. People may delete it: `restore` installs it again. Tools
-write absolute paths, so each directory is built in place, under a lock, and marked when complete.
+The cache is $XDG_CACHE_HOME/funker/envs. Users may delete it: `restore` reinstalls what is needed.
+Tools write absolute paths, so each directory is built in place, under a lock, and marked when
+complete.
 """
 
 from __future__ import annotations
@@ -25,17 +26,16 @@ if TYPE_CHECKING:
     from funker.images.languages.build_step import Step
     from funker.images.source.reader import Source
 
-#: Lines of a tool's output in an error: so many from the start, and as many from the end.
+#: An error includes this many lines from the start of a tool's output, and as many from the end.
 _TAIL = 10
 _COMPLETE = ".complete"
-#: Bytes.
 _PIECE = 1024 * 1024
 
 
 class RequirementsFailed(BackendError):
     """A function can't be built, or its requirements can't be installed.
 
-    `output` is the tool's.
+    `output` is the build tool's output.
     """
 
     exit_code = 1
@@ -56,9 +56,10 @@ class SourceChanged(BackendError):
 def cached(
     contents: str, make: Callable[[Path], None], environ: Mapping[str, str], *, has: str
 ) -> Path:
-    """Return the cache's directory for `contents`, and call `make` unless it is complete.
+    """Return the cache directory for `cache_key`, calling `make` to build it unless it is complete.
 
-    A complete directory contains the path `has`. Raises `RequirementsFailed`, or as `make`.
+    A complete directory contains `expected_path`. Raises `RequirementsFailed`, or whatever `make`
+    raises.
     """
     key = hashlib.sha256(contents.encode()).hexdigest()[:20]
     home = os.path.abspath(xdg_home(environ, "XDG_CACHE_HOME", ".cache"))  # noqa: PTH100
@@ -81,9 +82,10 @@ def cached(
 
 
 def build_apart(source: Source, step: Step, environ: Mapping[str, str]) -> dict[str, Path]:
-    """Run a build step that reads only some files. Return directories by their paths in the source.
+    """Run a build step that reads only some files, and cache its output.
 
-    Raises `ToolMissing` or `RequirementsFailed`.
+    Returns the output directories by their path relative to the source. Raises `ToolMissing` or
+    `RequirementsFailed`.
     """
 
     def make(place: Path) -> None:
@@ -92,14 +94,14 @@ def build_apart(source: Source, step: Step, environ: Mapping[str, str]) -> dict[
         copy(place, step.files(source.files))
         run_step(step, place, environ)
 
-    # Some packages contain code for the interpreter that comes first on PATH.
+    # Some packages contain native code for the interpreter that comes first on PATH.
     contents = f"{content_of(source, step)}\0{environ.get('PATH', '').partition(os.pathsep)[0]}"
     place = cached(contents, make, environ, has=f"./{step.directory}/{step.makes}")
     return {str(found.relative_to(place)): found for found in _named(step.makes, place)}
 
 
 def _named(name: str, place: Path) -> Iterator[Path]:
-    """Yield the directories of this name, but none inside another."""
+    """Yield the directories with this name, excluding those nested in another match."""
     for directory, names, _ in os.walk(place):
         for each in [*names]:
             if f"/{Path(directory, each).relative_to(place)}".endswith(f"/{name}"):
@@ -140,14 +142,14 @@ def run(
     )
     if done.returncode:
         lines = done.stdout.splitlines()
-        if len(lines) > 2 * _TAIL:  # some begin with the cause, others end with it
+        if len(lines) > 2 * _TAIL:  # some tools print the cause first, others last
             lines = [*lines[:_TAIL], "...", *lines[-_TAIL:]]
         output = "\n".join(lines)
         raise RequirementsFailed(f"{failure}:\n{output}", hint=hint, output=output)
 
 
 def content_of(source: Source, step: Step) -> str:
-    """Return a text that changes with the step's command or files."""
+    """Return a cache key that changes with the step's command or files."""
     files = [(file.path, file.digest) for file in step.files(source.files)]
     return json.dumps([step.command, step.directory, files])
 

@@ -1,7 +1,7 @@
-"""Reads the command from a function's Dockerfile, without an engine.
+"""Extracts the command from a function's Dockerfile, without a Docker engine.
 
-CMD is a program for the runtime, ENTRYPOINT a program that calls `funker.handle(...)`. Instructions
-that would change the image, such as RUN, are errors.
+CMD is a program for the runtime to run. ENTRYPOINT is a program that calls `funker.handle(...)`.
+Instructions that would change the image, such as RUN, are errors.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import re
 
 from funker.backends.errors import BackendError
 
-#: Settings of an image, without a meaning for a process.
+#: Instructions that set image metadata, which has no meaning for a plain process.
 _IGNORED = {"ARG", "LABEL", "EXPOSE", "STOPSIGNAL", "USER"}
 _BASE = re.compile(r"(\$\{?FUNKER_BASE\}?|funker-python(:\S*)?)(\s+AS\s+\S+)?", re.IGNORECASE)
 _HERE = {".", "./", "/app", "/app/"}
@@ -20,7 +20,7 @@ _PYTHONS = {"python", "python3"}
 
 
 class DockerfileTooMuch(BackendError):
-    """A Dockerfile needs an engine. The message names the line."""
+    """The Dockerfile can only be built by a Docker engine. The message names the line."""
 
     exit_code = 2
 
@@ -28,8 +28,8 @@ class DockerfileTooMuch(BackendError):
 def command(text: str, *, where: str) -> tuple[list[str], list[str]]:
     """Return the arguments for a Python interpreter, and the program for the runtime.
 
-    At most one of the two has words; if neither has, the runtime calls a handler. `where` is the
-    path for errors. Raises `DockerfileTooMuch`.
+    At most one of the two is non-empty. If both are empty, the runtime calls a handler. `location`
+    is the path to show in errors. Raises `DockerfileTooMuch`.
     """
     entrypoint: list[str] = []
     arguments: list[str] = []
@@ -87,7 +87,7 @@ def _is_supported(instruction: str, rest: str) -> bool:
             return rest in _HERE
         case "COPY":
             *sources, target = rest.split()
-            # Only copies that leave the files where they are.
+            # Allow only copies that don't move files.
             return target in _HERE and all(
                 source in ("./", ".") or re.fullmatch(r"(\./)?[\w.-]+", source) is not None
                 for source in sources

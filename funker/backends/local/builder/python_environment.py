@@ -1,7 +1,7 @@
 """Creates virtual environments with the requirements of functions.
 
-Functions without requirements share an empty environment. So no function depends on a package that
-happens to be installed beside the command line or in the system.
+Functions without requirements share an empty environment, so that no function depends on a package
+that happens to be installed with the CLI or system-wide.
 """
 
 from __future__ import annotations
@@ -27,15 +27,16 @@ if TYPE_CHECKING:
 
 _PYTHON = "bin/python3"
 _EDITABLE = re.compile(r"(?m)^\s*(?:-e|--editable)(?:\s+|=)")
-#: Included files of requirements.
+#: Matches the files that a requirements file includes with `-r`.
 _INCLUDED = re.compile(r"""(?m)^\s*(?:-r|--requirement(?=[\s=]))[ \t]*=?[ \t]*["']?([^\s"']+)""")
-#: Lets a function's own Python programs import `funker`, whose directory depends on the release.
+#: Content of `funker.pth`. Lets a function's Python subprocesses import `funker`, whose directory
+#: depends on the release.
 _FIND_RUNTIME = """\
 import os, sys; where = os.environ.get("FUNKER_RUNTIME"); where and sys.path.append(where)
 """
-#: Variables that would add other packages to the environment, or install elsewhere.
+#: Variables to remove, because they would add other packages or redirect the installation.
 _FOREIGN = ("PYTHONPATH", "PYTHONHOME", "VIRTUAL_ENV", "PIP_TARGET", "PIP_PREFIX", "PIP_USER")
-#: Settings of pip and uv.
+#: Environment variables that configure pip and uv.
 _INSTALLING = {
     "PIP_DISABLE_PIP_VERSION_CHECK": "1",
     "PIP_NO_INPUT": "1",
@@ -54,7 +55,7 @@ def python_with(source: Source, *, environ: Mapping[str, str]) -> str:
 
 
 def tool(package: str, environ: Mapping[str, str], *, has: str) -> Path:
-    """Install a package from the Python index for its program, and return its directory.
+    """Install a command-line tool from the Python package index, and return its directory.
 
     Raises `RequirementsFailed`.
     """
@@ -103,7 +104,7 @@ def _install(place: Path, source: Source, step: Step, environ: Mapping[str, str]
 
 
 def _pip(environ: Mapping[str, str]) -> Path:
-    """Return a shared environment with pip, because installing pip takes long."""
+    """Return a shared environment with pip, because installing pip is slow."""
 
     def make(place: Path) -> None:
         _make_environment(place, [], environ)
@@ -124,7 +125,7 @@ def _make_environment(place: Path, options: list[str], environ: Mapping[str, str
 
 
 def _install_for_good(tree: Path, directory: str) -> None:
-    """Make editable packages normal ones, because the source is in a temporary directory."""
+    """Turn editable requirements into regular ones, because the source directory is temporary."""
     tree = tree.resolve()
     lists = [tree / directory / "requirements.txt"]
     done = set[Path]()
@@ -133,7 +134,7 @@ def _install_for_good(tree: Path, directory: str) -> None:
         if file in done or not file.is_relative_to(tree):
             continue
         done.add(file)
-        with contextlib.suppress(TextError, OSError):  # pip says what is wrong with it
+        with contextlib.suppress(TextError, OSError):  # pip will report the problem
             text = read_text(file)
             lists += [file.parent / name for name in _INCLUDED.findall(text)]
             if (changed := _EDITABLE.sub("", text)) != text:

@@ -1,7 +1,7 @@
-"""Provides local replicas with an interpreter and a directory with the runtime, as in an image.
+"""Provides local replicas with an interpreter and a runtime directory, as an image would.
 
-Functions see only this part of the project: the client SDK, the replica's runtime and zmq. So no
-function depends on a package of the command line, or conflicts with one.
+Functions can import only the client SDK, the replica runtime and zmq. This keeps them from
+depending on, or conflicting with, the CLI's own dependencies.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from funker.images.runtime import runtime_files, runtime_paths, runtime_version
 
-#: The user's variables that replicas inherit. A container has its own.
+#: The user's environment variables that replicas inherit. A container would have its own.
 _KEPT = ("PATH", "LANG", "LC_ALL", "LC_CTYPE", "TZ")
 
 
@@ -36,7 +36,7 @@ class Runtime:
 
 
 def interpreter() -> str:
-    """Return this process's Python without its virtual environment."""
+    """Return this process's base interpreter, outside any virtual environment."""
     return getattr(sys, "_base_executable", "") or sys.executable
 
 
@@ -44,7 +44,7 @@ def install(state: StateDirectory) -> Runtime:
     """Create the runtime's directory unless it exists, and remove those of other versions."""
     files = runtime_files()
     version = runtime_version(files)
-    # Another zmq or Python needs another directory, but makes no other version.
+    # A different zmq or Python needs its own directory, but doesn't change the runtime version.
     where = hashlib.sha256(f"{zmq.__file__}\0{sys.version}".encode()).hexdigest()[:8]
     directory = state.runtime / f"{version}-{where}"
     with state.errors():
@@ -64,13 +64,13 @@ def install(state: StateDirectory) -> Runtime:
 
 
 def _copy_module(source: Path, content: bytes, target: Path) -> None:
-    """Write a file of the runtime, with the installation's compiled file if there is one.
+    """Write a runtime file, and copy the installation's bytecode for it if there is any.
 
     Compiling all modules would delay each `funker run`.
     """
     target.parent.mkdir(parents=True, exist_ok=True)
     target.write_bytes(content)
-    # A compiled file is valid for a source of one size and age.
+    # Bytecode is valid only for a source file of the same size and modification time.
     os.utime(target, ns=(source.stat().st_mtime_ns,) * 2)
     with contextlib.suppress(OSError):
         (target.parent / "__pycache__").mkdir(exist_ok=True)
@@ -79,12 +79,12 @@ def _copy_module(source: Path, content: bytes, target: Path) -> None:
 
 def environment(runtime: Runtime, interpreter: str, environ: Mapping[str, str]) -> dict[str, str]:
     kept = {name: environ[name] for name in _KEPT if name in environ}
-    # As in an image, programs of the function's environment come first.
+    # As in an image, programs in the function's virtual environment come first.
     path = os.pathsep.join([str(Path(interpreter).parent), kept.get("PATH", os.defpath)])
     return {
         **kept,
         "PATH": path,
-        # Only for the replica. `python_environment` lets the function's own programs find it.
+        # Only for the replica. The function's subprocesses find the runtime through `funker.pth`.
         "PYTHONPATH": str(runtime.directory),
         "FUNKER_RUNTIME": str(runtime.directory),
         "PYTHONUNBUFFERED": "1",
@@ -102,7 +102,7 @@ def _zmq() -> Iterator[Path]:
 
 @contextlib.contextmanager
 def new_directory(parent: Path, name: str) -> Iterator[Path]:
-    """Create a directory under a temporary name, and rename it when the context ends."""
+    """Create a directory atomically: under a temporary name, renamed when the context exits."""
     temporary = Path(tempfile.mkdtemp(prefix=".new-", dir=parent))
     try:
         yield temporary

@@ -1,8 +1,9 @@
-"""Snapshots: read-only copies of functions' files, in place of a swarm's images.
+"""Snapshots: read-only copies of functions' files, the local equivalent of images.
 
-A hash of the files and of the tools around them names a snapshot, so the same source has the same
-snapshot. The manifest beside the files names the interpreter and linked directories. Both may
-disappear, with a cache or a Python; `restore` then installs them again from the snapshot's files.
+Snapshots are content-addressed: the name is a hash of the files and the manifest, so the same
+source yields the same snapshot. The manifest lists the interpreter and the linked directories. Both
+can disappear when a cache or a Python installation is deleted; `restore` then reinstalls them from
+the snapshot's files.
 """
 
 from __future__ import annotations
@@ -34,17 +35,17 @@ from funker.progress_log import announce
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
 
-#: Seconds for which `prune` keeps an unused snapshot: a deploy may be about to use it.
+#: How long `prune` keeps an unused snapshot, because a deploy may be about to use it.
 KEEP_S = 3600.0
 
-#: Arguments with which a Python interpreter runs a replica. A command may follow.
+#: Python arguments that run a replica. A command may follow.
 _SERVE = ("-m", "funker_runtime")
-#: The version of manifests. Manifests without a version are of the first; `restore` completes them.
-#: The third added `inside`, the function's directory among the files.
+#: Format version of manifests. A manifest without one is version 1, and `restore` upgrades it.
+#: Version 3 added `inside`, the function's directory within the snapshot.
 FORMAT = 3
 #: Environments work with one version of Python only, because they contain compiled code.
 _PYTHON = sys.implementation.cache_tag
-#: References to snapshots in functions' files.
+#: Matches references to snapshots in function files.
 _USED = re.compile(rb"sha256:([0-9a-f]{64})")
 
 
@@ -52,16 +53,16 @@ _USED = re.compile(rb"sha256:([0-9a-f]{64})")
 class Snapshot:
     directory: Path
     handler: str
-    #: A Python with the function's requirements.
+    #: A Python interpreter with the function's requirements.
     interpreter: str
     command: list[str]
-    #: The Node.js of a handler in JavaScript.
+    #: The Node.js executable, for a JavaScript handler.
     node: str = ""
     #: Debian packages from `packages.txt`. The local backend doesn't install them.
     packages: tuple[str, ...] = ()
-    #: Whether interpreter and linked directories exist; otherwise `restore` installs them.
+    #: Whether the interpreter and linked directories exist. If not, `restore` reinstalls them.
     is_complete: bool = True
-    #: These paths, which lead into the cache.
+    #: The paths of the interpreters and linked directories, which point into the cache.
     dependencies: tuple[Path, ...] = ()
 
 
@@ -88,7 +89,7 @@ def take(state: StateDirectory, source: Source, *, environ: Mapping[str, str]) -
 
 
 def restore(state: StateDirectory, name: str, *, environ: Mapping[str, str]) -> None:
-    """Install the interpreter and packages of a snapshot again. Raises as `take`."""
+    """Reinstall the interpreter and packages of a snapshot. Raises like `create_snapshot`."""
     from funker.images.source.reader import read_source
 
     directory = state.code / name
@@ -161,7 +162,7 @@ def _build(directory: Path, source: Source, environ: Mapping[str, str]) -> None:
 
 def _check(directory: Path, source: Source, environ: Mapping[str, str]) -> None:
     """Raise `RequirementsFailed` for a script with a syntax error."""
-    # A missing interpreter is the replica's to report.
+    # If the interpreter is missing, the replica reports that.
     if source.check and shutil.which(source.check.partition(" ")[0], path=environ.get("PATH")):
         command = ["/bin/sh", "-c", source.check]
         run(command, directory, environ, "the program can't be read", f"Try it: {source.check}")
@@ -184,7 +185,7 @@ def _write(state: StateDirectory, name: str, manifest: Mapping[str, Any]) -> Non
 
 
 def _manifest(state: StateDirectory, name: str) -> dict[str, Any]:
-    """Raises `ImageMissing`, or `NotUnderstood` for a later release's manifest."""
+    """Read a manifest. Raises `ImageMissing`, or `NotUnderstood` for a newer format."""
     try:
         manifest: dict[str, Any] = json.loads((state.code / f"{name}.json").read_text("utf-8"))
         if (form := manifest.get("format", 1)) not in range(1, FORMAT + 1):
@@ -205,13 +206,13 @@ def find(state: StateDirectory, reference: str) -> str | None:
     if not re.fullmatch(r"[0-9a-f]{12,64}", digits):
         return None
     for manifest in state.code.glob(f"{digits}*.json"):
-        manifest.touch()  # keeps `prune` from removing the snapshot before its use
+        manifest.touch()  # keeps `prune` from removing the snapshot before it is used
         return manifest.stem
     return None
 
 
 def load(state: StateDirectory, name: str) -> Snapshot:
-    """Raises `ImageMissing` or `NotUnderstood`."""
+    """Return the snapshot with this hash. Raises `ImageMissing` or `NotUnderstood`."""
     directory = state.code / name
     manifest = _manifest(state, name)
     if not directory.exists():
@@ -240,9 +241,9 @@ def _missing(path: Path) -> ImageMissing:
 
 
 def prune(state: StateDirectory, used: set[str]) -> None:
-    """Remove old snapshots, except those in use and those in functions' files.
+    """Remove old snapshots, except those in use and those that function files reference.
 
-    The search for names includes files that only a later release understands.
+    References are found by a text search, which also covers files in a newer release's format.
     """
     old = [
         manifest
@@ -273,7 +274,7 @@ def _arguments(source: Source) -> list[str]:
 
 
 def _seal(directory: Path) -> None:
-    # Replicas can't write here, so each would compile all its modules again.
+    # Precompile: replicas can't write bytecode here, so each would recompile all its modules.
     compileall.compile_dir(
         directory, quiet=2, invalidation_mode=py_compile.PycInvalidationMode.UNCHECKED_HASH
     )

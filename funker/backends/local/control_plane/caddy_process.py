@@ -1,4 +1,4 @@
-"""Keeps Caddy running in front of the gateway."""
+"""Supervises Caddy, the reverse proxy that terminates TLS in front of the gateway."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from funker.backends.local.state import StateDirectory
 
 log = logging.getLogger(__name__)
 
-#: Seconds until another look at a port that isn't free.
+#: Delay before retrying a port that is in use.
 RETRY_S = 1.0
 #: The variables with Caddy's ports, and their defaults.
 PORTS = {"FUNKER_HTTPS_PORT": "443", "FUNKER_REDIRECT_PORT": "80"}
@@ -28,7 +28,7 @@ class CaddyProcess(ServingProcess):
     def __init__(
         self, state: StateDirectory, environment: Mapping[str, str], questions: str
     ) -> None:
-        """`questions` is the address at which the gateway answers Caddy."""
+        """`query_address` is where the gateway serves Caddy's on-demand TLS queries."""
         data = str(state.root / "caddy")
         own = {
             "FUNKER_CADDY_KEY_FILE": str(state.caddy_key),
@@ -39,7 +39,7 @@ class CaddyProcess(ServingProcess):
         super().__init__(
             state, CADDY, ["funker.backends.local.caddy"], {**PORTS, **environment, **own}
         )
-        #: Why Caddy can't listen. Empty: no problem is known.
+        #: Why Caddy can't listen. Empty if there is no known problem.
         self.refused = ""
 
     @property
@@ -47,7 +47,7 @@ class CaddyProcess(ServingProcess):
         return int(self._environment["FUNKER_HTTPS_PORT"])
 
     def serve(self, gateway: str) -> None:
-        """Start Caddy in front of the gateway's address HOST:PORT, or without one, stop Caddy."""
+        """Proxy to the gateway at HOST:PORT, or stop Caddy if `gateway` is empty."""
         if gateway == self._environment.get("FUNKER_GATEWAY", ""):
             return
         self.retire()
@@ -55,7 +55,7 @@ class CaddyProcess(ServingProcess):
         self.due = 0.0 if gateway else float("inf")
 
     def start(self) -> None:
-        """Start Caddy, or try again later if a port isn't free."""
+        """Start Caddy, or schedule a retry if a port is unavailable."""
         if problem := self._taken_port():
             if problem != self.refused:
                 log.error("caddy: %s", problem)
@@ -78,7 +78,7 @@ class CaddyProcess(ServingProcess):
         pid = self.pid
         how = super().ended()
         if how and pid:
-            kill_group(pid)  # Caddy, if only the process that runs Caddy was killed
+            kill_group(pid)  # kills Caddy itself, in case only its wrapper was killed
         return how
 
     def status(self) -> dict[str, Any]:

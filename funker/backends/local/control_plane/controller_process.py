@@ -1,4 +1,4 @@
-"""Keeps the controller's processes running: the services in compose.yaml, as in a swarm."""
+"""Supervises the controller's processes: the same services from compose.yaml as on a swarm."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ from funker.backends.local.restart_policy import BACKOFF_MAX_S, BACKOFF_S
 from funker.backends.local.state import StateDirectory
 from funker.spec.parse.values import parse_address
 
-#: Seconds after which a process that ends is restarted at once. Callers wait 3 s for a router.
+#: A process that ran at least this long is restarted without backoff. Callers wait only 3 s for a
+#: router.
 STEADY_S = 1.0
 
 
@@ -30,7 +31,7 @@ def controller_processes(
 ) -> list[ControllerProcess]:
     """Return the processes in the order of compose.yaml, without starting them.
 
-    Services on each node (`mode: global`) are only for swarms.
+    Per-node services (`mode: global`) are skipped, because only swarms need them.
     """
     rows = [row for row in CONTROLLER_SETTINGS.values() if row.only != "swarm"]
     for_all = {row.variable for row in rows if row.process is None}
@@ -66,7 +67,7 @@ def controller_processes(
 
 
 class ControllerProcess:
-    """One process of the controller. `command` is python3, -m, MODULE."""
+    """One controller process. `command` is `python3 -m MODULE`."""
 
     #: Seconds from SIGTERM to SIGKILL.
     grace = GRACE_S
@@ -107,7 +108,7 @@ class ControllerProcess:
         self.due = float("inf")
 
     def ended(self) -> str:
-        """Return how the process has ended and schedule a restart, or return an empty string."""
+        """If the process has exited, schedule a restart and return a log message; else `""`."""
         if self._process is None or (status := self._process.exitcode) is None:
             return ""
         lived = time.monotonic() - self._started_at
@@ -138,15 +139,15 @@ class ControllerProcess:
 
 
 class ServingProcess(ControllerProcess):
-    """A process that finishes its requests beside its successor.
+    """A process that drains its in-flight requests while its successor is already running.
 
-    So each process has its own lock file.
+    Each instance of the process therefore has its own lock file.
     """
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self.due = float("inf")
-        # Replaced processes that still have requests.
+        # Replaced processes that are still draining.
         self._former: list[tuple[ForkProcess, ProcessFiles]] = []
 
     def start(self) -> None:
@@ -168,9 +169,9 @@ class ServingProcess(ControllerProcess):
         self.ended()
 
     def retire(self) -> None:
-        """Have the process end after its last request.
+        """Start a graceful shutdown: the process exits after its last request.
 
-        Doesn't wait, because the requests may need replicas that this agent has to start.
+        Doesn't wait, because the requests may need replicas that this agent has yet to start.
         """
         if self._process is not None:
             self._process.terminate()
@@ -180,10 +181,10 @@ class ServingProcess(ControllerProcess):
 
 
 class GatewayProcess(ServingProcess):
-    """The gateway, which runs only with an address.
+    """The gateway, which runs only while it has an address.
 
-    The agent opens the gateway's socket, so a taken port is an immediate error, and requests wait
-    while the process restarts.
+    The agent opens the listening socket (socket activation), so a port in use is an immediate
+    error, and connections queue while the process restarts.
     """
 
     def __init__(self, *arguments: Any) -> None:
@@ -196,7 +197,7 @@ class GatewayProcess(ServingProcess):
         self._questions: socket.socket | None = None
 
     def answer_caddy(self) -> str:
-        """Have the gateway answer Caddy's questions, and return the address for them."""
+        """Open the socket for Caddy's on-demand TLS queries to the gateway. Return its address."""
         made = self._questions = socket.create_server(("127.0.0.1", 0))
         own = {
             "FUNKER_CADDY_KEY_FILE": str(self._state.caddy_key),
@@ -206,9 +207,9 @@ class GatewayProcess(ServingProcess):
         return f"127.0.0.1:{made.getsockname()[1]}"
 
     def listen(self, address: str) -> None:
-        """Move the gateway to another address; without an address, stop the gateway.
+        """Move the gateway to another address, or stop it if `address` is empty.
 
-        If the new address is taken, `refused` says so, and the gateway keeps the old one.
+        If the new address is in use, the gateway keeps the old one, and `listen_error` is set.
         """
         self.refused = ""
         if address == self.address:

@@ -1,6 +1,6 @@
 """Starts and stops the local controller, and connects to the router.
 
-The agent, a process in the background, runs the controller's other processes.
+The agent, a background daemon, runs the controller's other processes.
 """
 
 from __future__ import annotations
@@ -32,19 +32,18 @@ from funker.protocol.key_files import Keys, router_keys
 from funker.protocol.messages import Pong
 from funker.protocol.status import FunctionStatus, RouterStatus
 
-#: Lines of the controller's log in an error.
+#: Lines of the controller's log to include in an error.
 _TAIL = 10
-#: Seconds from the start of the router to the first answer.
+#: How long to wait for the router's first reply after it starts.
 _ROUTER_S = 20.0
-#: Seconds for the gateway of an earlier agent to free the port.
+#: How long to wait for the previous agent's gateway to release the port.
 _PORT_S = 5.0
-#: Seconds for Caddy to listen. An earlier Caddy may still occupy the ports.
+#: How long to wait for Caddy to listen. The previous Caddy may still hold the ports.
 _CADDY_S = 5.0
-#: Seconds between polls.
 _POLL_S = 0.02
-#: Seconds for gateways to return the slots of a leaving replica that no request needs.
+#: How long to wait for gateways to return their idle leases on a draining replica.
 _RETURN_S = 0.25
-#: States of replicas that can take calls, now or after their present ones.
+#: States of replicas that can accept calls, now or after their current ones.
 _SERVING = ("free", "busy")
 
 
@@ -55,10 +54,10 @@ def up(
     options: UpOptions | None = None,
     parent: int | None = None,
 ) -> list[str]:
-    """Start the agent unless it runs, and return when the router answers.
+    """Start the agent unless it is running, and wait until the router responds.
 
-    Replaces an agent of another release or with other options; calls continue with the new one.
-    Without `options`, functions have no URLs, and the next `up` finds no options. The agent exits
+    Replaces an agent from another release or with other options; in-flight calls continue under the
+    new one. Without `options`, functions have no URLs, and no options are saved. The agent exits
     when the other end of the pipe `parent` closes.
 
     Raises `StateUnusable`, or `ControllerFailed` with the agent's output.
@@ -111,12 +110,12 @@ def running(state: StateDirectory) -> agent_api.Status | None:
 
 
 def _end_agent(state: StateDirectory, pid: int, number: signal.Signals) -> str:
-    """Send the agent a signal, and return when the next agent may start."""
+    """Signal the agent, and wait until it has exited and the next agent can start."""
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, number)
     with state.errors(), state.lock.open("r") as file:
-        fcntl.flock(file, fcntl.LOCK_EX)  # until the agent has ended
-    with contextlib.suppress(ChildProcessError):  # only a child needs this
+        fcntl.flock(file, fcntl.LOCK_EX)  # blocks until the agent has exited
+    with contextlib.suppress(ChildProcessError):  # reap the agent if it is our child
         os.waitpid(pid, 0)
     return f"stopped the local controller (process {pid})"
 
@@ -135,9 +134,9 @@ def require_current(function: str, environ: Mapping[str, str]) -> None:
 def _listen(
     state: StateDirectory, options: UpOptions, before: UpOptions, *, patience: float
 ) -> list[str]:
-    """Have the gateway listen at the address in `options`, and store them. Return the changes.
+    """Move the gateway to the address in `options`, and save them. Return a line per change.
 
-    Raises `ControllerFailed` if the address was given explicitly and is taken. Functions then keep
+    Raises `ControllerFailed` if the address was given explicitly and is in use. Functions then keep
     their URLs.
     """
     was = agent_api.ask(state, "status")["http"]["address"]
@@ -162,9 +161,9 @@ def _listen(
 
 
 def _ask_to_listen(state: StateDirectory, address: str, *, patience: float) -> str:
-    """Return why the gateway can't listen there, or an empty string if it does.
+    """Tell the gateway to listen at `address`. Return the error, or an empty string on success.
 
-    For `patience` seconds the previous controller's gateway may still occupy the port.
+    Retries for `timeout_s`, because the previous controller's gateway may still hold the port.
     """
     give_up = time.monotonic() + patience
     while problem := agent_api.ask(state, "http", address=address)["http"]["refused"]:
@@ -175,7 +174,7 @@ def _ask_to_listen(state: StateDirectory, address: str, *, patience: float) -> s
 
 
 def _wait_for_https(state: StateDirectory) -> int:
-    """Return Caddy's port when Caddy accepts connections. Raises `ControllerFailed`."""
+    """Wait until Caddy accepts connections, and return its port. Raises `ControllerFailed`."""
     give_up = time.monotonic() + _CADDY_S
     while True:
         status = agent_api.ask(state, "status")
@@ -202,7 +201,7 @@ def _wait_for_https(state: StateDirectory) -> int:
 
 
 def down(state: StateDirectory) -> list[str]:
-    """Stop the agent and all other processes, and return when they have ended."""
+    """Stop the agent and all other processes, and wait until they have exited."""
     if not state.lock.exists():
         return []
     changes = []
@@ -228,7 +227,7 @@ def down(state: StateDirectory) -> list[str]:
 
 
 def hurry(state: StateDirectory) -> None:
-    """Ask the agent to stop, and return when it has begun. A following `down` kills replicas."""
+    """Start the agent's shutdown, so that a following `down` kills the replicas immediately."""
     with contextlib.suppress(NoController, ProcessLookupError):
         status = agent_api.ask(state, "status")
         os.kill(status["pid"], signal.SIGTERM)
@@ -269,7 +268,7 @@ def _start(state: StateDirectory, environ: Mapping[str, str], parent: int | None
         if writer >= 0:
             os.close(writer)
     if ready:
-        agent.returncode = 0  # silences the warning about a child that still runs
+        agent.returncode = 0  # suppresses the ResourceWarning about a running child
         return
     agent.wait()
     if _other_is_up(state):
@@ -282,7 +281,7 @@ def _log_tail(state: StateDirectory) -> str:
 
 
 def _other_is_up(state: StateDirectory) -> bool:
-    """Whether another `up` has started an agent. Waits for the agent's first answer."""
+    """Whether a concurrent `up` has started an agent. Waits for that agent's first response."""
     while True:
         with contextlib.suppress(NoController):
             agent_api.ask(state, "status")
@@ -290,7 +289,7 @@ def _other_is_up(state: StateDirectory) -> bool:
         try:
             state.hold().close()
         except AgentRunning:
-            time.sleep(_POLL_S)  # no event reports the new socket
+            time.sleep(_POLL_S)  # there is no notification for the new socket
         else:
             return False
 
@@ -304,9 +303,9 @@ def _holder(state: StateDirectory) -> int:
 
 
 class LocalRouter(Routed):
-    """A connection to the router of one state directory. Local replicas take no direct calls.
+    """A connection to the router of one state directory. Local replicas accept no direct calls.
 
-    Without `keys` the connection has the router's own key, which may call `funker.*` too. Raises
+    Without `keys`, the connection uses the router's own key, which may also call `funker.*`. Raises
     `FunkerError` for an invalid key file.
     """
 
@@ -336,7 +335,7 @@ def connected(state: StateDirectory, keys: Keys | None = None) -> Iterator[Local
 
 
 def wait_for_router(state: StateDirectory, *, patience: float) -> None:
-    """Return when the router answers. Raises `RouterUnavailable` after `patience` seconds."""
+    """Wait until the router responds. Raises `RouterUnavailable` after `timeout_s`."""
     give_up = time.monotonic() + patience
     with connected(state) as router:
         while True:
@@ -351,10 +350,11 @@ def wait_for_router(state: StateDirectory, *, patience: float) -> None:
 def wait_for_replica(
     state: StateDirectory, function: str, *, instead_of: Set[str], patience: float
 ) -> None:
-    """Return when the router knows a new replica of the function, and neither the router nor a
-    gateway sends anything more to the replicas `instead_of`, or after `patience` seconds.
+    """Wait at most `timeout_s` until traffic has moved to a new replica of the function.
 
-    A replica registers again with a restarted router. Old replicas may still finish calls.
+    That is when a new replica has registered with the router, and neither the router nor a gateway
+    sends anything more to `old_replicas`, which may still be finishing calls. Replicas register
+    again if the router restarts.
     """
     give_up = time.monotonic() + patience
     returned_at = float("inf")
@@ -364,7 +364,7 @@ def wait_for_replica(
                 known = router.functions().get(function)
             except RouterUnavailable:
                 continue
-            # Without triggers, which the reconciler sends, the function would miss events.
+            # Wait for the reconciler to send the triggers, or the function would miss events.
             if known and known.triggers is not None:
                 old = [each for each in known.replicas if each.replica in instead_of]
                 serving = {each.replica for each in known.replicas if each.state in _SERVING}

@@ -1,7 +1,7 @@
-"""Stores the options of `funker up` for the next `up`, in `options.json` of the state directory.
+"""Saves the options of `funker up` for the next `up`, in the state directory's `options.json`.
 
-Options are flags, and variables for the controller's processes. An `up` keeps options that it isn't
-given; an empty variable restores the default.
+Options are flags, and environment variables for the controller's processes. An option that isn't
+passed to `up` keeps its saved value. An empty variable restores the default.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from funker.backends.controller_settings import CONTROLLER_SETTINGS, merged
 from funker.backends.local.state import NotUnderstood, StateDirectory
 from funker.spec.parse.values import parse_address
 
-#: The version of the file. A new version is for changes that older releases would misread.
+#: Format version of the file. Increment it for changes that older releases would misread.
 FORMAT = 1
-#: The gateway's default address, the same as of OpenFaaS.
+#: The gateway's default address, the same as in OpenFaaS.
 DEFAULT_HTTP = "127.0.0.1:8080"
 OFF = "off"
 
-#: Settings with a field of their own in the file.
+#: Boolean settings that have their own field in the file, with their variables.
 _FIELDS = {"https": "FUNKER_HTTPS", "remote_deploy": "FUNKER_REMOTE_DEPLOY"}
 
-#: A log line with the gateway's address. Needed until 0.3, because 0.1.0 has no `options.json`.
+#: Matches the gateway's address in the log. Needed until 0.3, because 0.1.0 has no `options.json`.
 _SERVING = re.compile(r'serving http://([^\s"]+)')
 
 
@@ -36,7 +36,7 @@ class UpOptions:
     http: str = ""
     #: The other settings by variable, without empty ones.
     settings: Mapping[str, str] = field(default_factory=dict)
-    #: Fields that only other releases know.
+    #: Fields that only other releases support. Preserved on write.
     unknown: Mapping[str, Any] = field(default_factory=dict)
 
     @property
@@ -50,10 +50,10 @@ class UpOptions:
         return "FUNKER_HTTPS" in self.settings
 
     def environment(self, environ: Mapping[str, str]) -> dict[str, str]:
-        """Return the agent's environment. `environ` is the command's."""
+        """Return the agent's environment, based on the command's `environ`."""
         ours = {name for name, row in CONTROLLER_SETTINGS.items() if row.only != "swarm"}
         others = {k: v for k, v in environ.items() if k not in ours}
-        # For functions that start before the gateway does.
+        # FUNKER_HTTP_ADDRESS is for functions that start before the gateway does.
         return {**others, **self.settings, "FUNKER_HTTP_ADDRESS": self.address}
 
     def updated(
@@ -113,7 +113,7 @@ def write(state: StateDirectory, options: UpOptions) -> None:
 
 
 def _of_earlier_release(state: StateDirectory, running: Mapping[str, Any] | None) -> UpOptions:
-    """Find the options of a release without `options.json`, in its status or its log."""
+    """Recover the options of a release without `options.json`, from its status or its log."""
     if running is not None:
         http = running.get("http") or {"address": "", "problem": "that release has no gateway"}
         address = "" if http["problem"] else http["address"] or OFF
