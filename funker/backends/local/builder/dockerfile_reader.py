@@ -45,8 +45,8 @@ def command(text: str, *, where: str) -> tuple[list[str], list[str]]:
                     raise ValueError(f"{instruction} {rest}")
         except ValueError as error:
             raise DockerfileTooMuch(
-                f"{where}:{number}: no engine is here to do this: {error}",
-                hint="Deploy it to a swarm; or take the Dockerfile away: a handler needs none.",
+                f"{where}:{number}: this instruction needs a Docker engine: {error}",
+                hint="Deploy to a swarm, or remove the Dockerfile: a handler doesn't need one.",
             ) from None
     if not entrypoint:
         return [], arguments

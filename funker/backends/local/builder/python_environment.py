@@ -117,8 +117,8 @@ def _make_environment(place: Path, options: list[str], environ: Mapping[str, str
         [interpreter(), "-m", "venv", *options, str(place)],
         place.parent,
         _own(environ),
-        "a virtual environment can't be made",
-        "The Python that runs this needs its module venv (on Debian: python3-venv).",
+        "can't create a virtual environment",
+        "The Python that runs Funker needs the venv module (on Debian: python3-venv).",
     )
     (packages,) = place.glob("lib/python*/site-packages")
     (packages / "funker.pth").write_text(_FIND_RUNTIME)

@@ -165,7 +165,13 @@ def _check(directory: Path, source: Source, environ: Mapping[str, str]) -> None:
     # If the interpreter is missing, the replica reports that.
     if source.check and shutil.which(source.check.partition(" ")[0], path=environ.get("PATH")):
         command = ["/bin/sh", "-c", source.check]
-        run(command, directory, environ, "the program can't be read", f"Try it: {source.check}")
+        run(
+            command,
+            directory,
+            environ,
+            "the program failed its syntax check",
+            f"Try it: {source.check}",
+        )
 
 
 def _link(directory: Path, made: Mapping[str, Path]) -> None:
@@ -237,7 +243,7 @@ def load(state: StateDirectory, name: str) -> Snapshot:
 
 
 def _missing(path: Path) -> ImageMissing:
-    return ImageMissing(f"a part of the function is gone: {path}", hint="Deploy it again.")
+    return ImageMissing(f"the function's files are missing: {path}", hint="Deploy it again.")
 
 
 def prune(state: StateDirectory, used: set[str]) -> None:

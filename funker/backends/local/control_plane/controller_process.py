@@ -118,7 +118,7 @@ class ControllerProcess:
         # The first restart is immediate.
         self.due = time.monotonic() + (self._wait if self.starts > 1 else 0.0)
         self._forget()
-        return f"{self.name} ended with status {status}"
+        return f"{self.name} exited with status {status}"
 
     def stop(self) -> None:
         self.due = float("inf")

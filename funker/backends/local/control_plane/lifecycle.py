@@ -70,15 +70,15 @@ def up(
     if status is not None:
         if status["leaving"]:
             raise ControllerFailed(
-                "the local controller is on its way down",
+                "the local controller is shutting down",
                 hint="Try again when `funker down` is done.",
             )
         # The oldest releases report no version.
         if status.get("program") != program_version() or wanted.settings != before.settings:
-            announce("the local controller has another version or setting: starting it again")
-            # The agent's children notice and exit. Replicas and the gateway first finish their
-            # calls through the next router. An orderly exit could deadlock: the agent would wait
-            # for replicas that call functions without replicas.
+            announce("restarting the local controller: its version or settings have changed")
+            # The agent's children detect the kill and exit. Replicas and the gateway first finish
+            # their calls through the next router. A graceful shutdown could deadlock: the agent
+            # would wait for replicas that are calling functions without replicas.
             changes.append(_end_agent(state, status["pid"], signal.SIGKILL))
             status = None
     patience = 0.0
@@ -126,8 +126,8 @@ def require_current(function: str, environ: Mapping[str, str]) -> None:
         status = agent_api.ask(StateDirectory.of(environ), "status")
         if status["version"] != current_version():
             raise ControllerFailed(
-                f"{function} has the runtime of the local controller, which is another release's",
-                hint="`funker up` puts this one in its place.",
+                f"{function} uses the local controller's runtime, which is from another release",
+                hint="`funker up` replaces it with this release's.",
             )
 
 
@@ -220,7 +220,7 @@ def down(state: StateDirectory) -> list[str]:
             left.terminate()
             left.wait()
         elif not changes and state.controller.exists():
-            changes.append("cleared up after a controller that was killed")
+            changes.append("cleaned up after a controller that was killed")
         orphans.clear(state)
         lock.truncate(0)
     return changes
