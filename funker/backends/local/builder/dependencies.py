@@ -54,31 +54,31 @@ class SourceChanged(BackendError):
 
 
 def cached(
-    contents: str, make: Callable[[Path], None], environ: Mapping[str, str], *, has: str
+    cache_key: str, make: Callable[[Path], None], environ: Mapping[str, str], *, has: str
 ) -> Path:
     """Return the cache directory for `cache_key`, calling `make` to build it unless it is complete.
 
     A complete directory contains `expected_path`. Raises `RequirementsFailed`, or whatever `make`
     raises.
     """
-    key = hashlib.sha256(contents.encode()).hexdigest()[:20]
+    digest = hashlib.sha256(cache_key.encode()).hexdigest()[:20]
     home = os.path.abspath(xdg_home(environ, "XDG_CACHE_HOME", ".cache"))  # noqa: PTH100
-    place = Path(home, "funker", "envs", key)
+    directory = Path(home, "funker", "envs", digest)
     try:
-        place.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        with place.with_suffix(".lock").open("w") as lock:
+        directory.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        with directory.with_suffix(".lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            if not ((place / _COMPLETE).exists() and (place / has).exists()):
-                if place.exists():  # incomplete
-                    shutil.rmtree(place)
-                make(place)
-                (place / _COMPLETE).touch()
+            if not ((directory / _COMPLETE).exists() and (directory / has).exists()):
+                if directory.exists():  # incomplete
+                    shutil.rmtree(directory)
+                make(directory)
+                (directory / _COMPLETE).touch()
     except OSError as error:
         raise RequirementsFailed(
             f"the cache of environments can't be used: {error}",
             hint="Make it writable, free space, or choose another with XDG_CACHE_HOME.",
         ) from error
-    return place
+    return directory
 
 
 def build_apart(source: Source, step: Step, environ: Mapping[str, str]) -> dict[str, Path]:
@@ -88,25 +88,28 @@ def build_apart(source: Source, step: Step, environ: Mapping[str, str]) -> dict[
     `RequirementsFailed`.
     """
 
-    def make(place: Path) -> None:
+    def make(directory: Path) -> None:
         announce("installing its packages")
-        place.mkdir()
-        copy(place, step.files(source.files))
-        run_step(step, place, environ)
+        directory.mkdir()
+        copy(directory, step.files(source.files))
+        run_step(step, directory, environ)
 
     # Some packages contain native code for the interpreter that comes first on PATH.
-    contents = f"{content_of(source, step)}\0{environ.get('PATH', '').partition(os.pathsep)[0]}"
-    place = cached(contents, make, environ, has=f"./{step.directory}/{step.makes}")
-    return {str(found.relative_to(place)): found for found in _named(step.makes, place)}
+    cache_key = f"{content_of(source, step)}\0{environ.get('PATH', '').partition(os.pathsep)[0]}"
+    cache_directory = cached(cache_key, make, environ, has=f"./{step.directory}/{step.makes}")
+    return {
+        str(output.relative_to(cache_directory)): output
+        for output in _named(step.makes, cache_directory)
+    }
 
 
-def _named(name: str, place: Path) -> Iterator[Path]:
+def _named(name: str, root: Path) -> Iterator[Path]:
     """Yield the directories with this name, excluding those nested in another match."""
-    for directory, names, _ in os.walk(place):
-        for each in [*names]:
-            if f"/{Path(directory, each).relative_to(place)}".endswith(f"/{name}"):
-                names.remove(each)
-                yield Path(directory, each)
+    for directory, names, _ in os.walk(root):
+        for child in [*names]:
+            if f"/{Path(directory, child).relative_to(root)}".endswith(f"/{name}"):
+                names.remove(child)
+                yield Path(directory, child)
 
 
 def run_step(step: Step, tree: Path, environ: Mapping[str, str]) -> None:
@@ -129,7 +132,7 @@ def run(
     command: list[str], directory: Path, environ: Mapping[str, str], failure: str, hint: str
 ) -> None:
     """Run a command. Raises `RequirementsFailed` with the output."""
-    done = subprocess.run(
+    result = subprocess.run(
         command,
         cwd=directory,
         env=environ,
@@ -140,8 +143,8 @@ def run(
         errors="replace",
         check=False,
     )
-    if done.returncode:
-        lines = done.stdout.splitlines()
+    if result.returncode:
+        lines = result.stdout.splitlines()
         if len(lines) > 2 * _TAIL:  # some tools print the cause first, others last
             lines = [*lines[:_TAIL], "...", *lines[-_TAIL:]]
         output = "\n".join(lines)
@@ -167,9 +170,9 @@ def copy(directory: Path, files: Iterable[SourceFile]) -> None:
             case _:
                 digest = hashlib.sha256()
                 with file.open() as content, target.open("wb") as copied:
-                    while piece := content.read(_PIECE):
-                        digest.update(piece)
-                        copied.write(piece)
+                    while chunk := content.read(_PIECE):
+                        digest.update(chunk)
+                        copied.write(chunk)
                 if digest.hexdigest() != file.digest:
                     raise SourceChanged(f"{file.location} has just changed", hint="Deploy again.")
                 target.chmod(0o755 if file.executable else 0o644)

@@ -63,20 +63,20 @@ def command(text: str, *, where: str) -> tuple[list[str], list[str]]:
 
 def _instructions(text: str) -> list[tuple[int, str, str]]:
     """Return line number, name and arguments of each instruction."""
-    found: list[tuple[int, str, str]] = []
-    open_line = ""
+    instructions: list[tuple[int, str, str]] = []
+    logical_line = ""
     for number, line in enumerate(text.splitlines(), start=1):
         if line.strip().startswith("#"):
             continue
-        open_line += line.strip()
-        if open_line.endswith("\\"):
-            open_line = f"{open_line[:-1]} "
+        logical_line += line.strip()
+        if logical_line.endswith("\\"):
+            logical_line = f"{logical_line[:-1]} "
             continue
-        if open_line:
-            name, _, rest = open_line.partition(" ")
-            found.append((number, name.upper(), rest.strip()))
-        open_line = ""
-    return found
+        if logical_line:
+            name, _, rest = logical_line.partition(" ")
+            instructions.append((number, name.upper(), rest.strip()))
+        logical_line = ""
+    return instructions
 
 
 def _is_supported(instruction: str, rest: str) -> bool:

@@ -28,29 +28,31 @@ def find_node(environ: Mapping[str, str], *, is_typescript: bool) -> str:
 
     Raises `RequirementsFailed`.
     """
-    oldest = OLDEST_NODE_FOR_TYPESCRIPT if is_typescript else (OLDEST_NODE, 0)
-    found = shutil.which("node", path=environ.get("PATH"))
-    if found is not None and _version(found, os.stat(found).st_mtime_ns) >= oldest:  # noqa: PTH116
-        return found
-    announce(f"using {NODE.replace('==', ' ')}, since PATH has no Node.js {oldest[0]} or later")
+    min_version = OLDEST_NODE_FOR_TYPESCRIPT if is_typescript else (OLDEST_NODE, 0)
+    node = shutil.which("node", path=environ.get("PATH"))
+    if node is not None and _version(node, os.stat(node).st_mtime_ns) >= min_version:  # noqa: PTH116
+        return node
+    announce(
+        f"using {NODE.replace('==', ' ')}, since PATH has no Node.js {min_version[0]} or later"
+    )
     return str(tool(NODE, environ, has=_NODE) / _NODE)
 
 
 @cache
-def _version(program: str, _written: int) -> tuple[int, ...]:
+def _version(program: str, _mtime_ns: int) -> tuple[int, ...]:
     """Return the major and minor version. `_mtime_ns` invalidates the cache after an upgrade."""
-    done = subprocess.run([program, "--version"], capture_output=True, text=True, check=False)
-    return tuple(int(part) for part in re.findall(r"\d+", done.stdout)[:2])
+    result = subprocess.run([program, "--version"], capture_output=True, text=True, check=False)
+    return tuple(int(number) for number in re.findall(r"\d+", result.stdout)[:2])
 
 
 def with_npm(environ: Mapping[str, str], node: str) -> dict[str, str]:
     """Return an environment with this `node`, and the `npm` that came with it, first on PATH."""
     npm = Path(node).resolve().parents[1] / "lib/node_modules/npm/bin/npm-cli.js"
 
-    def make(place: Path) -> None:
-        place.mkdir()
-        (place / "node").symlink_to(node)
-        script = place / "npm"
+    def make(directory: Path) -> None:
+        directory.mkdir()
+        (directory / "node").symlink_to(node)
+        script = directory / "npm"
         script.write_text(f'#!/bin/sh\nexec {shlex.quote(node)} {shlex.quote(str(npm))} "$@"\n')
         script.chmod(0o755)
 

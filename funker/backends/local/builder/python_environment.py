@@ -50,8 +50,8 @@ _INSTALLING = {
 def python_with(source: Source, *, environ: Mapping[str, str]) -> str:
     """Return a Python interpreter with the source's requirements. Raises `RequirementsFailed`."""
     content = content_of(source, source.python) if source.python else ""
-    place = cached(_for_this_python(content), partial(_make, source, environ), environ, has=_PYTHON)
-    return str(place / _PYTHON)
+    venv = cached(_for_this_python(content), partial(_make, source, environ), environ, has=_PYTHON)
+    return str(venv / _PYTHON)
 
 
 def tool(package: str, environ: Mapping[str, str], *, has: str) -> Path:
@@ -60,11 +60,11 @@ def tool(package: str, environ: Mapping[str, str], *, has: str) -> Path:
     Raises `RequirementsFailed`.
     """
 
-    def make(place: Path) -> None:
+    def make(directory: Path) -> None:
         python = str(_pip(environ) / _PYTHON)
         run(
-            [python, "-m", "pip", "install", "--target", str(place), package],
-            place.parent,
+            [python, "-m", "pip", "install", "--target", str(directory), package],
+            directory.parent,
             {**_own(environ), **_INSTALLING},
             f"{package} can't be installed",
             f"Try it: pip download {package}",
@@ -81,23 +81,25 @@ def _own(environ: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in environ.items() if name not in _FOREIGN}
 
 
-def _make(source: Source, environ: Mapping[str, str], place: Path) -> None:
-    _make_environment(place, ["--without-pip"], environ)
+def _make(source: Source, environ: Mapping[str, str], venv: Path) -> None:
+    _make_environment(venv, ["--without-pip"], environ)
     if source.python is not None:
-        _install(place, source, source.python, environ)
+        _install(venv, source, source.python, environ)
 
 
-def _install(place: Path, source: Source, step: Step, environ: Mapping[str, str]) -> None:
+def _install(venv: Path, source: Source, step: Step, environ: Mapping[str, str]) -> None:
     tools = [_pip(environ)]
     if "uv" in step.programs:
         from funker.images.languages.language_versions import UV
 
         tools.append(tool(UV, environ, has="bin/uv"))
     announce("installing the requirements")
-    its = str(place / _PYTHON)
-    path = os.pathsep.join([*(str(each / "bin") for each in tools), environ.get("PATH", "")])
-    variables = {"PATH": path, "PIP_PYTHON": its, "UV_PYTHON": its, **_INSTALLING}
-    with tempfile.TemporaryDirectory(prefix=".source-", dir=place.parent) as directory:
+    venv_python = str(venv / _PYTHON)
+    path = os.pathsep.join(
+        [*(str(tool_directory / "bin") for tool_directory in tools), environ.get("PATH", "")]
+    )
+    variables = {"PATH": path, "PIP_PYTHON": venv_python, "UV_PYTHON": venv_python, **_INSTALLING}
+    with tempfile.TemporaryDirectory(prefix=".source-", dir=venv.parent) as directory:
         copy(Path(directory), step.files(source.files))
         _install_for_good(Path(directory), step.directory)
         run_step(step, Path(directory), {**_own(environ), **variables})
@@ -106,36 +108,36 @@ def _install(place: Path, source: Source, step: Step, environ: Mapping[str, str]
 def _pip(environ: Mapping[str, str]) -> Path:
     """Return a shared environment with pip, because installing pip is slow."""
 
-    def make(place: Path) -> None:
-        _make_environment(place, [], environ)
+    def make(venv: Path) -> None:
+        _make_environment(venv, [], environ)
 
     return cached(_for_this_python("pip"), make, environ, has=_PYTHON)
 
 
-def _make_environment(place: Path, options: list[str], environ: Mapping[str, str]) -> None:
+def _make_environment(venv: Path, options: list[str], environ: Mapping[str, str]) -> None:
     run(
-        [interpreter(), "-m", "venv", *options, str(place)],
-        place.parent,
+        [interpreter(), "-m", "venv", *options, str(venv)],
+        venv.parent,
         _own(environ),
         "can't create a virtual environment",
         "The Python that runs Funker needs the venv module (on Debian: python3-venv).",
     )
-    (packages,) = place.glob("lib/python*/site-packages")
+    (packages,) = venv.glob("lib/python*/site-packages")
     (packages / "funker.pth").write_text(_FIND_RUNTIME)
 
 
 def _install_for_good(tree: Path, directory: str) -> None:
     """Turn editable requirements into regular ones, because the source directory is temporary."""
     tree = tree.resolve()
-    lists = [tree / directory / "requirements.txt"]
-    done = set[Path]()
-    while lists:
-        file = lists.pop().resolve()
-        if file in done or not file.is_relative_to(tree):
+    pending_files = [tree / directory / "requirements.txt"]
+    checked_files = set[Path]()
+    while pending_files:
+        file = pending_files.pop().resolve()
+        if file in checked_files or not file.is_relative_to(tree):
             continue
-        done.add(file)
+        checked_files.add(file)
         with contextlib.suppress(TextError, OSError):  # pip will report the problem
             text = read_text(file)
-            lists += [file.parent / name for name in _INCLUDED.findall(text)]
+            pending_files += [file.parent / name for name in _INCLUDED.findall(text)]
             if (changed := _EDITABLE.sub("", text)) != text:
                 file.write_text(changed, "utf-8")

@@ -45,8 +45,8 @@ def install(state: StateDirectory) -> Runtime:
     files = runtime_files()
     version = runtime_version(files)
     # A different zmq or Python needs its own directory, but doesn't change the runtime version.
-    where = hashlib.sha256(f"{zmq.__file__}\0{sys.version}".encode()).hexdigest()[:8]
-    directory = state.runtime / f"{version}-{where}"
+    installation_hash = hashlib.sha256(f"{zmq.__file__}\0{sys.version}".encode()).hexdigest()[:8]
+    directory = state.runtime / f"{version}-{installation_hash}"
     with state.errors():
         if not directory.exists():
             temporary = Path(tempfile.mkdtemp(prefix=".new-", dir=state.runtime))
@@ -57,9 +57,9 @@ def install(state: StateDirectory) -> Runtime:
             for link in _zmq():
                 (temporary / link.name).symlink_to(link)
             temporary.replace(directory)
-        for other in state.runtime.iterdir():
-            if other != directory:
-                remove_tree(other)
+        for entry in state.runtime.iterdir():
+            if entry != directory:
+                remove_tree(entry)
     return Runtime(version, directory)
 
 
@@ -78,11 +78,11 @@ def _copy_module(source: Path, content: bytes, target: Path) -> None:
 
 
 def environment(runtime: Runtime, interpreter: str, environ: Mapping[str, str]) -> dict[str, str]:
-    kept = {name: environ[name] for name in _KEPT if name in environ}
+    inherited = {name: environ[name] for name in _KEPT if name in environ}
     # As in an image, programs in the function's virtual environment come first.
-    path = os.pathsep.join([str(Path(interpreter).parent), kept.get("PATH", os.defpath)])
+    path = os.pathsep.join([str(Path(interpreter).parent), inherited.get("PATH", os.defpath)])
     return {
-        **kept,
+        **inherited,
         "PATH": path,
         # Only for the replica. The function's subprocesses find the runtime through `funker.pth`.
         "PYTHONPATH": str(runtime.directory),

@@ -94,7 +94,7 @@ def restore(state: StateDirectory, name: str, *, environ: Mapping[str, str]) -> 
 
     directory = state.code / name
     manifest = _manifest(state, name)
-    serves = manifest["arguments"][: len(_SERVE)]
+    leading_arguments = manifest["arguments"][: len(_SERVE)]
     command = manifest["arguments"][len(_SERVE) :]
     # The oldest release ran JavaScript without Python.
     is_node = manifest.get("node") or Path(manifest["interpreter"]).name == "node"
@@ -104,7 +104,7 @@ def restore(state: StateDirectory, name: str, *, environ: Mapping[str, str]) -> 
         within=directory,
         handler=manifest["handler"],
         runtime="node" if is_node else None,
-        command=json.dumps(command) if command and serves == [*_SERVE] else None,
+        command=json.dumps(command) if command and leading_arguments == [*_SERVE] else None,
     )
     installed = _install(source, environ)
     with state.errors(), state.changing():
@@ -154,7 +154,11 @@ def _build(directory: Path, source: Source, environ: Mapping[str, str]) -> None:
     if step is None or step.reads is not None:
         return
     announce(f"building {source.name}")
-    originals = [file for file in source.files if file.path in {one.path for one in step.instead}]
+    originals = [
+        file
+        for file in source.files
+        if file.path in {substitute.path for substitute in step.instead}
+    ]
     copy(directory, step.instead)
     run_step(step, directory, environ)
     copy(directory, originals)
@@ -174,8 +178,8 @@ def _check(directory: Path, source: Source, environ: Mapping[str, str]) -> None:
         )
 
 
-def _link(directory: Path, made: Mapping[str, Path]) -> None:
-    for path, target in made.items():
+def _link(directory: Path, targets: Mapping[str, Path]) -> None:
+    for path, target in targets.items():
         link = directory / path
         link.parent.mkdir(parents=True, exist_ok=True)
         mode = link.parent.stat().st_mode
@@ -186,16 +190,18 @@ def _link(directory: Path, made: Mapping[str, Path]) -> None:
 
 
 def _write(state: StateDirectory, name: str, manifest: Mapping[str, Any]) -> None:
-    said = {"format": FORMAT, "funker": __version__, "python": _PYTHON, **manifest}
-    state.write(state.code / f"{name}.json", json.dumps(said), mode=0o400)
+    fields = {"format": FORMAT, "funker": __version__, "python": _PYTHON, **manifest}
+    state.write(state.code / f"{name}.json", json.dumps(fields), mode=0o400)
 
 
 def _manifest(state: StateDirectory, name: str) -> dict[str, Any]:
     """Read a manifest. Raises `ImageMissing`, or `NotUnderstood` for a newer format."""
     try:
         manifest: dict[str, Any] = json.loads((state.code / f"{name}.json").read_text("utf-8"))
-        if (form := manifest.get("format", 1)) not in range(1, FORMAT + 1):
-            raise NotUnderstood("its code", str(manifest.get("funker", "")), f"format {form}")
+        if (format_version := manifest.get("format", 1)) not in range(1, FORMAT + 1):
+            raise NotUnderstood(
+                "its code", str(manifest.get("funker", "")), f"format {format_version}"
+            )
         if not {"handler", "interpreter", "arguments", "packages"} <= manifest.keys():
             raise ValueError
     except (OSError, ValueError, AttributeError):  # edited by hand
@@ -251,21 +257,21 @@ def prune(state: StateDirectory, used: set[str]) -> None:
 
     References are found by a text search, which also covers files in a newer release's format.
     """
-    old = [
+    expired = [
         manifest
         for manifest in state.code.glob("*.json")
         if manifest.stem not in used and time.time() - manifest.stat().st_mtime > KEEP_S
     ]
-    if not old:
+    if not expired:
         return
-    named = {
-        found.decode()
+    referenced = {
+        digest.decode()
         for file in state.functions.iterdir()
         if file.is_file()
-        for found in _USED.findall(file.read_bytes())
+        for digest in _USED.findall(file.read_bytes())
     }
-    for manifest in old:
-        if manifest.stem not in named:
+    for manifest in expired:
+        if manifest.stem not in referenced:
             manifest.unlink(missing_ok=True)
             remove_tree(state.code / manifest.stem)
 
@@ -284,8 +290,8 @@ def _seal(directory: Path) -> None:
     compileall.compile_dir(
         directory, quiet=2, invalidation_mode=py_compile.PycInvalidationMode.UNCHECKED_HASH
     )
-    for place, _, files in os.walk(directory, topdown=False):
-        for path in (Path(place, name) for name in files):
+    for parent, _, files in os.walk(directory, topdown=False):
+        for path in (Path(parent, name) for name in files):
             if not path.is_symlink():
                 path.chmod(path.stat().st_mode & 0o555)
-        Path(place).chmod(0o555)
+        Path(parent).chmod(0o555)

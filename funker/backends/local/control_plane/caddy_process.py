@@ -29,15 +29,15 @@ class CaddyProcess(ServingProcess):
         self, state: StateDirectory, environment: Mapping[str, str], questions: str
     ) -> None:
         """`query_address` is where the gateway serves Caddy's on-demand TLS queries."""
-        data = str(state.root / "caddy")
-        own = {
+        data_directory = str(state.root / "caddy")
+        variables = {
             "FUNKER_CADDY_KEY_FILE": str(state.caddy_key),
             "FUNKER_CADDY_QUESTIONS": questions,
-            "XDG_CONFIG_HOME": data,
-            "XDG_DATA_HOME": data,
+            "XDG_CONFIG_HOME": data_directory,
+            "XDG_DATA_HOME": data_directory,
         }
         super().__init__(
-            state, CADDY, ["funker.backends.local.caddy"], {**PORTS, **environment, **own}
+            state, CADDY, ["funker.backends.local.caddy"], {**PORTS, **environment, **variables}
         )
         #: Why Caddy can't listen. Empty if there is no known problem.
         self.refused = ""
@@ -76,10 +76,10 @@ class CaddyProcess(ServingProcess):
 
     def ended(self) -> str:
         pid = self.pid
-        how = super().ended()
-        if how and pid:
+        exit_message = super().ended()
+        if exit_message and pid:
             kill_group(pid)  # kills Caddy itself, in case only its wrapper was killed
-        return how
+        return exit_message
 
     def status(self) -> dict[str, Any]:
         return {"port": self.port, "refused": self.refused, "running": self.pid is not None}

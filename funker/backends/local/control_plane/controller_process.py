@@ -34,12 +34,16 @@ def controller_processes(
     Per-node services (`mode: global`) are skipped, because only swarms need them.
     """
     rows = [row for row in CONTROLLER_SETTINGS.values() if row.only != "swarm"]
-    for_all = {row.variable for row in rows if row.process is None}
-    for_jobs = {row.variable for row in rows if row.process == "jobs"}
+    shared_names = {row.variable for row in rows if row.process is None}
+    job_service_names = {row.variable for row in rows if row.process == "jobs"}
     # Variables for the user's own calls, such as FUNKER_ROUTER, must not reach these processes.
-    kept = {k: v for k, v in environ.items() if not k.startswith("FUNKER_") or k in for_all}
+    inherited = {
+        name: value
+        for name, value in environ.items()
+        if not name.startswith("FUNKER_") or name in shared_names
+    }
     environment = {
-        **kept,
+        **inherited,
         "FUNKER_BACKEND": "local",
         "FUNKER_STATE_DIR": str(state.root),
         "FUNKER_CONTROL": state.control_endpoint,
@@ -49,17 +53,17 @@ def controller_processes(
         "FUNKER_HANDOUTS": str(state.handouts),
         "FUNKER_REMOTE_DEPLOY": environ.get("FUNKER_REMOTE_DEPLOY", ""),
     }
-    own = {
+    overrides = {
         "router": {"FUNKER_LISTEN": state.router_endpoint},
         GATEWAY: {"FUNKER_KEY_FILE": str(state.gateway_key)},
         "jobs": {"FUNKER_STORE": str(state.jobs)}
-        | {name: environ[name] for name in for_jobs if environ.get(name)},
+        | {name: environ[name] for name in job_service_names if environ.get(name)},
     }
-    kinds = {GATEWAY: GatewayProcess}
+    process_classes = {GATEWAY: GatewayProcess}
     services = YAML(typ="safe").load(packaged.text("compose.yaml"))["services"]
     return [
-        kinds.get(name, ControllerProcess)(
-            state, name, service["entrypoint"], environment | own.get(name, {})
+        process_classes.get(name, ControllerProcess)(
+            state, name, service["entrypoint"], environment | overrides.get(name, {})
         )
         for name, service in services.items()
         if service["deploy"].get("mode") != "global"
@@ -111,9 +115,9 @@ class ControllerProcess:
         """If the process has exited, schedule a restart and return a log message; else `""`."""
         if self._process is None or (status := self._process.exitcode) is None:
             return ""
-        lived = time.monotonic() - self._started_at
+        uptime_s = time.monotonic() - self._started_at
         self._wait = (
-            0.0 if lived >= STEADY_S else min(max(self._wait * 2, BACKOFF_S), BACKOFF_MAX_S)
+            0.0 if uptime_s >= STEADY_S else min(max(self._wait * 2, BACKOFF_S), BACKOFF_MAX_S)
         )
         # The first restart is immediate.
         self.due = time.monotonic() + (self._wait if self.starts > 1 else 0.0)
@@ -155,11 +159,11 @@ class ServingProcess(ControllerProcess):
         super().start()
 
     def ended(self) -> str:
-        for process, place in list(self._former):
+        for process, files in list(self._former):
             if process.exitcode is not None:
-                self._former.remove((process, place))
+                self._former.remove((process, files))
                 process.close()
-                place.clear()
+                files.clear()
         return super().ended()
 
     def stop(self) -> None:
@@ -198,13 +202,13 @@ class GatewayProcess(ServingProcess):
 
     def answer_caddy(self) -> str:
         """Open the socket for Caddy's on-demand TLS queries to the gateway. Return its address."""
-        made = self._questions = socket.create_server(("127.0.0.1", 0))
-        own = {
+        listener = self._questions = socket.create_server(("127.0.0.1", 0))
+        variables = {
             "FUNKER_CADDY_KEY_FILE": str(self._state.caddy_key),
-            "FUNKER_CADDY_QUESTIONS": f"fd:{made.fileno()}",
+            "FUNKER_CADDY_QUESTIONS": f"fd:{listener.fileno()}",
         }
-        self._environment = {**self._environment, **own}
-        return f"127.0.0.1:{made.getsockname()[1]}"
+        self._environment = {**self._environment, **variables}
+        return f"127.0.0.1:{listener.getsockname()[1]}"
 
     def listen(self, address: str) -> None:
         """Move the gateway to another address, or stop it if `address` is empty.
@@ -214,27 +218,27 @@ class GatewayProcess(ServingProcess):
         self.refused = ""
         if address == self.address:
             return
-        before = self.address
-        if address.rpartition(":")[2] == before.rpartition(":")[2]:
+        previous_address = self.address
+        if address.rpartition(":")[2] == previous_address.rpartition(":")[2]:
             # 0.0.0.0 and 127.0.0.1 conflict on the same port.
             self.stop()
             self._close()
         try:
-            made = _open(address) if address else None
+            listener = _open(address) if address else None
         except OSError as error:
             self.refused = os.strerror(error.errno) if error.errno else str(error)
-            if self.address == before:
+            if self.address == previous_address:
                 return
-            address = before
-            made = _open(before)
+            address = previous_address
+            listener = _open(previous_address)
         self.retire()
         self._close()
-        if made is not None:
+        if listener is not None:
             self.address = address
-            self._socket = made
-            sockets = filter(None, (made, self._questions))
-            self._given = tuple(each.fileno() for each in sockets)
-            self._environment = {**self._environment, "FUNKER_HTTP": f"fd:{made.fileno()}"}
+            self._socket = listener
+            sockets = filter(None, (listener, self._questions))
+            self._given = tuple(sock.fileno() for sock in sockets)
+            self._environment = {**self._environment, "FUNKER_HTTP": f"fd:{listener.fileno()}"}
             self.due = 0.0
 
     def _close(self) -> None:

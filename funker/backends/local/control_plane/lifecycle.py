@@ -63,9 +63,9 @@ def up(
     Raises `StateUnusable`, or `ControllerFailed` with the agent's output.
     """
     state.create()
-    wanted = options or UpOptions().updated({"FUNKER_HTTP": OFF}, environ)
+    new_options = options or UpOptions().updated({"FUNKER_HTTP": OFF}, environ)
     status = running(state)
-    before = saved_settings.read(state, status) if options else wanted
+    old_options = saved_settings.read(state, status) if options else new_options
     changes = []
     if status is not None:
         if status["leaving"]:
@@ -74,30 +74,33 @@ def up(
                 hint="Try again when `funker down` is done.",
             )
         # The oldest releases report no version.
-        if status.get("program") != program_version() or wanted.settings != before.settings:
+        if (
+            status.get("program") != program_version()
+            or new_options.settings != old_options.settings
+        ):
             announce("restarting the local controller: its version or settings have changed")
             # The agent's children detect the kill and exit. Replicas and the gateway first finish
             # their calls through the next router. A graceful shutdown could deadlock: the agent
             # would wait for replicas that are calling functions without replicas.
             changes.append(_end_agent(state, status["pid"], signal.SIGKILL))
             status = None
-    patience = 0.0
+    port_timeout_s = 0.0
     if status is None:
         announce("starting the local controller")
         if any(state.run.glob(f"{GATEWAY}*")):
-            patience = _PORT_S
-        _start(state, wanted.environment(environ), parent)
+            port_timeout_s = _PORT_S
+        _start(state, new_options.environment(environ), parent)
         status = agent_api.ask(state, "status")
         changes.append(f"started the local controller (process {status['pid']}) for {state.root}")
     wait_for_router(state, patience=_ROUTER_S)
     if options is None:
         return changes
-    changes += _listen(state, options, before, patience=patience)
+    changes += _listen(state, options, old_options, patience=port_timeout_s)
     if options.https:
         port = _wait_for_https(state)
         if changes:
-            place = "localhost" if port == 443 else f"localhost:{port}"
-            changes.append(f"functions have HTTPS: https://{place}/function/NAME")
+            host = "localhost" if port == 443 else f"localhost:{port}"
+            changes.append(f"functions have HTTPS: https://{host}/function/NAME")
     return changes
 
 
@@ -109,10 +112,10 @@ def running(state: StateDirectory) -> agent_api.Status | None:
         return None
 
 
-def _end_agent(state: StateDirectory, pid: int, number: signal.Signals) -> str:
+def _end_agent(state: StateDirectory, pid: int, signum: signal.Signals) -> str:
     """Signal the agent, and wait until it has exited and the next agent can start."""
     with contextlib.suppress(ProcessLookupError):
-        os.kill(pid, number)
+        os.kill(pid, signum)
     with state.errors(), state.lock.open("r") as file:
         fcntl.flock(file, fcntl.LOCK_EX)  # blocks until the agent has exited
     with contextlib.suppress(ChildProcessError):  # reap the agent if it is our child
@@ -132,32 +135,36 @@ def require_current(function: str, environ: Mapping[str, str]) -> None:
 
 
 def _listen(
-    state: StateDirectory, options: UpOptions, before: UpOptions, *, patience: float
+    state: StateDirectory, options: UpOptions, old_options: UpOptions, *, patience: float
 ) -> list[str]:
     """Move the gateway to the address in `options`, and save them. Return a line per change.
 
     Raises `ControllerFailed` if the address was given explicitly and is in use. Functions then keep
     their URLs.
     """
-    was = agent_api.ask(state, "status")["http"]["address"]
+    previous_address = agent_api.ask(state, "status")["http"]["address"]
     address = options.address
     problem = _ask_to_listen(state, address, patience=patience)
     if not problem:
         saved_settings.write(state, replace(options, http=address or OFF))
-        if address == was:
+        if address == previous_address:
             return []
         if not address:
             return ["functions have no URLs any more"]
         return [f"functions have URLs: http://{address}/function/NAME"]
-    saved_settings.write(state, replace(options, http=before.http))
-    if not was and before.http and before.address != address:
-        _ask_to_listen(state, before.address, patience=patience)
-    kept = agent_api.ask(state, "status")["http"]["address"]
-    stay = f"functions stay at http://{kept}" if kept else "functions have no URLs"
-    other = f"Another port: `funker up --http {int(address.rpartition(':')[2]) + 1}`"
+    saved_settings.write(state, replace(options, http=old_options.http))
+    if not previous_address and old_options.http and old_options.address != address:
+        _ask_to_listen(state, old_options.address, patience=patience)
+    current_address = agent_api.ask(state, "status")["http"]["address"]
+    url_status = (
+        f"functions stay at http://{current_address}"
+        if current_address
+        else "functions have no URLs"
+    )
+    suggestion = f"Another port: `funker up --http {int(address.rpartition(':')[2]) + 1}`"
     if not options.http:  # the default address: not an error
-        return [f"{stay}: {address}: {problem}. {other}"]
-    raise ControllerFailed(f"{stay}: {address}: {problem}", hint=f"{other}.")
+        return [f"{url_status}: {address}: {problem}. {suggestion}"]
+    raise ControllerFailed(f"{url_status}: {address}: {problem}", hint=f"{suggestion}.")
 
 
 def _ask_to_listen(state: StateDirectory, address: str, *, patience: float) -> str:
@@ -165,9 +172,9 @@ def _ask_to_listen(state: StateDirectory, address: str, *, patience: float) -> s
 
     Retries for `timeout_s`, because the previous controller's gateway may still hold the port.
     """
-    give_up = time.monotonic() + patience
+    deadline = time.monotonic() + patience
     while problem := agent_api.ask(state, "http", address=address)["http"]["refused"]:
-        if time.monotonic() > give_up:
+        if time.monotonic() > deadline:
             return str(problem)
         time.sleep(_POLL_S)
     return ""
@@ -175,7 +182,7 @@ def _ask_to_listen(state: StateDirectory, address: str, *, patience: float) -> s
 
 def _wait_for_https(state: StateDirectory) -> int:
     """Wait until Caddy accepts connections, and return its port. Raises `ControllerFailed`."""
-    give_up = time.monotonic() + _CADDY_S
+    deadline = time.monotonic() + _CADDY_S
     while True:
         status = agent_api.ask(state, "status")
         port = status["https"]["port"]
@@ -188,7 +195,7 @@ def _wait_for_https(state: StateDirectory) -> int:
             with contextlib.suppress(OSError):
                 socket.create_connection(("127.0.0.1", port), 1.0).close()
                 return int(port)
-        if time.monotonic() > give_up:
+        if time.monotonic() > deadline:
             break
         time.sleep(_POLL_S)
     if problem := status["https"]["refused"]:
@@ -213,12 +220,14 @@ def down(state: StateDirectory) -> list[str]:
         changes.append(_end_agent(state, pid, signal.SIGTERM))
         lock = state.hold()
     with lock, state.errors():
-        left = orphans.LeftoverProcesses(state)
-        if left:
-            announce("waiting for what a controller that was killed has left")
-            changes.append(f"cleared up after a controller that was killed ({len(left)} processes)")
-            left.terminate()
-            left.wait()
+        orphaned = orphans.LeftoverProcesses(state)
+        if orphaned:
+            announce("waiting for the orphaned processes of a killed controller")
+            changes.append(
+                f"cleaned up after a controller that was killed ({len(orphaned)} processes)"
+            )
+            orphaned.terminate()
+            orphaned.wait()
         elif not changes and state.controller.exists():
             changes.append("cleaned up after a controller that was killed")
         orphans.clear(state)
@@ -314,12 +323,12 @@ class LocalRouter(Routed):
         super().__init__(state.router_endpoint, keys=keys, max_body=max_body())
 
     def ping(self, function: str) -> Pong:
-        known = self.functions().get(function)
-        if known is None:
+        status = self.functions().get(function)
+        if status is None:
             return Pong(number=0, function=function, state="absent")
-        if known.failing:
-            return Pong(number=0, function=function, state="failed", message=known.failing)
-        return Pong(number=0, function=function, state="idle" if known.free else "busy")
+        if status.failing:
+            return Pong(number=0, function=function, state="failed", message=status.failing)
+        return Pong(number=0, function=function, state="idle" if status.free else "busy")
 
     def functions(self) -> dict[str, FunctionStatus]:
         return RouterStatus.from_json(self.query("status")).functions
@@ -336,14 +345,14 @@ def connected(state: StateDirectory, keys: Keys | None = None) -> Iterator[Local
 
 def wait_for_router(state: StateDirectory, *, patience: float) -> None:
     """Wait until the router responds. Raises `RouterUnavailable` after `timeout_s`."""
-    give_up = time.monotonic() + patience
+    deadline = time.monotonic() + patience
     with connected(state) as router:
         while True:
             try:
                 router.query("status")
                 return
             except RouterUnavailable:
-                if time.monotonic() > give_up:
+                if time.monotonic() > deadline:
                     raise
 
 
@@ -356,20 +365,22 @@ def wait_for_replica(
     sends anything more to `old_replicas`, which may still be finishing calls. Replicas register
     again if the router restarts.
     """
-    give_up = time.monotonic() + patience
-    returned_at = float("inf")
+    deadline = time.monotonic() + patience
+    leases_returned_at = float("inf")
     with connected(state) as router:
-        while time.monotonic() < give_up:
+        while time.monotonic() < deadline:
             try:
-                known = router.functions().get(function)
+                status = router.functions().get(function)
             except RouterUnavailable:
                 continue
             # Wait for the reconciler to send the triggers, or the function would miss events.
-            if known and known.triggers is not None:
-                old = [each for each in known.replicas if each.replica in instead_of]
-                serving = {each.replica for each in known.replicas if each.state in _SERVING}
+            if status and status.triggers is not None:
+                old = [replica for replica in status.replicas if replica.replica in instead_of]
+                serving = {
+                    replica.replica for replica in status.replicas if replica.state in _SERVING
+                }
                 if serving - instead_of and all(replica.leaving for replica in old):
-                    returned_at = min(returned_at, time.monotonic() + _RETURN_S)
-                    if not old or time.monotonic() >= returned_at:
+                    leases_returned_at = min(leases_returned_at, time.monotonic() + _RETURN_S)
+                    if not old or time.monotonic() >= leases_returned_at:
                         return
             time.sleep(_POLL_S)

@@ -51,17 +51,17 @@ class UpOptions:
 
     def environment(self, environ: Mapping[str, str]) -> dict[str, str]:
         """Return the agent's environment, based on the command's `environ`."""
-        ours = {name for name, row in CONTROLLER_SETTINGS.items() if row.only != "swarm"}
-        others = {k: v for k, v in environ.items() if k not in ours}
+        setting_names = {name for name, row in CONTROLLER_SETTINGS.items() if row.only != "swarm"}
+        inherited = {name: value for name, value in environ.items() if name not in setting_names}
         # FUNKER_HTTP_ADDRESS is for functions that start before the gateway does.
-        return {**others, **self.settings, "FUNKER_HTTP_ADDRESS": self.address}
+        return {**inherited, **self.settings, "FUNKER_HTTP_ADDRESS": self.address}
 
     def updated(
         self, given: Mapping[str, str], environ: Mapping[str, str], *, reset: bool = False
     ) -> UpOptions:
         """Return the options after another `up`. Raises `SpecError` for an invalid address."""
-        remembered = {} if reset else {**self.settings, "FUNKER_HTTP": self.http}
-        settings = merged("local", remembered=remembered, environ=environ, given=given)
+        saved = {} if reset else {**self.settings, "FUNKER_HTTP": self.http}
+        settings = merged("local", remembered=saved, environ=environ, given=given)
         http = _normal(settings.pop("FUNKER_HTTP", ""))
         return UpOptions(http=http, settings=settings, unknown=self.unknown)
 
@@ -86,17 +86,17 @@ def read(state: StateDirectory, running: Mapping[str, Any] | None) -> UpOptions:
     if not isinstance(fields, dict):
         return _of_earlier_release(state, running)
     if fields.get("format") != FORMAT:
-        why = f"their file has the format {fields.get('format')}"
+        reason = f"its format is {fields.get('format')}"
         release = str(fields.get("funker", ""))
-        raise NotUnderstood(f"what `funker up` was told ({state.options})", release, why)
+        raise NotUnderstood(f"the options file of `funker up` ({state.options})", release, reason)
     variables = fields.get("variables")
     settings = dict(variables) if isinstance(variables, dict) else {}
     settings |= {name: "1" for key, name in _FIELDS.items() if fields.get(key) is True}
-    known = ("format", "funker", "http", "variables", *_FIELDS)
+    supported_fields = ("format", "funker", "http", "variables", *_FIELDS)
     return UpOptions(
         http=str(fields.get("http") or ""),
         settings=settings,
-        unknown={key: value for key, value in fields.items() if key not in known},
+        unknown={key: value for key, value in fields.items() if key not in supported_fields},
     )
 
 
@@ -107,7 +107,9 @@ def write(state: StateDirectory, options: UpOptions) -> None:
         "funker": __version__,
         "http": options.http,
         **{key: name in options.settings for key, name in _FIELDS.items()},
-        "variables": {k: v for k, v in options.settings.items() if k not in _FIELDS.values()},
+        "variables": {
+            name: value for name, value in options.settings.items() if name not in _FIELDS.values()
+        },
     }
     state.write(state.options, json.dumps(fields, indent=2) + "\n")
 
@@ -120,7 +122,7 @@ def _of_earlier_release(state: StateDirectory, running: Mapping[str, Any] | None
         settings = {"FUNKER_REMOTE_DEPLOY": "1"} if running.get("remote_deploy") else {}
         return UpOptions(http=address, settings=settings)
     try:
-        served = _SERVING.findall(state.agent_log.read_text(errors="replace"))
+        addresses = _SERVING.findall(state.agent_log.read_text(errors="replace"))
     except OSError:
-        served = []
-    return UpOptions(http=served[-1] if served else "")
+        addresses = []
+    return UpOptions(http=addresses[-1] if addresses else "")
