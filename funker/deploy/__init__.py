@@ -1,1 +1,11 @@
-"""Deploys functions and projects, for the CLI and for `funker.fleet`."""
+"""Deploys functions and projects, for the CLI and for `funker.fleet`.
+
+pipeline              from a source to a running function
+deployer              plans and applies deploys, with canaries and smoke tests
+remote                deploys through the controller with a key, without engine access
+smoke_tests           calls that a new version must pass before it gets traffic
+ownership             decides whether a deploy may replace an existing function
+pending_deploys       tracks incomplete project deploys
+deployed_environment  the URLs, expiry and removal of a deployed environment
+keys                  creates, replaces, rotates and removes keys
+"""

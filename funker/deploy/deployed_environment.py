@@ -1,4 +1,4 @@
-"""An environment as it runs: its functions, its addresses, and its removal."""
+"""Operations on a deployed environment: its functions, URLs, expiry and removal."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def functions_of(whole_name: str, deployed: Functions) -> dict[str, FunctionSpec
 
 
 def urls(backend: Backend, whole_name: str) -> list[str]:
-    """Return where a browser finds the environment's functions with a host name."""
+    """Return the URLs of the environment's functions that have a host name."""
     gateway = backend.gateway()
     https = backend.https()
     found = [
@@ -42,9 +42,9 @@ def urls(backend: Backend, whole_name: str) -> list[str]:
 
 
 def clean_up(backend: Backend, functions: Functions) -> list[str]:
-    """Call the `cleanup` function of an environment that is about to go. Return warnings.
+    """Call the `cleanup` function of an environment that is about to be removed. Return warnings.
 
-    The environment goes in any case, because it could stay for ever otherwise.
+    A failure is only a warning, or the environment might never be removed.
     """
     for name, spec in functions.items():
         if (own := read(spec.labels)) and own.cleanup and name == own.cleanup + own.suffix:
@@ -64,7 +64,7 @@ def contents_of(backend: Backend, functions: Functions) -> set[str]:
 
 
 def cancel_jobs(backend: Backend, functions: Functions) -> None:
-    """Cancel the waiting jobs of previews, which would run in a later one with the same name."""
+    """Cancel previews' waiting jobs, which would otherwise run in a later preview of that name."""
     names = [name for name, spec in functions.items() if is_preview(spec.labels)]
     if not names:
         return
@@ -75,13 +75,13 @@ def cancel_jobs(backend: Backend, functions: Functions) -> None:
 def remove(backend: Backend, functions: Functions, *, keep: Collection[str] = ()) -> list[str]:
     """Remove an environment, or only the functions that aren't in `keep`. Return warnings.
 
-    Running calls go on after this returns.
+    In-flight calls continue after this returns.
     """
     leaving = {name: spec for name, spec in functions.items() if name not in keep}
     contents = contents_of(backend, leaving)
     warnings = [] if keep else clean_up(backend, leaving)
     for name in leaving:
-        with contextlib.suppress(FunctionNotFound):  # somebody else was quicker
+        with contextlib.suppress(FunctionNotFound):  # removed concurrently
             backend.remove(name, wait=False)
     pending_deploys.forget(backend, {name: spec.labels for name, spec in leaving.items()})
     cancel_jobs(backend, leaving)
@@ -91,9 +91,9 @@ def remove(backend: Backend, functions: Functions, *, keep: Collection[str] = ()
 
 
 def expired(functions: Iterable[tuple[str, Mapping[str, str]]], now: float) -> list[list[str]]:
-    """Return the functions of each environment whose time is over, from their names and labels.
+    """Return the function names of each expired environment, given all names and labels.
 
-    An environment goes as a whole, at the time of its latest deploy.
+    An environment is removed as a unit, at the expiry time that its latest deploy set.
     """
     found: dict[tuple[str, str], dict[str, int]] = {}
     for name, labels in functions:

@@ -1,4 +1,4 @@
-"""Deploys functions: builds images, compares with what runs, updates the backend."""
+"""Deploys functions: builds images, diffs them against what is running, and updates the backend."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class Change(NamedTuple):
     differences: tuple[Difference, ...] = ()
     #: Why a deploy would keep the old version.
     reason: str = ""
-    #: What the deploy would warn of, such as a takeover from another environment.
+    #: Warnings that the deploy would print, such as a takeover from another environment.
     warnings: tuple[str, ...] = ()
 
 
@@ -69,36 +69,39 @@ class Plan(NamedTuple):
 
 
 class TakenBack(FunkerError):
-    """Raised instead of deploying a version that was given up. Callers match the name across
-    releases."""
+    """Raised instead of redeploying a version that was rolled back.
+
+    Don't rename this class: callers from other releases match on its name.
+    """
 
 
 @dataclass
 class Deployer:
-    """Deploys functions of a project, or single ones. Threads may share a deployer."""
+    """Deploys the functions of a project, or single functions. Thread-safe."""
 
     backend: Backend
     about: About = NOTHING_SAID
     #: Whether to fetch the newest commits of git sources.
     update: bool = False
-    #: Whether the user named the functions, which also brings back versions that were given up.
+    #: Whether the user named the functions explicitly, which allows redeploying rolled-back
+    #: versions.
     is_named: bool = False
-    #: Whether to keep functions that another deploy has changed meanwhile.
+    #: Whether to fail instead of overwriting a function that a concurrent deploy has changed.
     is_guarded: bool = True
     #: Functions that are deployed or removed together, so that one can take over another's address.
     together: Collection[str] = ()
     permit: Permit = contextlib.nullcontext
-    #: The share of the calls for a new version at first. 0: no canary.
+    #: The initial traffic weight of a new version's canary. 0 for no canary.
     share: float = 0.0
-    #: Makes the calls that a new version must answer.
+    #: Runs the smoke tests that a new version must pass.
     check: Check = field(default=lambda *_: None)
-    #: By function with a canary, the number of the version before.
+    #: For each function that got a canary, the number of its previous version.
     canaries: dict[str, int] = field(default_factory=dict)
     before: dict[str, FunctionSpec] = field(init=False)
     _serving: Mapping[str, DeployedFunction] | None = None
     _serving_lock: threading.Lock = field(default_factory=threading.Lock)
     _contents: ContentCache = field(init=False)
-    #: Functions with the mark of an unfinished deploy.
+    #: Functions that are marked as pending by an unfinished deploy.
     _pending: set[str] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -108,7 +111,7 @@ class Deployer:
         self._pending = {*self.backend.pending_deploys()}
 
     def start_listing(self) -> None:
-        """Start listing the running functions while images are still being built."""
+        """Prefetch the list of serving functions in the background, while images are built."""
         threading.Thread(target=self._list_serving, name="look-ahead", daemon=True).start()
 
     def _list_serving(self) -> Mapping[str, DeployedFunction]:
@@ -118,8 +121,10 @@ class Deployer:
             return self._serving
 
     def deploy(self, wanted: Wanted, opened: Source | None = None) -> Deployment:
-        """Deploy a function, from `opened` if its source is open already. Raises `TakenBack`, or as
-        a deploy."""
+        """Build and deploy a function. `opened` is its source, if that is already open.
+
+        Raises `TakenBack`, or the errors of `Backend.deploy`.
+        """
         with self._open(wanted.config, opened) as source:
             spec = self.spec_for(wanted, source)
             about = about_of(source, self.about)
@@ -142,7 +147,7 @@ class Deployer:
     def validate(
         self, spec: FunctionSpec, checks: Sequence[str], new_contents: Collection[str] = ()
     ) -> bool:
-        """Raise the errors of a deploy that are known beforehand. Return whether it is a change.
+        """Raise the deploy errors that can be detected early. Return whether anything changes.
 
         `new_contents` are secrets and configs that the deploy stores first.
         """
@@ -170,7 +175,7 @@ class Deployer:
             self._pending.update(changing)
 
     def apply(self, plan: Plan) -> Deployment:
-        """Deploy a planned function. Raises as `deploy`."""
+        """Deploy a planned function. Raises like `deploy`."""
         with steps_of(plan.name):
             spec = plan.spec.changed(
                 secrets=[self._contents.stored("secret", file) for file in plan.spec.secrets],
@@ -187,7 +192,7 @@ class Deployer:
     def deploy_spec(
         self, spec: FunctionSpec, checks: Sequence[str] = (), about: About | None = None
     ) -> Deployment:
-        """Deploy a spec. Raises as `deploy`."""
+        """Deploy a spec. Raises like `deploy`."""
         seen = Seen(self.before.get(spec.name), self.is_guarded)
         warnings = self._require_names(spec, checks)
         done = self._unchanged(spec, seen.spec) if seen.spec else None
@@ -201,7 +206,7 @@ class Deployer:
     def _carry_out(
         self, spec: FunctionSpec, seen: Seen, checks: Sequence[str], about: About
     ) -> Deployment:
-        """Replace the function, after any checks, or give a canary a share of the calls."""
+        """Run any smoke tests, then replace the function or give its canary a traffic weight."""
         tried = canary_of(spec.name)
         gets_share = bool(self.share) and seen.spec is not None
         if is_tried := bool(checks) or gets_share:
@@ -223,7 +228,7 @@ class Deployer:
         return done
 
     def _give_share(self, spec: FunctionSpec, about: About) -> Deployment:
-        """Return when the canary has all its replicas, or when the controller has decided."""
+        """Deploy the canary. Wait until its replicas are up, or it is promoted or rolled back."""
         before = self._newest(spec.name)
         try:
             self.backend.deploy(as_canary(spec, self.share, about))
@@ -237,9 +242,9 @@ class Deployer:
         return max((version.number for version in self.backend.versions(name)), default=0)
 
     def _unchanged(self, spec: FunctionSpec, before: FunctionSpec) -> Deployment | None:
-        """Return the result for a function that is already up to date.
+        """Return the result for a function that is already up to date, or None if it isn't.
 
-        `_list_serving` lists all functions once; deploying each would ask the engine many times.
+        `_list_serving` lists all functions once. Deploying each would query the engine many times.
         """
         is_free = "@" in spec.image and "@" not in before.image  # now every node can pull the image
         if spec.labels != before.labels or not is_same(spec, before) or is_free:
@@ -261,8 +266,10 @@ class Deployer:
         )
 
     def preview(self, wanted: Wanted) -> Change:
-        """Return what `deploy` would change. The image is built, but not pushed. Raises as
-        `deploy`."""
+        """Return what `deploy` would change (dry run). The image is built, but not pushed.
+
+        Raises like `deploy`.
+        """
         with self._open(wanted.config) as source:
             config = wanted.config.changed(registry="")
             spec, new = self._spec(wanted._replace(config=config), source, make=False)
@@ -305,8 +312,10 @@ class Deployer:
         return name in self.before and is_canary(self.before[name].labels)
 
     def _require_names(self, spec: FunctionSpec, checks: Sequence[str]) -> tuple[str, ...]:
-        """Raise `NameTaken` or `SpecError` unless the function may have its name, its address,
-        and the name of its canary if it needs one. Return warnings."""
+        """Check that the function may use its name, its address, and any canary's name.
+
+        Returns warnings. Raises `NameTaken` or `SpecError`.
+        """
         if self._is_canary(spec.name):
             function = function_of_canary(spec.name)
             raise NameTaken(
@@ -328,7 +337,7 @@ class Deployer:
         return warnings
 
     def _require_address(self, spec: FunctionSpec) -> None:
-        """Raises `NameTaken` if the host name and path belong to a function or the dashboard."""
+        """Raise `NameTaken` if the address belongs to another function or the dashboard."""
         if address := spec.address:
             if address.host == self.backend.page_host():
                 raise NameTaken(
@@ -340,7 +349,7 @@ class Deployer:
 
     @functools.cached_property
     def _deployed_functions(self) -> list[DeployedFunction]:
-        """Listed once, since deploying each would ask the engine many times."""
+        """All deployed functions. Cached, to avoid querying the engine once per function."""
         return self.backend.functions()
 
     def _check(self, spec: FunctionSpec, seen: Seen) -> None:
@@ -354,9 +363,9 @@ class Deployer:
     def _spec(
         self, wanted: Wanted, source: Source | None, *, make: bool = True
     ) -> tuple[FunctionSpec, set[str]]:
-        """Return the spec, and the names of missing contents.
+        """Return the spec, and the names of the secrets and configs that aren't stored yet.
 
-        With `make`, missing contents are created.
+        With `create`, those are stored.
         """
         labels = wanted.config.labels | last_applied.label(wanted.settings)
         if wanted.project:
@@ -377,7 +386,7 @@ class Deployer:
     def _open(
         self, config: FunctionConfig, opened: Source | None = None
     ) -> Iterator[Source | None]:
-        """Yield the source, or None for an image. Steps have the function's name until the end."""
+        """Yield the source, or None for an image. Progress messages get the function's name."""
         with steps_of(config.name):
             if opened or config.source is None:
                 yield opened
@@ -387,7 +396,7 @@ class Deployer:
 
 @contextlib.contextmanager
 def located(wanted: Wanted) -> Iterator[None]:
-    """Report a setting that the backend rejects at its place in the project's file."""
+    """Add the setting's location in the project file to an error about that setting."""
     try:
         yield
     except Unsupported as error:
@@ -399,19 +408,19 @@ def located(wanted: Wanted) -> Iterator[None]:
 
 
 def about_of(source: Source | None, about: About) -> About:
-    """Return what to store with a version. A source from a git address has its own commit."""
+    """Return the metadata to store with a version. A git source supplies its own commit."""
     return replace(about, commit=source.commit) if source and source.commit else about
 
 
 def of_image(spec: FunctionSpec) -> FunctionConfig:
-    """Return the config with which others can deploy the same function."""
+    """Return a config that deploys the same function from its image."""
     settings = {name: getattr(spec, name) for name in FunctionSettings.model_fields}
     labels = {
         name: text
         for name, text in spec.labels.items()
         if not is_own(name) or name in (OWN_NAMES, SIGNATURE)
     }
-    # Only this engine knows an image's ID.
+    # An image ID is only valid on this engine.
     image = spec.image if "@" in spec.image else spec.image_name
     return FunctionConfig(**settings | {"labels": labels, "image": image})
 
@@ -424,7 +433,7 @@ def _without(spec: FunctionSpec, names: Collection[str]) -> FunctionSpec:
 
 
 def _with_new(found: Sequence[F], wanted: Sequence[F], new: set[str]) -> list[F]:
-    """Return the files of `found`, with the new ones of `wanted`, in order."""
+    """Return `existing` plus the files of `requested` that are new, sorted by target if any are."""
     more: list[F] = [each for each in wanted if each.source in new]
     if not more:
         return list(found)
@@ -433,9 +442,10 @@ def _with_new(found: Sequence[F], wanted: Sequence[F], new: set[str]) -> list[F]
 
 
 def _serving(backend: Backend) -> dict[str, DeployedFunction]:
-    """Return the functions whose replicas answer calls, or that need none.
+    """Return the functions whose replicas are serving calls, or that are scaled to zero.
 
-    Pinned functions are left out. Without a controller the result is empty: only the router knows.
+    Pinned functions are excluded. Without a controller the result is empty, because only the router
+    has this information.
     """
     try:
         with backend.controller() as controller:
@@ -452,7 +462,7 @@ def _serving(backend: Backend) -> dict[str, DeployedFunction]:
 
 
 def compared(before: FunctionSpec | None, after: FunctionSpec) -> tuple[Difference, ...]:
-    """Return the differences between two versions, in the words of people."""
+    """Return the differences between two versions, in the form that is shown to users."""
     return tuple(differences(_shown(before) if before else {}, _shown(after)))
 
 

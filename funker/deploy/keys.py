@@ -1,6 +1,6 @@
-"""Creates, replaces and removes keys for people and for programs outside of functions.
+"""Creates, replaces and removes keys for users and for programs outside of functions.
 
-Only the creator sees the secret half and the HTTP token. Funker stores neither.
+Only the creator sees the secret key and the HTTP token. Funker stores neither.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from funker.protocol.key_files import make_client_key, parse
 from funker.protocol.key_permissions import Key
 from funker.spec.parse.values import SpecError, check_name, parse_patterns
 
-#: Begins the names of the controller's own keys.
+#: The name prefix that is reserved for the controller's own keys.
 OWN = "funker"
 #: Seconds for the reconciler to tell the router about a change, and between two questions.
 _PATIENCE_S, _POLL_S = 10.0, 0.05
@@ -37,7 +37,7 @@ class NewKey:
     token: str
 
 
-#: Hands a new key's secrets to the user. If it raises, the key is taken back.
+#: Delivers a new key's secrets to the user. If it raises, the change is rolled back.
 Deliver = Callable[[NewKey], None]
 
 
@@ -50,9 +50,9 @@ def create_key(
     lasts: float = 0.0,
     deliver: Deliver = lambda _: None,
 ) -> NewKey:
-    """Create a key for these functions, and return when the router knows it.
+    """Create a key for these functions, and wait until the router accepts it.
 
-    The key expires after `lasts` seconds, or never with 0. Raises `SpecError`, `NameTaken`,
+    The key expires after `ttl_s`, or never if that is 0. Raises `SpecError`, `NameTaken`,
     `NoController` or another `BackendError`.
     """
     made = _new_key(backend, name, call, serve, expires=time.time() + lasts if lasts else 0.0)
@@ -80,10 +80,11 @@ def replace_key(
     lasts: float | None = None,
     deliver: Deliver = lambda _: None,
 ) -> NewKey:
-    """Create a key in place of the one with this name, and return when the router refuses that.
+    """Replace the key with this name, and wait until the router rejects the old one.
 
-    Jobs hold the name, so they go on with the new key. None keeps the old key's rights or expiry
-    date. A missing key is created. Raises like `create_key`; the old key then stays valid.
+    Jobs refer to a key by name, so they continue with the new key. Arguments that are None keep the
+    old key's permissions or expiry. A missing key is created. Raises like `create_key`; the old key
+    then stays valid.
     """
     if (old := _stored(backend, name)) is None:
         return create_key(
@@ -151,7 +152,7 @@ def _new_key(
 
 
 def remove_key(backend: Backend, name: str) -> None:
-    """Remove a key, and return when the router refuses it.
+    """Remove a key, and wait until the router rejects it.
 
     Raises `MissingResource` with a suggestion, or another `BackendError`.
     """
@@ -175,13 +176,13 @@ def dependent_jobs(backend: Backend, name: str) -> tuple[int, list[JobStatus]]:
         raise problem
     request = jobs_admin_api.dependents(name)
     call = question(request, deadline=_PATIENCE_S)
-    with backend.controller() as controller:  # FUNKER_KEY_FILE may name the key in question
+    with backend.controller() as controller:  # FUNKER_KEY_FILE may name this very key
         found = request.result(controller.run(call))
     return found["count"], found["jobs"]
 
 
 def rotate_key(backend: Backend, name: str) -> None:
-    """Give a function a new key, and return when the router refuses the old one.
+    """Give a function a new key, and wait until the router rejects the old one.
 
     Replicas are replaced as in a deploy: no call is lost. Raises like `Backend.rotate_key`.
     """

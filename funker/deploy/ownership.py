@@ -18,11 +18,11 @@ from funker.spec.export import written
 class Owner(NamedTuple):
     """The project and environment that deployed a function."""
 
-    #: Empty: the project has no name.
+    #: Empty if the project has no name.
     project: str
-    #: Empty: deployed without `--environment`.
+    #: Empty if the function was deployed without `--environment`.
     environment: str
-    #: Empty: the environment has none, or an earlier release didn't record it.
+    #: Empty if the environment has no suffix, or an earlier release didn't record it.
     suffix: str
 
     def __str__(self) -> str:
@@ -33,7 +33,7 @@ class Owner(NamedTuple):
         return f"the environment {self.environment}{suffix} of {project}"
 
     def is_continued_by(self, other: Owner) -> bool:
-        """Whether both are the same owner. A project may gain a name, and a label a suffix."""
+        """Whether `other` is the same owner, allowing for a project name or suffix added since."""
         return (
             self.project in ("", other.project)
             and self.environment == other.environment
@@ -84,7 +84,7 @@ def _may_adopt(current: FunctionSpec, new: FunctionSpec, claimant: Owner) -> boo
     """Whether a project may adopt a function without an owner.
 
     An environment without a suffix uses production's names, so the function may be production's.
-    It counts as the environment's own only if it already has the environment's settings.
+    It counts as the environment's only if it already has the environment's settings.
     """
     if not claimant.environment or claimant.suffix:
         return True

@@ -1,8 +1,8 @@
 """Tracks the functions that a project deploy has yet to change.
 
-A deploy marks these functions before it changes the first one, and clears each mark when that
-function is deployed. So the remaining marks show an incomplete environment, even if the deploy was
-killed.
+A deploy marks these functions before it changes the first one, and clears each marker when that
+function is deployed. The remaining markers therefore reveal an incomplete environment, even if the
+deploy was killed.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ def read(backend: Backend) -> dict[str, Owner]:
 def begin(
     backend: Backend, owner: Owner, changing: Collection[str], *, left_out: Collection[str]
 ) -> None:
-    """Mark the functions that a deploy is about to change, and clear the owner's obsolete marks.
+    """Mark the functions that a deploy is about to change, and clear the owner's stale markers.
 
-    `left_out` are the project's functions that this deploy doesn't cover. Their marks stay.
+    `left_out` are the project's functions that this deploy doesn't cover. Their markers are kept.
     """
     marks = read(backend)
     for name, marked_by in marks.items():
@@ -42,7 +42,7 @@ def begin(
 
 
 def forget(backend: Backend, removed: Mapping[str, Mapping[str, str]]) -> None:
-    """Clear the marks of removed functions, and of environments that have no function left.
+    """Clear the markers of removed functions, and of environments that have no functions left.
 
     `removed` has the labels of each removed function.
     """
@@ -58,7 +58,7 @@ def forget(backend: Backend, removed: Mapping[str, Mapping[str, str]]) -> None:
 def incomplete(
     marks: Mapping[str, Owner], functions: Iterable[tuple[str, Mapping[str, str]]]
 ) -> dict[str, tuple[Owner, list[str]]]:
-    """For each function of an incomplete environment, return its owner and what isn't deployed.
+    """Map each function of an incomplete environment to its owner and the pending functions.
 
     `functions` are the names and labels of the deployed functions.
     """

@@ -1,4 +1,4 @@
-"""From a source to a running function. `funker deploy`, `run` and `dev` all work this way.
+"""The pipeline from source to running function, shared by `funker deploy`, `run` and `dev`.
 
 FunctionConfig -> Source -> image -> FunctionSpec -> replicas -> Deployment
 """
@@ -18,7 +18,7 @@ from funker.spec import FunctionConfig, FunctionSpec, startup_hints
 
 
 def open_source(config: FunctionConfig, *, update: bool = False) -> Source:
-    """Return the function's source, whose files stay in place.
+    """Return the function's source. Its files aren't copied.
 
     `update` fetches the newest commit of a repository. Raises `SourceError`, or another
     `FunkerError` if fetching fails.
@@ -43,10 +43,10 @@ def open_source(config: FunctionConfig, *, update: bool = False) -> Source:
 
 
 def deploy_function(config: FunctionConfig, source: Source | None, backend: Backend) -> Deployment:
-    """Deploy a function, and return when its replicas are up.
+    """Deploy a function, and wait until its replicas are up.
 
-    Without `source`, the config names an existing image. Raises `FunkerError`; the previous version
-    stays.
+    Without `source`, the config names an existing image. Raises `FunkerError`, in which case the
+    previous version is kept.
     """
     backend.ready()
     return backend.deploy(prepared(config, source, backend))
@@ -55,8 +55,9 @@ def deploy_function(config: FunctionConfig, source: Source | None, backend: Back
 def prepared(config: FunctionConfig, source: Source | None, backend: Backend) -> FunctionSpec:
     """Build the image, and return the spec to deploy. Raises like `deploy_function`.
 
-    This may take minutes, so call `backend.ready()` first. If the config's registry is None, images
-    go to the backend's registry, or stay local if the push fails. An empty registry means none.
+    This may take minutes, so call `backend.require_ready()` first. If the config's registry is
+    None, images go to the backend's registry, or stay local if the push fails. If it is empty,
+    images aren't pushed.
     """
     name = config.name or (source.name if source else "")
     if source is not None:

@@ -1,6 +1,6 @@
-"""Deploys without the swarm's engine, with a key that may call `funker.fleet:deploy` or `:preview`.
+"""Deploys without engine access, using a key that may call `funker.fleet:deploy` or `:preview`.
 
-Any other engine can build the images. A registry passes them on to the swarm.
+Any other Docker engine can build the images. The swarm pulls them from a registry.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from funker.spec import FunctionConfig, SpecError
 from funker.spec.environments import is_preview
 from funker.spec.versions import NOTHING_SAID, About
 
-#: Seconds for a deploy. Nodes may have to pull an image.
+#: Timeout of a deploy request. It is long because nodes may have to pull an image.
 _PATIENCE_S = 600.0
 
 
@@ -36,15 +36,15 @@ T = TypeVar("T")
 class KeyPlan(NamedTuple):
     """A function whose image is built and pushed."""
 
-    #: The part of `funker.fleet` to call.
+    #: The scope of `funker.fleet` to call.
     part: str
-    #: The fields of its request `deploy`.
+    #: The fields of the `deploy` request.
     fields: fleet_api.DeployFields
     warnings: tuple[str, ...]
 
 
 class KeyDeployer:
-    """Deploys functions through the controller, which decides like a `Deployer`."""
+    """Deploys functions through the controller, which applies the same rules as a `Deployer`."""
 
     def __init__(
         self,
@@ -56,8 +56,10 @@ class KeyDeployer:
         is_named: bool = False,
         update: bool = False,
     ) -> None:
-        """`workshop` opens the backend that builds. Raises `FunkerError` for an invalid key
-        file."""
+        """`open_builder` opens the backend that builds images.
+
+        Raises `FunkerError` for an invalid key file.
+        """
         try:
             keys_in(key_file)  # otherwise the router would report the missing file
         except Unauthorized as error:
@@ -99,7 +101,7 @@ class KeyDeployer:
     def begin(
         self, plans: Sequence[KeyPlan], left_out: Collection[str], *, warn: Callable[[str], object]
     ) -> dict[str, FunkerError]:
-        """Let the controller validate all functions of a deploy. Return the errors by function.
+        """Have the controller validate all functions of a deploy. Return the errors by function.
 
         `left_out` are the project's other functions. Raises `FunkerError`.
         """
@@ -125,7 +127,7 @@ class KeyDeployer:
         return Deployment(**{**done, "warnings": (*done["warnings"], *plan.warnings)})
 
     def remove_preview(self, whole_name: str, keep: Sequence[str] = ()) -> fleet_api.RemovedPreview:
-        """Return the answer of `RmPreview`. Raises `FunkerError`."""
+        """Remove a preview through the controller's `RmPreview`. Raises `FunkerError`."""
         return self._ask(fleet_api.remove_preview(whole_name, keep=keep))
 
     def _ask(self, request: BuiltinRequest[T]) -> T:
@@ -146,7 +148,7 @@ class KeyDeployer:
     def _of_image(
         self, config: FunctionConfig, source: Source | None
     ) -> tuple[FunctionConfig, str]:
-        """Build the image. Return the function with it, and the image's name for people."""
+        """Build the image. Return the config that uses it, and the image's human-readable name."""
         if source is None:
             return config.changed(base=None, registry=None), config.image or ""
         if not config.registry:

@@ -1,7 +1,7 @@
-"""Calls that a new version must answer before it serves.
+"""Smoke tests (`checks`): calls that a new version must pass before it gets traffic.
 
-x=1 y=2 => 3      arguments as for `funker call`, and the answer: JSON if it parses
-name=Ada          any answer will do
+x=1 y=2 => 3      arguments as for `funker call`, and the expected result: JSON if it parses
+name=Ada          any result passes
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ from funker.protocol import arguments
 from funker.protocol.errors import CallError
 from funker.spec import SpecError
 
-#: Turns a call's arguments into a JSON object.
+#: Encodes a call's arguments as a JSON object.
 Read = Callable[[Sequence[str]], bytes]
 
-#: Seconds for each call.
+#: Timeout of each call.
 _PATIENCE_S = 60.0
 
 
 def check(
     backend: Backend, function: str, served_as: str, calls: Sequence[str], *, read: Read
 ) -> None:
-    """Make each call to `served_as`, the name of the version's replicas.
+    """Make each call to `served_as`, the name under which the new version's replicas run.
 
-    Raises `DeployFailed` for the first wrong answer.
+    Raises `DeployFailed` for the first call that fails or returns an unexpected result.
     """
     hint = old_version_note(function, backend.versions) if function in backend.deployed() else ""
     parsed = [(text, *_parsed(text, read)) for text in calls]
@@ -61,7 +61,7 @@ def require_readable(calls: Sequence[str]) -> None:
 
 
 def without_files(words: Sequence[str]) -> bytes:
-    """Turn arguments into JSON where the caller's files can't be read. Raises `SpecError`."""
+    """Encode arguments as JSON, rejecting `@file` references. Raises `SpecError`."""
     found = {}
     for word in words:
         name, equals, text = word.partition("=")
@@ -72,7 +72,10 @@ def without_files(words: Sequence[str]) -> bytes:
 
 
 def _parsed(text: str, read: Read) -> tuple[bytes, list[Any]]:
-    """Return the body, and the answer if the text has one. Raises `SpecError`, or like `read`."""
+    """Return the request body, and a list with the expected result if the text has one.
+
+    Raises `SpecError`, or whatever `read` raises.
+    """
     words, sign, answer = text.partition("=>")
     try:
         split = shlex.split(words)

@@ -1,1 +1,11 @@
-"""Reads `funker.yaml`."""
+"""Reads `funker.yaml`, the project file.
+
+reader            parses a project or a function's own settings file
+yaml_document     YAML with string values and source positions
+merge             merges layers of settings
+preview_settings  the defaults of preview environments
+contents          secrets and configs whose content is in the project
+last_applied      the options of a function's last deploy
+file_schema       the JSON Schema of the file
+scaffold          generates an initial file
+"""

@@ -1,4 +1,4 @@
-"""Secrets and configs with their content in the project: `secrets: {token: {file: ./token}}`."""
+"""Secrets and configs whose content is in the project: `secrets: {token: {file: ./token}}`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _KEYS = ("file", "environment", "external")
 
 
 class Keep(Protocol):
-    """See `Backend.keep_content`."""
+    """See `Backend.store_content`."""
 
     def __call__(
         self, kind: Kind, of: str, content: bytes, *, make: bool = True
@@ -39,7 +39,7 @@ class Content(NamedTuple):
     environ: Mapping[str, str]
 
     def read(self) -> bytes:
-        """Raises `FileError`."""
+        """Return the content. Raises `FileError`."""
         limit = LIMITS[self.kind]
         if variable := self.origin.get("environment"):
             if variable not in self.environ:
@@ -61,8 +61,7 @@ class Content(NamedTuple):
         return content
 
     def require_outside(self, source: Iterable[Path]) -> None:
-        """Raises `FileError` for a secret within the source, because the image would contain the
-        secret."""
+        """Raise `FileError` if a secret's file is in the source, and would leak into the image."""
         if self.kind != "secret" or "file" not in self.origin:
             return
         file = self._file().resolve()
@@ -76,22 +75,22 @@ class Content(NamedTuple):
 
 
 class ContentCache:
-    """Looks up or stores each content once, because comparing hashes is slow by design.
+    """Looks up or stores each content only once, because the digest is deliberately slow.
 
-    Threads may share a cache.
+    Thread-safe.
     """
 
     def __init__(self, keep: Keep) -> None:
         self._keep = keep
         self._lock = threading.Lock()
-        #: The results of `keep`, by kind and the project's name for the content.
+        #: The results of `store`, by kind and the project's name for the content.
         self._results: dict[tuple[Kind, str], tuple[str, bool]] = {}
-        #: New contents that weren't stored, by kind and the name that they are expected to get.
+        #: New contents that aren't stored yet, by kind and the name that they are expected to get.
         self._planned: dict[tuple[Kind, str], tuple[str, bytes]] = {}
         self._stored: dict[tuple[Kind, str], str] = {}
 
     def keep(self, kind: Kind, of: str, content: bytes, *, make: bool = True) -> tuple[str, bool]:
-        """See `Backend.keep_content`. Without `make`, `stored` can store the content later."""
+        """See `Backend.store_content`. Without `create`, `commit` can store the content later."""
         with self._lock:
             if (kind, of) not in self._results:
                 name, is_new = self._results[kind, of] = self._keep(kind, of, content, make=make)
@@ -100,7 +99,7 @@ class ContentCache:
             return self._results[kind, of]
 
     def stored(self, kind: Kind, file: F) -> F:
-        """Store the file's content if it is only planned, and return the file with its name."""
+        """Store the file's content if it is only planned. Return the file with its final name."""
         key = (kind, file.source)
         with self._lock:
             if key not in self._planned:
@@ -120,7 +119,7 @@ def with_contents(
 ) -> tuple[FunctionConfig, set[str]]:
     """Return the config with the backend's names for the contents, and the names that are new.
 
-    Without `make`, new contents aren't stored. `keep` works like `Backend.keep_content`. Raises
+    Without `create`, new contents aren't stored. `store` works like `Backend.store_content`. Raises
     `FileError`, `BackendError`.
     """
     new: set[str] = set()
@@ -145,8 +144,10 @@ def with_contents(
 def contents_of(
     document: Document, kind: Kind, environ: Mapping[str, str], owner: str
 ) -> dict[tuple[str, str], Content]:
-    """Return the contents in the file, by kind and name, without external ones. Raises
-    `FileError`."""
+    """Return the file's secrets or configs by kind and name, excluding external ones.
+
+    Raises `FileError`.
+    """
     found: dict[tuple[str, str], Content] = {}
     top = f"{kind}s"
     listed = (document.content or {}).get(top) or {}

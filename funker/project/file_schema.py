@@ -1,4 +1,4 @@
-"""The JSON schema of `funker.yaml`, with which editors complete and check the file. Pure."""
+"""The JSON Schema of `funker.yaml`, for completion and validation in editors. Pure."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from funker.spec import FunctionConfig
 from funker.spec.settings_table import SETTINGS
 
 _TEXTS = {"type": "object", "additionalProperties": {"type": ["string", "number", "boolean"]}}
-#: Without a value, a variable has that of the command's environment.
+#: A variable without a value takes its value from the command's environment.
 _VARIABLES = {
     "type": "object",
     "additionalProperties": {"type": ["string", "number", "boolean", "null"]},
@@ -18,7 +18,8 @@ _VARIABLES = {
 _LIST = {"type": "array", "items": {"type": "string"}}
 #: `NAME=VALUE` or `NAME: VALUE`.
 _PAIRS = {"type": "array", "items": {"anyOf": [{"type": "string"}, _VARIABLES]}}
-#: Fields that files may write in other forms, and `env_file`, which is no field.
+#: Schemas of the fields that accept alternative forms, and of `env_file`, which isn't a model
+#: field.
 _OTHERWISE: Mapping[str, Any] = {
     **{field: {"anyOf": [_TEXTS, _PAIRS]} for field in OF_PAIRS},
     "env": {"anyOf": [_VARIABLES, _PAIRS]},
@@ -26,7 +27,7 @@ _OTHERWISE: Mapping[str, Any] = {
     "command": {"anyOf": [{"type": "string"}, _LIST]},
     "may_call": {"anyOf": [{"type": "string"}, _LIST]},
 }
-#: These may be texts, like `30s`, `64m` or `${REPLICAS}`.
+#: Types that may also be written as strings, like `30s`, `64m` or `${REPLICAS}`.
 _SPELLED = ("integer", "number", "boolean")
 
 
@@ -98,7 +99,7 @@ def schema() -> dict[str, Any]:
 
 
 def _loose(form: dict[str, Any], start: str) -> dict[str, Any]:
-    """Return an object's schema in the forms that people write."""
+    """Return an object's schema, relaxed to accept the forms that users write."""
     properties = {
         name: _spelled(value) | _described(f"{start}{name}")
         for name, value in form.get("properties", {}).items()

@@ -1,10 +1,10 @@
-"""The options of a function's last deploy, kept in a label of the service.
+"""The options of a function's last deploy (last-applied configuration), stored in a label.
 
-Each deploy starts from the defaults. `lost` finds the options to warn about, and `together` adds
-the earlier options for `--keep`.
+Each deploy starts from the defaults. `dropped_options` finds the options to warn about, and
+`merge_with_previous` adds the earlier options for `--keep`.
 
-The label is JSON, with fields by their paths. Of variables the label only has the names, because
-the service has the values.
+The label is JSON, nested by field path. It holds only the names of environment variables, because
+the service has their values.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from funker.spec.export import differences
 from funker.spec.labels import is_own
 from funker.spec.settings_table import SETTINGS
 
-#: Looks like a user's label, so that earlier releases leave it alone.
+#: The last-applied label. Looks like a user's label, so that earlier releases leave it alone.
 LABEL = "io.funker.said"
-#: Fields that don't say how the function runs.
+#: Fields that don't affect how the function runs, and aren't recorded.
 _ORIGIN = ("source", "image", "name", "base", "registry", "labels", "checks")
 _FLAGS = {each.field: each.flag for each in SETTINGS.values()}
 
@@ -47,7 +47,7 @@ def read(labels: Mapping[str, str], env: Mapping[str, str]) -> dict[str, Any]:
 
 
 def lost(before: Fields, now: Fields) -> list[str]:
-    """Return the options that are lost, as typed: `--public`, `--env GREETING`, `--min 0`."""
+    """Return the options that `current` drops, as typed: `--public`, `--env A`, `--min 0`."""
     found: list[str] = []
     for path, old, new in differences(before, now):
         if isinstance(old, list):
@@ -64,7 +64,7 @@ def lost(before: Fields, now: Fields) -> list[str]:
 
 
 def together(before: Fields, now: Fields) -> dict[str, Any]:
-    """Return the new settings, and earlier ones without a conflict. Lists are joined."""
+    """Return the current settings, plus earlier ones that don't conflict. Lists are joined."""
     found = merged(before, now)
     for name, value in now.items():
         if isinstance(value, list) and isinstance(before.get(name), list):

@@ -1,7 +1,7 @@
-"""Merges the settings of defaults, files, environments and options. Pure.
+"""Merges settings from defaults, files, environments and command-line options. Pure.
 
-Settings are nested by the paths of their fields: `{scale: {min: 2}}`. Mappings are merged by entry;
-otherwise the last value wins.
+Settings are nested by field path: `{scale: {min: 2}}`. Mappings are merged recursively; for other
+values, the last one wins.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from funker.spec.resource_limits import parse_generic_resources, parse_ulimits
 
 Fields = Mapping[str, Any]
 
-#: Setting one field of a group removes the others.
+#: Groups of mutually exclusive fields. Setting one field removes the others.
 _EXCLUSIVE = ({"replicas", "scale"}, {"source", "image"})
 
 
@@ -35,7 +35,7 @@ def merged(*said: Fields) -> dict[str, Any]:
     return {name: value for name, value in found.items() if value is not None}
 
 
-#: By field with a mapping, what parses `NAME=VALUE`, as lists may have.
+#: For each mapping field, the parser for the `NAME=VALUE` items of its list form.
 OF_PAIRS: Mapping[str, Callable[[str], Mapping[Any, Any]]] = {
     "env": lambda text: dict([parse_variable(text)]),
     "labels": lambda text: dict([parse_pair(text, field="label")]),

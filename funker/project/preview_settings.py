@@ -1,4 +1,4 @@
-"""How the functions of a preview differ from production's, unless funker.yaml says more. Pure."""
+"""How a preview's functions differ from production by default. Pure."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from funker.protocol.key_permissions import ALL, JOBS, covers
 from funker.spec.export import settled
 from funker.spec.parse.values import parse_patterns
 
-#: Replicas of a function at most. Many previews share production's nodes.
+#: Default replica limit of a function in a preview. Many previews share production's nodes.
 MOST = 5
-#: The settings with production's data. A preview gets them only if the file says so.
+#: Settings that expose production data. A preview gets them only if the file sets them explicitly.
 PRODUCTIONS = ("secrets", "mounts")
-#: The end of the names of variables that may lead to production's data.
+#: Matches the names of environment variables that may give access to production data.
 _RISKY = re.compile(r"(URL|URI|DSN|HOST|KEY|TOKEN|SECRET|PASSWORD)$", re.IGNORECASE)
 
 
 def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
-    """Return settings with which a function sleeps, has no schedule, and calls only `names`."""
+    """Return settings for a function that scales to zero, has no schedule, and calls `names`."""
     scale, triggers = (_part(production, name) for name in ("scale", "triggers"))
     most = str(production.get("replicas") or scale.get("max"))
     kept = {name: value for name, value in scale.items() if name != "idle"}
@@ -33,7 +33,7 @@ def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
 
 
 def risky_variables(production: Fields, own: Fields) -> list[str]:
-    """Return the variables that seem to lead to production's data, and that nobody has repeated."""
+    """Return the variables that may expose production data, and that the preview doesn't set."""
     said = _part(own, "env")
     return [name for name in _part(production, "env") if _RISKY.search(name) and name not in said]
 

@@ -55,9 +55,9 @@ from funker.spec.parse.values import MAX_LIFE_S, check_name, parse_duration
 from funker.spec.route import Address
 from funker.spec.settings_table import SETTINGS, field_of
 
-#: Part of a text that may be empty on purpose.
+#: Matches an interpolation with a default or an alternative, which may be empty on purpose.
 _HAS_DEFAULT = re.compile(r"\$\{\w+:?[-+]")
-#: The first existing file counts.
+#: File names in order of precedence.
 FILES = ("funker.yaml", "funker.yml")
 _LISTS: dict[str, type[Value]] = {
     "secrets": Secret,
@@ -77,15 +77,15 @@ def _life(text: str) -> float:
 class _Environment(Value):
     """The settings of one environment."""
 
-    #: The docker context. Empty: the command's own.
+    #: The Docker context. Empty for the command's current context.
     context: str = ""
     #: Appended to the functions' names, so that environments can share a swarm.
     suffix: str = ""
-    #: Functions without a copy in this environment. Calls reach production's.
+    #: Functions that have no copy in this environment. Calls to them go to production.
     shared: tuple[str, ...] = ()
-    #: Seconds from the last deploy to the removal. 0: never. None: as usual.
+    #: Seconds from the last deploy to the removal. 0 means never, None the default.
     expires: Annotated[float | None, BeforeValidator(_life)] = None
-    #: The function to call before the removal. Only environments that name it have it.
+    #: The function to call before the removal. It is deployed only in environments that name it.
     cleanup: str = ""
     defaults: dict[str, Any] | None = None
     functions: dict[str, Any] = Field(default_factory=dict)
@@ -110,12 +110,12 @@ class Wanted(NamedTuple):
     config: FunctionConfig
     #: All settings from files and options, before defaults.
     settings: dict[str, Any]
-    #: The value of the project's label: `shop`, `shop/staging`, or `/staging` for an environment
-    #: without a suffix in a project without a name. Empty: no label.
+    #: The value of the project label: `shop`, `shop/staging`, or `/staging` for an environment
+    #: without a suffix in an unnamed project. Empty for no label.
     project: str = ""
-    #: Secrets and configs with their content in the project, by kind and name.
+    #: Secrets and configs whose content is in the project, by kind and name.
     contents: Mapping[tuple[str, str], Content] = {}
-    #: Adds the place of the setting in the project's file to an error about that setting.
+    #: Adds a setting's position in the project file to an error about that setting.
     locate: Callable[[SpecError], FunkerError] = lambda error: error
 
     @property
@@ -126,7 +126,8 @@ class Wanted(NamedTuple):
 class Project(NamedTuple):
     path: Path
     name: str
-    #: `NAME` or `NAME/ENVIRONMENT`. Empty: the project can't tell its functions from others.
+    #: `NAME` or `NAME/ENVIRONMENT`. Empty for an unnamed project, whose functions can't be
+    #: identified by label.
     label: str
     context: str
     suffix: str
@@ -135,7 +136,7 @@ class Project(NamedTuple):
     functions: tuple[Wanted, ...]
     #: Problems that aren't errors, such as variables that aren't set.
     warnings: tuple[str, ...]
-    #: The label of the functions, in an environment with a suffix.
+    #: The content of the functions' environment label. None if the environment has no suffix.
     own_names: OwnNames | None = None
 
     @property
@@ -145,7 +146,7 @@ class Project(NamedTuple):
     def has_deployed(self, function: FunctionSpec) -> bool:
         """Whether the function belongs to the project, in this environment.
 
-        Without a name, a project owns the functions with names in its file.
+        An unnamed project owns the functions that its file lists.
         """
         names = {one.key for one in self.functions} | {*self.shared}
         if self.label:
@@ -158,8 +159,7 @@ class Project(NamedTuple):
         )
 
     def names_of(self, words: Sequence[str]) -> tuple[str, ...] | None:
-        """Return the names of the functions for names or sources. None: a word means something
-        else.
+        """Resolve function names or source paths to names. Return None if any word is neither.
 
         Raises `FileError` for a shared function.
         """
@@ -172,7 +172,7 @@ class Project(NamedTuple):
         return None if None in found else tuple(filter(None, found))
 
     def chosen(self, names: tuple[str, ...]) -> tuple[Wanted, ...]:
-        """Return the functions with these names, or else all. Raises `FileError`."""
+        """Return the functions with these names, or all if there are none. Raises `FileError`."""
         known = {name: one for one in self.functions for name in (one.key, one.name)}
         for name in names:
             if name not in known:
@@ -182,7 +182,7 @@ class Project(NamedTuple):
 
 
 def find(start: Path) -> Path | None:
-    """Return the project's file for a directory, from there or from a parent."""
+    """Return the project file in a directory or its nearest ancestor, or None."""
     for directory in (start, *start.absolute().parents):
         file = _file_in(directory)
         if file is not None and _is_project(file):
@@ -254,7 +254,7 @@ def read_project(
         cleanup=around.cleanup,
     )
     label = "/".join(filter(None, (file.name, environment))) if file.name else ""
-    # With a suffix, the label of `OwnNames` records the environment.
+    # With a suffix, the environment label already records the environment.
     owner_label = label or (f"/{environment}" if environment and not around.suffix else "")
     owner = f"{file.name}-{entry}" if branch else label.replace("/", "-")
     if branch or (*place, "suffix") in document.templates:  # each branch may have other contents
@@ -321,7 +321,8 @@ def read_project(
 def whole_name(environment: str, path: Path | None) -> str:
     """Return a name like `shop/preview/42`, or "" for a plain environment of the file.
 
-    The branch and its file may be gone, so at most the project's name is read. Raises `FileError`.
+    The branch and its file may no longer exist, so at most the project's name is read. Raises
+    `FileError`.
     """
     first = environment.partition("/")[0]
     content = _top_of(path)
@@ -356,7 +357,7 @@ def environment_like(word: str, path: Path, *, fuzzy: bool) -> str:
 
 
 def _top_of(path: Path | None) -> dict[str, Any]:
-    """Return what can be read of a project's file."""
+    """Return the top-level mapping of a project file, or an empty one if it can't be read."""
     try:
         content = _open(path, os.environ)[0].content if path else None
     except FileError:
@@ -365,7 +366,7 @@ def _top_of(path: Path | None) -> dict[str, Any]:
 
 
 def _entry_and_branch(environment: str, path: Path) -> tuple[str, str]:
-    """Divide `preview/42`, unless the file has an environment with exactly this name."""
+    """Split `preview/42`, unless the file has an environment with exactly this name."""
     if "/" not in environment or environment in (_top_of(path).get("environments") or ()):
         return environment, ""
     entry, _, branch = environment.partition("/")
@@ -395,9 +396,9 @@ def _environment(document: Document, file: _File, entry: str) -> _Environment:
 def _of_production(
     key: str, production: Fields, own: Sequence[Fields], layers: list[_Layer]
 ) -> list[str]:
-    """Return a warning about production's variables in a preview.
+    """Return a warning if a preview inherits sensitive variables from production.
 
-    Raises `FileError` for production's secrets and volumes, unless the preview names its own.
+    Raises `FileError` if it would inherit production's secrets or volumes.
     """
     for field in preview_settings.PRODUCTIONS:
         if production.get(field) and not any(field in each for each in own):
@@ -413,8 +414,10 @@ def _of_production(
 
 
 def _check_suffix(document: Document, path: Path_, suffix: str) -> None:
-    """Raises `FileError` if the suffix has an empty variable: the environment could replace
-    production's functions."""
+    """Raise `FileError` if an empty variable truncates the suffix.
+
+    The environment could otherwise replace production's functions.
+    """
     written = document.templates.get(path, "")
     if written and not suffix[-1:].isalnum() and not _HAS_DEFAULT.search(written):
         problem = f'"{written}" is "{suffix}" here, because a variable is empty'
@@ -422,7 +425,7 @@ def _check_suffix(document: Document, path: Path_, suffix: str) -> None:
 
 
 class _Layer(NamedTuple):
-    """A part of a file with settings of a function."""
+    """A section of a file that holds settings for a function."""
 
     document: Document
     path: Path_
@@ -485,8 +488,10 @@ class _Layer(NamedTuple):
         return text
 
     def _variables(self, found: Mapping[str, Any], environ: Mapping[str, str]) -> dict[str, str]:
-        """Return the variables of `env_file`, then of `env`. NAME alone takes the value from
-        `environ`."""
+        """Return the variables from `env_file`, overridden by those in `env`.
+
+        A NAME without a value takes its value from `environ`.
+        """
         variables: dict[str, str] = {}
         files = found.get("env_file") or []
         for file in [files] if isinstance(files, str) else files:
@@ -510,7 +515,7 @@ class _Layer(NamedTuple):
 
 
 def _checked(name: str, fields: Fields, layers: list[_Layer]) -> FunctionConfig:
-    """Return the config. Raises `FileError` with the place of the mistake."""
+    """Validate the settings and return the config. Raises `FileError` with the error's position."""
     for part, kind in _PARTS.items():
         if part in fields:
             try:
@@ -537,12 +542,12 @@ def _checked(name: str, fields: Fields, layers: list[_Layer]) -> FunctionConfig:
 
 
 def _located(layers: list[_Layer], error: SpecError) -> FileError:
-    """Return the error with the place of the setting that it is about."""
+    """Return the error with the position of the setting that it refers to."""
     return _placed(error, layers, tuple(field_of(_key(error)).split(".")))
 
 
 def _placed(error: SpecError, layers: list[_Layer], path: Path_) -> FileError:
-    """Return the error with the last place of the setting, and with fields instead of options."""
+    """Return the error at the setting's last position, with flags in the hint turned into fields."""
     known = [layer for layer in layers if layer.document.has((*layer.path, *path))]
     known = known or [layer for layer in layers if layer.document.has((*layer.path, *path[:1]))]
     hint = re.sub(r"--([a-z-]+)", _path_of_flag, error.hint)
@@ -552,7 +557,7 @@ def _placed(error: SpecError, layers: list[_Layer], path: Path_) -> FileError:
 
 
 def _entry(layers: list[_Layer]) -> Path_:
-    """Return the place of the function itself."""
+    """Return the path of the function's own entry."""
     return next((layer.path for layer in layers if "functions" in layer.path), ())
 
 
@@ -602,9 +607,9 @@ def _named(document: Document, path: Path_, name: str) -> None:
 
 
 def _open(path: Path, environ: Mapping[str, str]) -> tuple[Document, dict[str, str]]:
-    """Open a file, and fill in variables of `environ` and of the `.env` next to the file.
+    """Load a file, interpolating variables from `environ` and from the `.env` next to it.
 
-    Return these variables, too.
+    Returns the document and those variables.
     """
     missing: list[str] = []
     beside = path.parent / ".env"
@@ -617,7 +622,7 @@ def _open(path: Path, environ: Mapping[str, str]) -> tuple[Document, dict[str, s
 
 
 def _warnings(document: Document, variables: Mapping[str, str], place: Path_ = ()) -> list[str]:
-    """Return the warnings about a file, without those about environments other than `place`."""
+    """Return a file's warnings, ignoring environments other than the one at `environment_path`."""
     missing: list[str] = []
     for path, template in document.templates.items():
         if path[:1] != ("environments",) or path[:2] == place:
@@ -634,7 +639,7 @@ def _file_in(directory: Path) -> Path | None:
 
 
 def _is_project(file: Path) -> bool:
-    """Whether the file describes functions, not a single one."""
+    """Whether the file describes a project, rather than a single function."""
     text = read_text(file, limit=MAX_SETTINGS)
     return re.search(r"^(['\"]?)functions\1\s*:", text, re.M) is not None
 

@@ -1,4 +1,4 @@
-"""The content of a first `funker.yaml`, from a directory and the deployed functions."""
+"""Generates an initial `funker.yaml` from a directory and the deployed functions."""
 
 from __future__ import annotations
 
@@ -14,15 +14,16 @@ from funker.spec.canary import LABEL
 from funker.spec.environments import PROJECT_LABEL
 from funker.spec.export import written
 
-#: Files by which a function's directory is known.
+#: File names that identify a function's directory.
 _HANDLERS = ("handler.py", "handler.mjs", "handler.js", "handler")
-#: The deepest directories to search, and directories to skip.
+#: How many directory levels to search for functions.
 _DEPTH = 3
+#: Matches the names of directories to skip.
 _PASSED_OVER = re.compile(r"\.|node_modules$|__pycache__$|venv$|site-packages$")
 
 
 def first_file(directory: Path, running: Mapping[str, FunctionSpec]) -> dict[str, Any]:
-    """Return functions by name, with the settings of the deployed ones.
+    """Return the file's content: the functions by name, with the settings of the deployed ones.
 
     Functions of other projects and canaries are left out.
     """
@@ -44,7 +45,7 @@ def first_file(directory: Path, running: Mapping[str, FunctionSpec]) -> dict[str
 
 
 def _functions(directory: Path, depth: int = _DEPTH) -> Iterator[Path]:
-    """Yield the directories of functions. Functions don't contain others."""
+    """Yield the directories of functions, without searching inside them."""
     if any((directory / name).is_file() for name in _HANDLERS):
         yield directory
         return
@@ -55,7 +56,7 @@ def _functions(directory: Path, depth: int = _DEPTH) -> Iterator[Path]:
 
 
 def _name_of(place: Path) -> str:
-    """Return the function's name, or "" if the directory's doesn't work."""
+    """Return the function name for a directory, or "" if that name is invalid."""
     try:
         return check_name(name_of(place))
     except SpecError:

@@ -1,7 +1,7 @@
-"""A YAML file whose values are all texts, with the place of each.
+"""Loads a YAML file with all scalars as strings, and records the position of each value.
 
-So `1.10` stays a version, `on` a word and `0400` a mode. As with options, each field parses its own
-text.
+This avoids YAML's implicit typing: `1.10` stays a version, `on` a word and `0400` a mode. As with
+command-line options, each field parses its own text.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from funker.protocol.errors import FunkerError
 from funker.spec.parse.text_files import MAX_SETTINGS, read_text
 from funker.spec.parse.values import SpecError
 
-#: Values of one file. Aliases of aliases could otherwise multiply without end.
+#: Maximum number of values in a file. Stops exponential alias expansion ("billion laughs").
 MAX_VALUES = 200_000
-#: Brackets and braces within each other. Python's stack doesn't allow as many.
+#: Maximum nesting of brackets and braces. Python's recursion limit is reached before this depth.
 MAX_DEPTH = 500
 
 _NULL = "tag:yaml.org,2002:null"
@@ -30,18 +30,18 @@ _MERGE = "tag:yaml.org,2002:merge"
 
 _NO_BREAK_SPACE = "\N{NO-BREAK SPACE}"
 
-#: Keys and indices from the top of a file.
+#: The keys and indices that lead from the root of a file to a value.
 Path_ = tuple[str | int, ...]
 
 
 class FileError(FunkerError):
-    """Raised for a mistake in a file. Names file, line, column and setting."""
+    """Raised for an error in a file. The message names the file, line, column and setting."""
 
     exit_code = 2
 
 
 class Place(NamedTuple):
-    """Counted from 1."""
+    """A position in a file. Lines and columns start at 1."""
 
     line: int
     column: int
@@ -57,12 +57,12 @@ class _Scanner(Scanner):
 
 
 class Document:
-    """A parsed file. `content` consists of mappings, lists, texts and None."""
+    """A parsed file. `content` consists of mappings, lists, strings and None."""
 
     def __init__(self, path: Path, *, change: Callable[[str], str] = str) -> None:
-        """`change` is applied to each text. Raises `FileError`, `TextError`."""
+        """`transform` is applied to each string. Raises `FileError`, `TextError`."""
         self.path = path
-        #: Texts with variables, as written.
+        #: The original text of the values that contain variables.
         self.templates: dict[Path_, str] = {}
         #: Problems that aren't errors.
         self.warnings: list[str] = []
@@ -105,7 +105,7 @@ class Document:
         return FileError(self.placed(path, problem, of_key=of_key), hint=hint)
 
     def placed(self, path: Path_, problem: str, *, of_key: bool = False) -> str:
-        """Return the problem with the place of the value or its key, or of the nearest parent."""
+        """Prefix `problem` with the position of the value, its key, or its nearest ancestor."""
         known = path
         while known and known not in self._places:
             known = known[:-1]
@@ -170,5 +170,5 @@ def _place(node: Node) -> Place:
 
 
 def _has_unquoted_sign(lines: list[str]) -> bool:
-    """Whether a value begins with a character that means something else to YAML."""
+    """Whether a value begins with a YAML indicator character, such as `*` or `@`."""
     return any(re.search(r"(?:: |- |\[|, ) *[*@`%]", line) for line in lines)
