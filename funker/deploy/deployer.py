@@ -356,9 +356,9 @@ class Deployer:
         if self.is_named or seen.spec is None or is_same(seen.spec, spec):
             return
         if version := find_given_up(self.backend.versions(spec.name), spec):
-            reason = f"this is its version {version.number}, which was given up"
+            reason = f"this is its version {version.number}, which was rolled back"
             hint = f"Change it, or deploy it by name: `{command_by_name(spec)}`."
-            raise TakenBack(f"{spec.name} stays as it is: {reason}", hint=hint)
+            raise TakenBack(f"{spec.name} was not changed: {reason}", hint=hint)
 
     def _spec(
         self, wanted: Wanted, source: Source | None, *, make: bool = True
@@ -400,7 +400,7 @@ def located(wanted: Wanted) -> Iterator[None]:
     try:
         yield
     except Unsupported as error:
-        problem = f"the {error.backend} backend has no such thing"
+        problem = f"the {error.backend} backend doesn't support this option"
         option = error.option.replace("_", "-")
         raise wanted.locate(SpecError(option, problem, hint=error.hint)) from None
     except SpecError as error:

@@ -93,7 +93,7 @@ def replace_key(
     if lasts is not None:
         expires = time.time() + lasts if lasts else 0.0
     elif old.is_expired(time.time()):
-        hint = "Say how long the new key lasts: `--expires 90d`, or `--expires 0` for ever."
+        hint = "Set the new key's lifetime: `--expires 90d`, or `--expires 0` for no expiry."
         raise SpecError("expires", f"the key {name} has expired", hint=hint)
     else:
         expires = old.expires
@@ -129,7 +129,7 @@ def _new_key(
     if not may_call and not may_serve:
         raise SpecError(
             "call",
-            f"the key {name} would have no rights",
+            f"the key {name} would have no permissions",
             hint="Add `--call 'shop_*'` or `--serve add`.",
         )
     shared = parse(backend.client_key())
@@ -206,7 +206,7 @@ def _wait(backend: Backend, key: Key, *, is_known: bool) -> None:
         while bool(controller.query("key", id=key.public)) != is_known:
             if time.monotonic() > give_up:
                 raise ControllerFailed(
-                    f"the router doesn't know about the change to the key {key.name}",
+                    f"the router hasn't received the change to the key {key.name}",
                     hint="The reconciler may be down: `funker up` restarts it.",
                 )
             time.sleep(_POLL_S)

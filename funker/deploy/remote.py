@@ -122,7 +122,7 @@ class KeyDeployer:
 
     def apply(self, plan: KeyPlan) -> Deployment:
         """Deploy a planned function. Raises `TakenBack`, or another `FunkerError`."""
-        announce(f"{plan.fields['config']['name']}: the controller deploys it")
+        announce(f"{plan.fields['config']['name']}: deploying through the controller")
         done = self._ask(fleet_api.deploy(plan.fields, wait=True, scope=plan.part))
         return Deployment(**{**done, "warnings": (*done["warnings"], *plan.warnings)})
 

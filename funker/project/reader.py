@@ -165,7 +165,10 @@ class Project(NamedTuple):
         """
         if shared := {*words} & {*self.shared}:
             hint = "Remove it from `shared`, and the environment gets a copy."
-            raise FileError(f"{self.path}: {min(shared)} is production's here", hint=hint)
+            raise FileError(
+                f"{self.path}: {min(shared)} is shared with production in this environment",
+                hint=hint,
+            )
         names = {name: one.name for one in self.functions for name in (one.key, one.name)}
         places = {Path(str(one.config.source)).resolve(): one.name for one in self.functions}
         found = [names.get(word) or places.get(Path(word).resolve()) for word in words]
@@ -403,7 +406,7 @@ def _of_production(
     for field in preview_settings.PRODUCTIONS:
         if production.get(field) and not any(field in each for each in own):
             hint = (
-                "Say what previews get, or `null`: `environments: {preview: {functions: "
+                "Set a value for previews, or `null`: `environments: {preview: {functions: "
                 f"{{{key}: {{{field}: ...}}}}}}}}`."
             )
             error = SpecError(field, f"a preview doesn't get production's {field}", hint=hint)
@@ -449,7 +452,7 @@ class _Layer(NamedTuple):
                 continue
             found[name] = self._pairs(name, value) if isinstance(value, list) else value
         if {"replicas", "scale"} <= {name for name in found if found[name] is not None}:
-            hint = "`scale` follows the load. Leave one of them out."
+            hint = "`scale` enables autoscaling. Remove one of them."
             raise self.document.mistake(
                 (*self.path, "replicas"), "`replicas` and `scale` exclude each other", hint=hint
             )

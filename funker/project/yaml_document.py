@@ -86,7 +86,7 @@ class Document:
             if "'{'" in problem:
                 hint = "Within braces, quote values like `${NAME}`."
             if mark and _has_unquoted_sign(text.splitlines()[mark.line : mark.line + 1]):
-                hint = 'Quote values that begin with a sign, like "*/5 * * * *" or "@daily".'
+                hint = 'Quote values that begin with a special character, like "*/5 * * * *" or "@daily".'
             if _NO_BREAK_SPACE in text:
                 line = text.partition(_NO_BREAK_SPACE)[0].count("\n") + 1
                 hint = (
@@ -141,7 +141,7 @@ class Document:
                 merged = self._merged(value, path) | merged
                 continue
             if not isinstance(key, ScalarNode):
-                raise self.mistake(path, "keys must be texts")
+                raise self.mistake(path, "keys must be strings")
             name = key.value
             inner = (*path, key.value)
             self._keys[inner] = _place(key)
