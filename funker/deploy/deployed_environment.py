@@ -14,31 +14,33 @@ from funker.spec import FunctionSpec
 from funker.spec.environments import PROJECT_LABEL, is_preview, read
 from funker.spec.function_url import urls_of
 
-#: Seconds for the call of `cleanup`, with the function's start, and for cancelling jobs.
-CLEANUP_S, _CANCEL_S = 60.0, 10.0
+#: Timeout of the call to the `cleanup` function, including its cold start.
+CLEANUP_S = 60.0
+#: Timeout of the request that cancels waiting jobs.
+_CANCEL_S = 10.0
 
 Functions = Mapping[str, FunctionSpec]
 
 
-def functions_of(whole_name: str, deployed: Functions) -> dict[str, FunctionSpec]:
+def functions_of(full_name: str, deployed: Functions) -> dict[str, FunctionSpec]:
     """Return the functions of an environment with a suffix, like `shop/preview/42`."""
     return {
         name: spec
         for name, spec in sorted(deployed.items())
-        if spec.labels.get(PROJECT_LABEL) == whole_name and read(spec.labels)
+        if spec.labels.get(PROJECT_LABEL) == full_name and read(spec.labels)
     }
 
 
-def urls(backend: Backend, whole_name: str) -> list[str]:
+def urls(backend: Backend, full_name: str) -> list[str]:
     """Return the URLs of the environment's functions that have a host name."""
     gateway = backend.gateway()
     https = backend.https()
-    found = [
+    url_lists = [
         urls_of(name, spec.address, gateway, https=https)
-        for name, spec in functions_of(whole_name, backend.deployed()).items()
+        for name, spec in functions_of(full_name, backend.deployed()).items()
         if spec.address
     ]
-    return sorted({each[0] for each in found if each})
+    return sorted({function_urls[0] for function_urls in url_lists if function_urls})
 
 
 def clean_up(backend: Backend, functions: Functions) -> list[str]:
@@ -47,7 +49,11 @@ def clean_up(backend: Backend, functions: Functions) -> list[str]:
     A failure is only a warning, or the environment might never be removed.
     """
     for name, spec in functions.items():
-        if (own := read(spec.labels)) and own.cleanup and name == own.cleanup + own.suffix:
+        if (
+            (environment := read(spec.labels))
+            and environment.cleanup
+            and name == environment.cleanup + environment.suffix
+        ):
             try:
                 with backend.transport(name) as transport:
                     invoke(transport, name, b"{}", deadline=CLEANUP_S)
@@ -58,9 +64,9 @@ def clean_up(backend: Backend, functions: Functions) -> list[str]:
 
 def contents_of(backend: Backend, functions: Functions) -> set[str]:
     """Return the secrets and configs of all versions of these functions."""
-    kept = [version.spec for name in functions for version in backend.versions(name)]
-    specs = [*functions.values(), *filter(None, kept)]
-    return {each.source for spec in specs for each in (*spec.secrets, *spec.configs)}
+    version_specs = [version.spec for name in functions for version in backend.versions(name)]
+    specs = [*functions.values(), *filter(None, version_specs)]
+    return {file.source for spec in specs for file in (*spec.secrets, *spec.configs)}
 
 
 def cancel_jobs(backend: Backend, functions: Functions) -> None:
@@ -77,14 +83,14 @@ def remove(backend: Backend, functions: Functions, *, keep: Collection[str] = ()
 
     In-flight calls continue after this returns.
     """
-    leaving = {name: spec for name, spec in functions.items() if name not in keep}
-    contents = contents_of(backend, leaving)
-    warnings = [] if keep else clean_up(backend, leaving)
-    for name in leaving:
+    to_remove = {name: spec for name, spec in functions.items() if name not in keep}
+    contents = contents_of(backend, to_remove)
+    warnings = [] if keep else clean_up(backend, to_remove)
+    for name in to_remove:
         with contextlib.suppress(FunctionNotFound):  # removed concurrently
             backend.remove(name, wait=False)
-    pending_deploys.forget(backend, {name: spec.labels for name, spec in leaving.items()})
-    cancel_jobs(backend, leaving)
+    pending_deploys.forget(backend, {name: spec.labels for name, spec in to_remove.items()})
+    cancel_jobs(backend, to_remove)
     if contents:
         backend.clear_contents(contents)
     return warnings
@@ -95,8 +101,14 @@ def expired(functions: Iterable[tuple[str, Mapping[str, str]]], now: float) -> l
 
     An environment is removed as a unit, at the expiry time that its latest deploy set.
     """
-    found: dict[tuple[str, str], dict[str, int]] = {}
+    by_environment: dict[tuple[str, str], dict[str, int]] = {}
     for name, labels in functions:
-        if own := read(labels):
-            found.setdefault((own.whole_name, own.suffix), {})[name] = own.expires
-    return [[*ends] for ends in found.values() if all(0 < end <= now for end in ends.values())]
+        if environment := read(labels):
+            by_environment.setdefault((environment.whole_name, environment.suffix), {})[name] = (
+                environment.expires
+            )
+    return [
+        [*expiries]
+        for expiries in by_environment.values()
+        if all(0 < expiry <= now for expiry in expiries.values())
+    ]

@@ -120,29 +120,31 @@ class Deployer:
                 self._serving = _serving(self.backend)
             return self._serving
 
-    def deploy(self, wanted: Wanted, opened: Source | None = None) -> Deployment:
+    def deploy(self, function: Wanted, opened: Source | None = None) -> Deployment:
         """Build and deploy a function. `opened` is its source, if that is already open.
 
         Raises `TakenBack`, or the errors of `Backend.deploy`.
         """
-        with self._open(wanted.config, opened) as source:
-            spec = self.spec_for(wanted, source)
+        with self._open(function.config, opened) as source:
+            spec = self.spec_for(function, source)
             about = about_of(source, self.about)
-            done = self.deploy_spec(spec, wanted.config.checks, about)
-            return replace(done, warnings=(*done.warnings, *warnings_of(wanted.config, source)))
+            deployment = self.deploy_spec(spec, function.config.checks, about)
+            return replace(
+                deployment, warnings=(*deployment.warnings, *warnings_of(function.config, source))
+            )
 
-    def plan(self, wanted: Wanted) -> Plan:
+    def plan(self, function: Wanted) -> Plan:
         """Build the image and validate the function, without changing any function or secret.
 
         Raises `FunkerError`.
         """
-        with self._open(wanted.config) as source:
-            spec, new_contents = self._spec(wanted, source, make=False)
+        with self._open(function.config) as source:
+            spec, new_contents = self._spec(function, source, make=False)
             about = about_of(source, self.about)
-            warnings = warnings_of(wanted.config, source)
-            with located(wanted):
-                is_change = self.validate(spec, wanted.config.checks, new_contents)
-        return Plan(wanted, spec, about, warnings, is_change)
+            warnings = warnings_of(function.config, source)
+            with located(function):
+                is_change = self.validate(spec, function.config.checks, new_contents)
+        return Plan(function, spec, about, warnings, is_change)
 
     def validate(
         self, spec: FunctionSpec, checks: Sequence[str], new_contents: Collection[str] = ()
@@ -167,8 +169,9 @@ class Deployer:
         self, specs: Sequence[FunctionSpec], changing: Collection[str], left_out: Collection[str]
     ) -> None:
         """Mark the functions that a project deploy will change. See `pending_deploys.begin`."""
-        if len(specs) == 1:  # one function can't be deployed halfway: keep only an earlier mark
-            changing, left_out = (), {*left_out, *changing}
+        if len(specs) == 1:  # a single function can't be half deployed: only keep an earlier marker
+            left_out = {*left_out, *changing}
+            changing = ()
         if specs and (changing or self._pending):
             owner = owner_of(specs[0].labels)
             pending_deploys.begin(self.backend, owner, changing, left_out=left_out)
@@ -181,61 +184,61 @@ class Deployer:
                 secrets=[self._contents.stored("secret", file) for file in plan.spec.secrets],
                 configs=[self._contents.stored("config", file) for file in plan.spec.configs],
             )
-            done = self.deploy_spec(spec, plan.wanted.config.checks, plan.about)
-        return replace(done, warnings=(*done.warnings, *plan.warnings))
+            deployment = self.deploy_spec(spec, plan.wanted.config.checks, plan.about)
+        return replace(deployment, warnings=(*deployment.warnings, *plan.warnings))
 
-    def spec_for(self, wanted: Wanted, source: Source | None) -> FunctionSpec:
+    def spec_for(self, function: Wanted, source: Source | None) -> FunctionSpec:
         """Build the image and return the spec."""
-        spec, _ = self._spec(wanted, source)
+        spec, _ = self._spec(function, source)
         return spec
 
     def deploy_spec(
         self, spec: FunctionSpec, checks: Sequence[str] = (), about: About | None = None
     ) -> Deployment:
         """Deploy a spec. Raises like `deploy`."""
-        seen = Seen(self.before.get(spec.name), self.is_guarded)
+        expected = Seen(self.before.get(spec.name), self.is_guarded)
         warnings = self._require_names(spec, checks)
-        done = self._unchanged(spec, seen.spec) if seen.spec else None
-        if done is None:
-            self._check(spec, seen)
-            done = self._carry_out(spec, seen, checks, about or self.about)
+        deployment = self._unchanged(spec, expected.spec) if expected.spec else None
+        if deployment is None:
+            self._check(spec, expected)
+            deployment = self._carry_out(spec, expected, checks, about or self.about)
         if spec.name in self._pending:
             self.backend.clear_pending_deploy(spec.name)
-        return replace(done, warnings=(*warnings, *done.warnings))
+        return replace(deployment, warnings=(*warnings, *deployment.warnings))
 
     def _carry_out(
-        self, spec: FunctionSpec, seen: Seen, checks: Sequence[str], about: About
+        self, spec: FunctionSpec, expected: Seen, checks: Sequence[str], about: About
     ) -> Deployment:
         """Run any smoke tests, then replace the function or give its canary a traffic weight."""
-        tried = canary_of(spec.name)
-        gets_share = bool(self.share) and seen.spec is not None
-        if is_tried := bool(checks) or gets_share:
+        canary_name = canary_of(spec.name)
+        gets_traffic = bool(self.share) and expected.spec is not None
+        if uses_canary := bool(checks) or gets_traffic:
             self.backend.deploy(as_canary(spec, 0.0))
         try:
             if checks:
                 announce(f"calling the new version: {'; '.join(checks)}")
-                self.check(self.backend, spec.name, tried, checks)
-            if gets_share:
+                self.check(self.backend, spec.name, canary_name, checks)
+            if gets_traffic:
                 return self._give_share(spec, about)
-            done = self.backend.deploy(spec, about=about, seen=seen, permit=self.permit)
+            deployment = self.backend.deploy(spec, about=about, seen=expected, permit=self.permit)
         except BaseException:
-            if is_tried:
+            if uses_canary:
                 with contextlib.suppress(FunctionNotFound):
-                    self.backend.remove(tried, wait=False)
+                    self.backend.remove(canary_name, wait=False)
             raise
-        if checks or self._is_canary(tried):  # the canary has become the function
-            self.backend.remove(tried, wait=False)
-        return done
+        if checks or self._is_canary(canary_name):  # the canary has been promoted
+            self.backend.remove(canary_name, wait=False)
+        return deployment
 
     def _give_share(self, spec: FunctionSpec, about: About) -> Deployment:
         """Deploy the canary. Wait until its replicas are up, or it is promoted or rolled back."""
-        before = self._newest(spec.name)
+        previous_number = self._newest(spec.name)
         try:
             self.backend.deploy(as_canary(spec, self.share, about))
         except FunkerError:
-            if self._newest(spec.name) == before:
+            if self._newest(spec.name) == previous_number:
                 raise
-        self.canaries[spec.name] = before
+        self.canaries[spec.name] = previous_number
         return self._result(spec, "updated", spec.replicas)
 
     def _newest(self, name: str) -> int:
@@ -246,8 +249,9 @@ class Deployer:
 
         `_list_serving` lists all functions once. Deploying each would query the engine many times.
         """
-        is_free = "@" in spec.image and "@" not in before.image  # now every node can pull the image
-        if spec.labels != before.labels or not is_same(spec, before) or is_free:
+        # Once the image is in a registry, every node can pull it, so the function must be updated.
+        is_newly_pushed = "@" in spec.image and "@" not in before.image
+        if spec.labels != before.labels or not is_same(spec, before) or is_newly_pushed:
             return None
         function = self._list_serving().get(spec.name)
         if function is None:
@@ -265,47 +269,49 @@ class Deployer:
             restarted=False,
         )
 
-    def preview(self, wanted: Wanted) -> Change:
+    def preview(self, function: Wanted) -> Change:
         """Return what `deploy` would change (dry run). The image is built, but not pushed.
 
         Raises like `deploy`.
         """
-        with self._open(wanted.config) as source:
-            config = wanted.config.changed(registry="")
-            spec, new = self._spec(wanted._replace(config=config), source, make=False)
+        with self._open(function.config) as source:
+            config = function.config.changed(registry="")
+            spec, new_contents = self._spec(function._replace(config=config), source, make=False)
         name = spec.name
         # The backend can't look up contents that don't exist yet.
-        with located(wanted):
-            before, after = self.backend.preview(_without(spec, new))
+        with located(function):
+            before, after = self.backend.preview(_without(spec, new_contents))
         after = after.changed(
-            secrets=_with_new(after.secrets, spec.secrets, new),
-            configs=_with_new(after.configs, spec.configs, new),
+            secrets=_with_new(after.secrets, spec.secrets, new_contents),
+            configs=_with_new(after.configs, spec.configs, new_contents),
         )
-        warnings = self._require_names(spec, wanted.config.checks)
+        warnings = self._require_names(spec, function.config.checks)
         if before is None:
             return Change(name, "create", compared(None, after))
-        found = compared(before, after)
-        if not found:
+        changes = compared(before, after)
+        if not changes:
             return Change(name, "unchanged", warnings=warnings)
         try:
             self._check(spec, Seen(before))
         except TakenBack as error:
-            return Change(name, "keep", found, reason=f"{error.message}. {error.hint}")
-        return Change(name, "update", found, warnings=warnings)
+            return Change(name, "keep", changes, reason=f"{error.message}. {error.hint}")
+        return Change(name, "update", changes, warnings=warnings)
 
-    def with_image(self, wanted: Wanted) -> FunctionConfig:
+    def with_image(self, function: Wanted) -> FunctionConfig:
         """Return the function with an image instead of a source, for stack files."""
-        with self._open(wanted.config) as source:
-            return of_image(self.spec_for(wanted, source))
+        with self._open(function.config) as source:
+            return of_image(self.spec_for(function, source))
 
     def orphans(self, project: Project) -> list[str]:
         """Return the deployed functions that the project no longer has."""
-        wanted = {function.name for function in project.functions}
-        wanted |= {canary_of(name) for name in wanted if self._is_canary(canary_of(name))}
+        declared_names = {function.name for function in project.functions}
+        declared_names |= {
+            canary_of(name) for name in declared_names if self._is_canary(canary_of(name))
+        }
         return [
             name
             for name, spec in sorted(self.before.items())
-            if project.has_deployed(spec) and name not in wanted
+            if project.has_deployed(spec) and name not in declared_names
         ]
 
     def _is_canary(self, name: str) -> bool:
@@ -344,16 +350,16 @@ class Deployer:
                     f"{spec.name} can't have the host name {address.host}: the dashboard has it",
                     hint="Choose another `--http-host`.",
                 )
-            leaving = {*self.together} - {spec.name}
-            require_free(spec, self._deployed_functions, leaving=leaving)
+            releasing = {*self.together} - {spec.name}
+            require_free(spec, self._deployed_functions, leaving=releasing)
 
     @functools.cached_property
     def _deployed_functions(self) -> list[DeployedFunction]:
         """All deployed functions. Cached, to avoid querying the engine once per function."""
         return self.backend.functions()
 
-    def _check(self, spec: FunctionSpec, seen: Seen) -> None:
-        if self.is_named or seen.spec is None or is_same(seen.spec, spec):
+    def _check(self, spec: FunctionSpec, expected: Seen) -> None:
+        if self.is_named or expected.spec is None or is_same(expected.spec, spec):
             return
         if version := find_given_up(self.backend.versions(spec.name), spec):
             reason = f"this is its version {version.number}, which was rolled back"
@@ -361,26 +367,26 @@ class Deployer:
             raise TakenBack(f"{spec.name} was not changed: {reason}", hint=hint)
 
     def _spec(
-        self, wanted: Wanted, source: Source | None, *, make: bool = True
+        self, function: Wanted, source: Source | None, *, make: bool = True
     ) -> tuple[FunctionSpec, set[str]]:
         """Return the spec, and the names of the secrets and configs that aren't stored yet.
 
         With `create`, those are stored.
         """
-        labels = wanted.config.labels | last_applied.label(wanted.settings)
-        if wanted.project:
-            labels[PROJECT_LABEL] = wanted.project
-        config = wanted.config.changed(labels=labels)
+        labels = function.config.labels | last_applied.label(function.settings)
+        if function.project:
+            labels[PROJECT_LABEL] = function.project
+        config = function.config.changed(labels=labels)
         if config.address and is_preview(labels):
             config = config.changed(**previews.at(config.address, self.backend.preview_host()))
-        config, new = with_contents(
+        config, new_contents = with_contents(
             config,
-            wanted.contents,
+            function.contents,
             self._contents.keep,
             source,
             make=make,
         )
-        return prepared(config, source, self.backend), new
+        return prepared(config, source, self.backend), new_contents
 
     @contextlib.contextmanager
     def _open(
@@ -395,16 +401,16 @@ class Deployer:
 
 
 @contextlib.contextmanager
-def located(wanted: Wanted) -> Iterator[None]:
+def located(function: Wanted) -> Iterator[None]:
     """Add the setting's location in the project file to an error about that setting."""
     try:
         yield
     except Unsupported as error:
         problem = f"the {error.backend} backend doesn't support this option"
         option = error.option.replace("_", "-")
-        raise wanted.locate(SpecError(option, problem, hint=error.hint)) from None
+        raise function.locate(SpecError(option, problem, hint=error.hint)) from None
     except SpecError as error:
-        raise wanted.locate(error) from None
+        raise function.locate(error) from None
 
 
 def about_of(source: Source | None, about: About) -> About:
@@ -427,18 +433,18 @@ def of_image(spec: FunctionSpec) -> FunctionConfig:
 
 def _without(spec: FunctionSpec, names: Collection[str]) -> FunctionSpec:
     return spec.changed(
-        secrets=[each for each in spec.secrets if each.source not in names],
-        configs=[each for each in spec.configs if each.source not in names],
+        secrets=[secret for secret in spec.secrets if secret.source not in names],
+        configs=[config for config in spec.configs if config.source not in names],
     )
 
 
-def _with_new(found: Sequence[F], wanted: Sequence[F], new: set[str]) -> list[F]:
+def _with_new(existing: Sequence[F], requested: Sequence[F], new_names: set[str]) -> list[F]:
     """Return `existing` plus the files of `requested` that are new, sorted by target if any are."""
-    more: list[F] = [each for each in wanted if each.source in new]
-    if not more:
-        return list(found)
-    more.extend(found)
-    return sorted(more, key=lambda file: file.target)
+    files: list[F] = [file for file in requested if file.source in new_names]
+    if not files:
+        return list(existing)
+    files.extend(existing)
+    return sorted(files, key=lambda file: file.target)
 
 
 def _serving(backend: Backend) -> dict[str, DeployedFunction]:

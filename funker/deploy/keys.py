@@ -22,8 +22,10 @@ from funker.spec.parse.values import SpecError, check_name, parse_patterns
 
 #: The name prefix that is reserved for the controller's own keys.
 OWN = "funker"
-#: Seconds for the reconciler to tell the router about a change, and between two questions.
-_PATIENCE_S, _POLL_S = 10.0, 0.05
+#: How long to wait for the reconciler to send a key change to the router, and for job queries.
+_PATIENCE_S = 10.0
+#: How often to query the router while waiting.
+_POLL_S = 0.05
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,20 +57,20 @@ def create_key(
     The key expires after `ttl_s`, or never if that is 0. Raises `SpecError`, `NameTaken`,
     `NoController` or another `BackendError`.
     """
-    made = _new_key(backend, name, call, serve, expires=time.time() + lasts if lasts else 0.0)
+    new_key = _new_key(backend, name, call, serve, expires=time.time() + lasts if lasts else 0.0)
     if _stored(backend, name) is not None:
         raise NameTaken(
             f"a key {name} already exists",
             hint=f"Choose another name, or replace it: `funker keys create {name} --replace`.",
         )
-    backend.add_key(made.key)
+    backend.add_key(new_key.key)
     try:
-        _wait(backend, made.key, is_known=True)
-        deliver(made)
+        _wait(backend, new_key.key, is_known=True)
+        deliver(new_key)
     except BaseException:  # its secret is lost
         backend.remove_key(name)
         raise
-    return made
+    return new_key
 
 
 def replace_key(
@@ -99,24 +101,24 @@ def replace_key(
         expires = old.expires
     call = old.call if call is None else call
     serve = old.serve if serve is None else serve
-    made = _new_key(backend, name, call, serve, expires=expires)
+    new_key = _new_key(backend, name, call, serve, expires=expires)
     with backend.controller():  # raises before anything changes
         pass
     try:
-        backend.replace_key(made.key)
-        _wait(backend, made.key, is_known=True)
+        backend.replace_key(new_key.key)
+        _wait(backend, new_key.key, is_known=True)
         _wait(backend, old, is_known=False)
-        deliver(made)
+        deliver(new_key)
     except BaseException:  # the new secret is lost
-        if _stored(backend, name) == made.key:  # and wasn't removed or replaced meanwhile
+        if _stored(backend, name) == new_key.key:  # and wasn't removed or replaced meanwhile
             backend.replace_key(old)
         raise
-    return made
+    return new_key
 
 
 def _stored(backend: Backend, name: str) -> Key | None:
-    known = backend.keys()
-    return next((key for key in known if key.name == name), None)
+    keys = backend.keys()
+    return next((key for key in keys if key.name == name), None)
 
 
 def _new_key(
@@ -157,11 +159,11 @@ def remove_key(backend: Backend, name: str) -> None:
     Raises `MissingResource` with a suggestion, or another `BackendError`.
     """
     _check_ours(name)
-    known = backend.keys()
-    key = next((key for key in known if key.name == name), None)
+    keys = backend.keys()
+    key = next((key for key in keys if key.name == name), None)
     if key is None:
-        near = difflib.get_close_matches(name, [key.name for key in known], n=1)
-        hint = f"Did you mean {near[0]}?" if near else "`funker keys ls` lists all keys."
+        matches = difflib.get_close_matches(name, [key.name for key in keys], n=1)
+        hint = f"Did you mean {matches[0]}?" if matches else "`funker keys ls` lists all keys."
         raise MissingResource(f"there is no key {name}", hint=hint)
     backend.remove_key(name)
     try:
@@ -177,8 +179,8 @@ def dependent_jobs(backend: Backend, name: str) -> tuple[int, list[JobStatus]]:
     request = jobs_admin_api.dependents(name)
     call = question(request, deadline=_PATIENCE_S)
     with backend.controller() as controller:  # FUNKER_KEY_FILE may name this very key
-        found = request.result(controller.run(call))
-    return found["count"], found["jobs"]
+        dependents = request.result(controller.run(call))
+    return dependents["count"], dependents["jobs"]
 
 
 def rotate_key(backend: Backend, name: str) -> None:
@@ -186,8 +188,8 @@ def rotate_key(backend: Backend, name: str) -> None:
 
     Replicas are replaced as in a deploy: no call is lost. Raises like `Backend.rotate_key`.
     """
-    old = backend.rotate_key(name)
-    _wait(backend, Key(name, old), is_known=False)
+    old_public_key = backend.rotate_key(name)
+    _wait(backend, Key(name, old_public_key), is_known=False)
 
 
 def _check_ours(name: str) -> None:
@@ -201,10 +203,10 @@ def _check_ours(name: str) -> None:
 
 
 def _wait(backend: Backend, key: Key, *, is_known: bool) -> None:
-    give_up = time.monotonic() + _PATIENCE_S
+    deadline = time.monotonic() + _PATIENCE_S
     with backend.controller() as controller:
         while bool(controller.query("key", id=key.public)) != is_known:
-            if time.monotonic() > give_up:
+            if time.monotonic() > deadline:
                 raise ControllerFailed(
                     f"the router hasn't received the change to the key {key.name}",
                     hint="The reconciler may be down: `funker up` restarts it.",

@@ -62,9 +62,9 @@ def require_replaceable(
     claimant = owner_of(new.labels)
     is_same_owner = owner != NOBODY and owner.is_continued_by(claimant)
     if environments.is_preview(new.labels) and not (is_same_owner and owner.project):
-        whose = current.labels.get(environments.PROJECT_LABEL, "no project")
+        owner_label = current.labels.get(environments.PROJECT_LABEL, "no project")
         hint = "Name previews by the numbers of their requests, which never collide."
-        raise NameTaken(f"{new.name} belongs to {whose}", hint=hint)
+        raise NameTaken(f"{new.name} belongs to {owner_label}", hint=hint)
     if is_same_owner or (owner == NOBODY and _may_adopt(current, new, claimant)):
         return ()
     if not is_named:
@@ -103,13 +103,13 @@ def _refusal(new: FunctionSpec, owner: Owner, claimant: Owner) -> NameTaken:
     else:
         problem = f"{new.name} belongs to {owner}"
     if owner.project not in ("", claimant.project):
-        remedy = "Choose another name"
+        advice = "Choose another name"
     elif owner.environment and not claimant.environment:
-        remedy = f"Add `--environment {owner.environment}`"
+        advice = f"Add `--environment {owner.environment}`"
     elif owner.suffix or claimant.suffix:
-        remedy = "Choose another name or another `suffix`"
+        advice = "Choose another name or another `suffix`"
     else:
-        remedy = f"Give the environment {claimant.environment} a `suffix` or a `context`"
+        advice = f"Give the environment {claimant.environment} a `suffix` or a `context`"
     return NameTaken(
-        problem, hint=f"{remedy}, or take the function over: `{command_by_name(new)}`."
+        problem, hint=f"{advice}, or take the function over: `{command_by_name(new)}`."
     )

@@ -63,10 +63,12 @@ def prepared(config: FunctionConfig, source: Source | None, backend: Backend) ->
     if source is not None:
         config = config.changed(triggers=config.triggers.subscribed(source.subscriptions()))
     config = config.changed(labels=config.labels | signature_of(source, config).label())
-    made = _made(config, source, backend)
-    untried = [each for each in made.remedies if not (config.user and each.startswith("--user"))]
-    return config.changed(labels=config.labels | startup_hints.label(untried)).with_image(
-        made.image, name=name, image_name=made.image_name, platform=made.platform
+    image = _made(config, source, backend)
+    untried_hints = [
+        hint for hint in image.remedies if not (config.user and hint.startswith("--user"))
+    ]
+    return config.changed(labels=config.labels | startup_hints.label(untried_hints)).with_image(
+        image.image, name=name, image_name=image.image_name, platform=image.platform
     )
 
 
@@ -84,21 +86,21 @@ def warnings_of(config: FunctionConfig, source: Source | None) -> tuple[str, ...
 
 def _made(config: FunctionConfig, source: Source | None, backend: Backend) -> Prepared:
     def make(registry: str | None) -> Prepared:
-        how = {"base": config.base, "registry": registry}
+        options = {"base": config.base, "registry": registry}
         if source is not None:
-            return backend.prepare(source, **how)
+            return backend.prepare(source, **options)
         assert config.image is not None
-        return backend.adopt(config.image, config.name, port=config.port, **how)
+        return backend.adopt(config.image, config.name, port=config.port, **options)
 
     if config.registry is not None or not backend.registry:
         return make(config.registry or None)
-    made = None if source else make(None)
-    if made is not None and "@" in made.image:  # already in a registry
-        return made
+    local_image = None if source else make(None)
+    if local_image is not None and "@" in local_image.image:  # already in a registry
+        return local_image
     from funker.images.registry import PushError  # imports the docker library
 
     try:
         return make(backend.registry)
     except PushError as error:  # the registry may need a login that only the operator has
         announce(f"the image stays on this node: {error.message}")
-        return made or make(None)
+        return local_image or make(None)

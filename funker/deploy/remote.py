@@ -71,27 +71,29 @@ class KeyDeployer:
         self._is_named = is_named
         self._update = update
 
-    def plan(self, wanted: Wanted) -> KeyPlan:
+    def plan(self, function: Wanted) -> KeyPlan:
         """Build and push the function's image. Raises `FunkerError`."""
-        used = {("secret", each.source) for each in wanted.config.secrets}
-        used |= {("config", each.source) for each in wanted.config.configs}
-        if own := used & {*wanted.contents}:
-            kind, name = min(own)
+        used = {("secret", secret.source) for secret in function.config.secrets}
+        used |= {("config", config.source) for config in function.config.configs}
+        if with_content := used & {*function.contents}:
+            kind, name = min(with_content)
             hint = (
                 "Write `external: true` here. An operator creates it and deploys the function once."
             )
             raise SpecError(kind, f"the content of {name} can't be deployed with a key", hint=hint)
-        with steps_of(wanted.name):
+        with steps_of(function.name):
             source = (
-                open_source(wanted.config, update=self._update) if wanted.config.source else None
+                open_source(function.config, update=self._update)
+                if function.config.source
+                else None
             )
-            config, image_name = self._of_image(wanted.config, source)
-        warnings = warnings_of(wanted.config, source)
+            config, image_name = self._of_image(function.config, source)
+        warnings = warnings_of(function.config, source)
         fields: fleet_api.DeployFields = {
             "config": config.model_dump(mode="json", exclude_defaults=True),
             "image_name": image_name,
-            "project": wanted.project,
-            "said": wanted.settings,
+            "project": function.project,
+            "said": function.settings,
             "named": self._is_named,
             "message": self._about.message,
             "commit": about_of(source, self._about).commit,
@@ -123,8 +125,8 @@ class KeyDeployer:
     def apply(self, plan: KeyPlan) -> Deployment:
         """Deploy a planned function. Raises `TakenBack`, or another `FunkerError`."""
         announce(f"{plan.fields['config']['name']}: deploying through the controller")
-        done = self._ask(fleet_api.deploy(plan.fields, wait=True, scope=plan.part))
-        return Deployment(**{**done, "warnings": (*done["warnings"], *plan.warnings)})
+        result = self._ask(fleet_api.deploy(plan.fields, wait=True, scope=plan.part))
+        return Deployment(**{**result, "warnings": (*result["warnings"], *plan.warnings)})
 
     def remove_preview(self, whole_name: str, keep: Sequence[str] = ()) -> fleet_api.RemovedPreview:
         """Remove a preview through the controller's `RmPreview`. Raises `FunkerError`."""
@@ -135,9 +137,9 @@ class KeyDeployer:
         try:
             return request.result(self._router.run(call))
         except FunctionError as error:
-            is_kept = error.exception_type == TakenBack.__name__
-            raised = TakenBack if is_kept else DeployFailed
-            raise raised(error.message, hint=error.hint) from None
+            is_rolled_back = error.exception_type == TakenBack.__name__
+            error_class = TakenBack if is_rolled_back else DeployFailed
+            raise error_class(error.message, hint=error.hint) from None
         except FunctionNotFound as error:
             error.hint = "The controller may be older than this command: run `funker up` there."
             raise

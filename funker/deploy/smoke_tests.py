@@ -46,10 +46,10 @@ def check(
                     hint=hint,
                     traceback=getattr(error, "traceback", ""),
                 ) from None
-            answer = decode_value(result.content_type, result.body or b"")
-            if expected and answer != expected[0]:
+            actual = decode_value(result.content_type, result.body or b"")
+            if expected and actual != expected[0]:
                 raise DeployFailed(
-                    f"{function}: the check `{text}` got {json.dumps(answer, default=str)}",
+                    f"{function}: the check `{text}` got {json.dumps(actual, default=str)}",
                     hint=hint,
                 )
 
@@ -62,13 +62,13 @@ def require_readable(calls: Sequence[str]) -> None:
 
 def without_files(words: Sequence[str]) -> bytes:
     """Encode arguments as JSON, rejecting `@file` references. Raises `SpecError`."""
-    found = {}
+    values = {}
     for word in words:
         name, equals, text = word.partition("=")
         if not equals or text.startswith("@"):
             raise SpecError("checks", f"{word} isn't NAME=VALUE", hint="Files can't be read here.")
-        found[name] = arguments.value(text)
-    return json.dumps(found).encode()
+        values[name] = arguments.value(text)
+    return json.dumps(values).encode()
 
 
 def _parsed(text: str, read: Read) -> tuple[bytes, list[Any]]:
@@ -76,13 +76,13 @@ def _parsed(text: str, read: Read) -> tuple[bytes, list[Any]]:
 
     Raises `SpecError`, or whatever `read` raises.
     """
-    words, sign, answer = text.partition("=>")
+    words, arrow, expected = text.partition("=>")
     try:
         split = shlex.split(words)
     except ValueError as error:
         raise SpecError("checks", f"can't read {text!r}: {error}") from None
     body = read(split)
     try:
-        return body, [json.loads(answer)] if sign else []
+        return body, [json.loads(expected)] if arrow else []
     except ValueError:
-        return body, [answer.strip()]
+        return body, [expected.strip()]

@@ -43,9 +43,9 @@ class Content(NamedTuple):
         limit = LIMITS[self.kind]
         if variable := self.origin.get("environment"):
             if variable not in self.environ:
-                where = (*self.path, "environment")
+                error_path = (*self.path, "environment")
                 hint = "Set the variable, or use a `file`."
-                raise self.document.mistake(where, f"{variable} isn't set", hint=hint)
+                raise self.document.mistake(error_path, f"{variable} isn't set", hint=hint)
             content = self.environ[variable].encode()
         else:
             file = self._file()
@@ -53,8 +53,10 @@ class Content(NamedTuple):
                 with file.open("rb") as opened:
                     content = opened.read(limit + 1)
             except OSError as error:
-                where = (*self.path, "file")
-                raise self.document.mistake(where, f"can't read {file}: {error.strerror}") from None
+                error_path = (*self.path, "file")
+                raise self.document.mistake(
+                    error_path, f"can't read {file}: {error.strerror}"
+                ) from None
         if len(content) > limit:
             problem = f"the content is larger than the {limit} bytes of a {self.kind}"
             raise self.document.mistake(self.path, problem)
@@ -65,7 +67,7 @@ class Content(NamedTuple):
         if self.kind != "secret" or "file" not in self.origin:
             return
         file = self._file().resolve()
-        if any(file == each.resolve() for each in source if each.name == file.name):
+        if any(file == path.resolve() for path in source if path.name == file.name):
             problem = "the file is part of the function's source, and would be in the image"
             hint = "Move the file, or add it to the `.dockerignore` of the source."
             raise self.document.mistake((*self.path, "file"), problem, hint=hint)
@@ -122,23 +124,23 @@ def with_contents(
     Without `create`, new contents aren't stored. `store` works like `Backend.store_content`. Raises
     `FileError`, `BackendError`.
     """
-    new: set[str] = set()
+    new_names: set[str] = set()
 
-    def held(kind: Kind, file: F) -> F:
+    def with_stored_name(kind: Kind, file: F) -> F:
         content = contents.get((kind, file.source))
         if content is None:
             return file
         if source is not None:
-            content.require_outside(each.location for each in source.files)
-        of = f"{content.owner}_{file.source}".lstrip("-_")
-        name, is_new = keep(kind, of, content.read(), make=make)
+            content.require_outside(source_file.location for source_file in source.files)
+        base_name = f"{content.owner}_{file.source}".lstrip("-_")
+        name, is_new = keep(kind, base_name, content.read(), make=make)
         if is_new and not make:
-            new.add(name)
+            new_names.add(name)
         return file.model_copy(update={"source": name})
 
-    secrets = [held("secret", each) for each in config.secrets]
-    configs = [held("config", each) for each in config.configs]
-    return config.changed(secrets=secrets, configs=configs), new
+    secrets = [with_stored_name("secret", secret) for secret in config.secrets]
+    configs = [with_stored_name("config", config_file) for config_file in config.configs]
+    return config.changed(secrets=secrets, configs=configs), new_names
 
 
 def contents_of(
@@ -148,16 +150,16 @@ def contents_of(
 
     Raises `FileError`.
     """
-    found: dict[tuple[str, str], Content] = {}
-    top = f"{kind}s"
-    listed = (document.content or {}).get(top) or {}
-    if not isinstance(listed, dict):
-        raise document.mistake((top,), "expected names, like `token: {file: ./token}`")
-    for name, origin in listed.items():
-        path = (top, name)
+    contents: dict[tuple[str, str], Content] = {}
+    section = f"{kind}s"
+    entries = (document.content or {}).get(section) or {}
+    if not isinstance(entries, dict):
+        raise document.mistake((section,), "expected names, like `token: {file: ./token}`")
+    for name, origin in entries.items():
+        path = (section, name)
         if not isinstance(origin, dict) or len(origin) != 1 or not {*origin} <= {*_KEYS}:
             hint = f"Write `{name}: {{file: ./{name}}}`, or `external: true` for an existing one."
             raise document.mistake(path, "expected one of file, environment, external", hint=hint)
         if "external" not in origin:
-            found[kind, name] = Content(owner, document, path, kind, origin, environ)
-    return found
+            contents[kind, name] = Content(owner, document, path, kind, origin, environ)
+    return contents

@@ -38,11 +38,11 @@ def schema() -> dict[str, Any]:
         for name, definition in function.pop("$defs").items()
         for field in [{"ScalePolicy": "scale", "CallPolicy": "calls"}.get(name, name.lower())]
     }
-    described = _loose(function, "")
-    described["properties"].pop("name")
-    for name, form in _OTHERWISE.items():
-        described["properties"][name] = dict(form) | _described(name)
-    described["type"] = ["object", "null"]
+    function_schema = _loose(function, "")
+    function_schema["properties"].pop("name")
+    for name, field_schema in _OTHERWISE.items():
+        function_schema["properties"][name] = dict(field_schema) | _described(name)
+    function_schema["type"] = ["object", "null"]
     functions = {"type": "object", "additionalProperties": {"$ref": "#/$defs/Function"}}
     settings = {"$ref": "#/$defs/Function"}
     secret = {
@@ -79,7 +79,7 @@ def schema() -> dict[str, Any]:
         "anyOf": [{"$ref": "#/$defs/Project"}, settings],
         "$defs": {
             **definitions,
-            "Function": described,
+            "Function": function_schema,
             "Project": {
                 "type": "object",
                 "required": ["functions"],
@@ -98,29 +98,31 @@ def schema() -> dict[str, Any]:
     }
 
 
-def _loose(form: dict[str, Any], start: str) -> dict[str, Any]:
+def _loose(object_schema: dict[str, Any], path_prefix: str) -> dict[str, Any]:
     """Return an object's schema, relaxed to accept the forms that users write."""
     properties = {
-        name: _spelled(value) | _described(f"{start}{name}")
-        for name, value in form.get("properties", {}).items()
+        name: _spelled(value) | _described(f"{path_prefix}{name}")
+        for name, value in object_schema.get("properties", {}).items()
     }
-    kept = {name: value for name, value in form.items() if name not in ("title", "description")}
-    return {**kept, "properties": properties}
+    keywords = {
+        name: value for name, value in object_schema.items() if name not in ("title", "description")
+    }
+    return {**keywords, "properties": properties}
 
 
-def _spelled(form: Any) -> Any:
-    if isinstance(form, list):
-        return [_spelled(each) for each in form]
-    if not isinstance(form, dict):
-        return form
-    if "$ref" in form and form["$ref"].rpartition("/")[2] in _ATTACHMENTS:
-        return {"anyOf": [form, {"type": "string"}]}
-    if form.get("type") in _SPELLED:
-        return {"type": [form["type"], "string"]}
-    return {name: _spelled(value) for name, value in form.items() if name not in _UNSAID}
+def _spelled(node: Any) -> Any:
+    if isinstance(node, list):
+        return [_spelled(item) for item in node]
+    if not isinstance(node, dict):
+        return node
+    if "$ref" in node and node["$ref"].rpartition("/")[2] in _ATTACHMENTS:
+        return {"anyOf": [node, {"type": "string"}]}
+    if node.get("type") in _SPELLED:
+        return {"type": [node["type"], "string"]}
+    return {name: _spelled(value) for name, value in node.items() if name not in _UNSAID}
 
 
-_HELP = {each.field: each.help for each in SETTINGS.values()}
+_HELP = {setting.field: setting.help for setting in SETTINGS.values()}
 _ATTACHMENTS = ("Secret", "Config", "Mount", "Network")
 _UNSAID = ("title", "default")
 

@@ -22,16 +22,16 @@ from funker.spec.settings_table import SETTINGS
 LABEL = "io.funker.said"
 #: Fields that don't affect how the function runs, and aren't recorded.
 _ORIGIN = ("source", "image", "name", "base", "registry", "labels", "checks")
-_FLAGS = {each.field: each.flag for each in SETTINGS.values()}
+_FLAGS = {setting.field: setting.flag for setting in SETTINGS.values()}
 
 
 def label(settings: Fields) -> dict[str, str]:
     """Return the label for these settings, if there are any."""
-    kept = {name: value for name, value in settings.items() if name not in _ORIGIN}
-    if "env" in kept:
-        kept["env"] = dict.fromkeys(sorted(kept["env"]))
-    text = json.dumps(kept, sort_keys=True, separators=(",", ":"), default=str)
-    return {LABEL: text} if kept else {}
+    recorded = {name: value for name, value in settings.items() if name not in _ORIGIN}
+    if "env" in recorded:
+        recorded["env"] = dict.fromkeys(sorted(recorded["env"]))
+    text = json.dumps(recorded, sort_keys=True, separators=(",", ":"), default=str)
+    return {LABEL: text} if recorded else {}
 
 
 def read(labels: Mapping[str, str], env: Mapping[str, str]) -> dict[str, Any]:
@@ -42,34 +42,34 @@ def read(labels: Mapping[str, str], env: Mapping[str, str]) -> dict[str, Any]:
             settings["env"] = {name: env[name] for name in settings["env"] if name in env}
     except (ValueError, TypeError):  # edited by hand
         return {}
-    own = {name: text for name, text in labels.items() if not is_own(name)}
-    return settings | ({"labels": own} if own and settings else {})
+    user_labels = {name: text for name, text in labels.items() if not is_own(name)}
+    return settings | ({"labels": user_labels} if user_labels and settings else {})
 
 
-def lost(before: Fields, now: Fields) -> list[str]:
+def lost(before: Fields, current: Fields) -> list[str]:
     """Return the options that `current` drops, as typed: `--public`, `--env A`, `--min 0`."""
-    found: list[str] = []
-    for path, old, new in differences(before, now):
+    options: list[str] = []
+    for path, old, new in differences(before, current):
         if isinstance(old, list):
-            found += [f"{_flag(path)} {each}" for each in old if each not in (new or ())]
+            options += [f"{_flag(path)} {item}" for item in old if item not in (new or ())]
         elif new is None and old is not None and old is not False:
-            whole, _, entry = path.partition(".")
-            if whole == "env":
-                found.append(f"--env {entry}")
-            elif whole == "labels":
-                found.append(f"--label {entry}={old}")
+            field, _, entry = path.partition(".")
+            if field == "env":
+                options.append(f"--env {entry}")
+            elif field == "labels":
+                options.append(f"--label {entry}={old}")
             else:
-                found.append(_flag(path) if old is True else f"{_flag(path)} {old}")
-    return found
+                options.append(_flag(path) if old is True else f"{_flag(path)} {old}")
+    return options
 
 
-def together(before: Fields, now: Fields) -> dict[str, Any]:
+def together(before: Fields, current: Fields) -> dict[str, Any]:
     """Return the current settings, plus earlier ones that don't conflict. Lists are joined."""
-    found = merged(before, now)
-    for name, value in now.items():
+    result = merged(before, current)
+    for name, value in current.items():
         if isinstance(value, list) and isinstance(before.get(name), list):
-            found[name] = list(_once([*before[name], *value]))
-    return found
+            result[name] = list(_once([*before[name], *value]))
+    return result
 
 
 def _once(values: list[Any]) -> Iterator[Any]:

@@ -19,20 +19,20 @@ Fields = Mapping[str, Any]
 _EXCLUSIVE = ({"replicas", "scale"}, {"source", "image"})
 
 
-def merged(*said: Fields) -> dict[str, Any]:
+def merged(*layers: Fields) -> dict[str, Any]:
     """Merge the settings. Later ones win; None restores the default."""
-    found: dict[str, Any] = {}
-    for fields in said:
+    result: dict[str, Any] = {}
+    for fields in layers:
         for group in _EXCLUSIVE:
-            if given := {name for name in group if fields.get(name) is not None}:
-                for name in group - given:
-                    found.pop(name, None)
+            if set_fields := {name for name in group if fields.get(name) is not None}:
+                for name in group - set_fields:
+                    result.pop(name, None)
         for name, value in fields.items():
             if isinstance(value, Mapping):
-                before = found.get(name)
+                before = result.get(name)
                 value = merged(before if isinstance(before, Mapping) else {}, value)
-            found[name] = value
-    return {name: value for name, value in found.items() if value is not None}
+            result[name] = value
+    return {name: value for name, value in result.items() if value is not None}
 
 
 #: For each mapping field, the parser for the `NAME=VALUE` items of its list form.
@@ -54,7 +54,7 @@ def parse_item(field: str, item: Any) -> Mapping[str, Any] | None:
     pairs = [*item.items()] if isinstance(item, Mapping) else [(item, None)]
     if not all(isinstance(name, str) and isinstance(value, str | None) for name, value in pairs):
         raise SpecError(field, "expected `NAME=VALUE` or `NAME: VALUE`")
-    found: dict[str, Any] = {}
+    parsed: dict[str, Any] = {}
     for name, value in pairs:
-        found |= parse(name if value is None else f"{name}={value}")
-    return found
+        parsed |= parse(name if value is None else f"{name}={value}")
+    return parsed

@@ -21,23 +21,27 @@ _RISKY = re.compile(r"(URL|URI|DSN|HOST|KEY|TOKEN|SECRET|PASSWORD)$", re.IGNOREC
 
 def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
     """Return settings for a function that scales to zero, has no schedule, and calls `names`."""
-    scale, triggers = (_part(production, name) for name in ("scale", "triggers"))
-    most = str(production.get("replicas") or scale.get("max"))
-    kept = {name: value for name, value in scale.items() if name != "idle"}
+    scale = _part(production, "scale")
+    triggers = _part(production, "triggers")
+    max_replicas = str(production.get("replicas") or scale.get("max"))
+    inherited_scale = {name: value for name, value in scale.items() if name != "idle"}
     allowed = parse_patterns(settled(production).get("may_call", ALL), field="may-call")
     return {name: value for name, value in production.items() if name != "replicas"} | {
-        "scale": kept | {"min": 0, "max": min(int(most), MOST) if most.isdecimal() else MOST},
+        "scale": inherited_scale
+        | {"min": 0, "max": min(int(max_replicas), MOST) if max_replicas.isdecimal() else MOST},
         "triggers": {"subscribe": triggers.get("subscribe")},
         "may_call": [name for name in (*sorted(names), JOBS) if covers(allowed, name)],
     }
 
 
-def risky_variables(production: Fields, own: Fields) -> list[str]:
+def risky_variables(production: Fields, preview: Fields) -> list[str]:
     """Return the variables that may expose production data, and that the preview doesn't set."""
-    said = _part(own, "env")
-    return [name for name in _part(production, "env") if _RISKY.search(name) and name not in said]
+    preview_env = _part(preview, "env")
+    return [
+        name for name in _part(production, "env") if _RISKY.search(name) and name not in preview_env
+    ]
 
 
 def _part(fields: Fields, name: str) -> Mapping[str, Any]:
-    found = fields.get(name)
-    return found if isinstance(found, Mapping) else {}
+    value = fields.get(name)
+    return value if isinstance(value, Mapping) else {}

@@ -148,14 +148,14 @@ class Project(NamedTuple):
 
         An unnamed project owns the functions that its file lists.
         """
-        names = {one.key for one in self.functions} | {*self.shared}
+        names = {declared.key for declared in self.functions} | {*self.shared}
         if self.label:
             return is_in(function.name, function.labels, self.label, self.suffix, names)
         return any(
             is_in(function.name, function.labels, label, self.suffix, names)
-            for one in self.functions
-            if one.name == function.name
-            for label in (one.project, "")  # earlier releases wrote no label
+            for declared in self.functions
+            if declared.name == function.name
+            for label in (declared.project, "")  # earlier releases wrote no label
         )
 
     def names_of(self, words: Sequence[str]) -> tuple[str, ...] | None:
@@ -169,19 +169,28 @@ class Project(NamedTuple):
                 f"{self.path}: {min(shared)} is shared with production in this environment",
                 hint=hint,
             )
-        names = {name: one.name for one in self.functions for name in (one.key, one.name)}
-        places = {Path(str(one.config.source)).resolve(): one.name for one in self.functions}
-        found = [names.get(word) or places.get(Path(word).resolve()) for word in words]
-        return None if None in found else tuple(filter(None, found))
+        names = {
+            name: function.name
+            for function in self.functions
+            for name in (function.key, function.name)
+        }
+        names_by_source = {
+            Path(str(function.config.source)).resolve(): function.name
+            for function in self.functions
+        }
+        resolved = [names.get(word) or names_by_source.get(Path(word).resolve()) for word in words]
+        return None if None in resolved else tuple(filter(None, resolved))
 
     def chosen(self, names: tuple[str, ...]) -> tuple[Wanted, ...]:
         """Return the functions with these names, or all if there are none. Raises `FileError`."""
-        known = {name: one for one in self.functions for name in (one.key, one.name)}
+        by_name = {
+            name: function for function in self.functions for name in (function.key, function.name)
+        }
         for name in names:
-            if name not in known:
-                raise FileError(f"{self.path} has no function {name}", hint=_near(name, known))
-        keys = {known[name].key for name in names}
-        return tuple(one for one in self.functions if not names or one.key in keys)
+            if name not in by_name:
+                raise FileError(f"{self.path} has no function {name}", hint=_near(name, by_name))
+        keys = {by_name[name].key for name in names}
+        return tuple(function for function in self.functions if not names or function.key in keys)
 
 
 def find(start: Path) -> Path | None:
@@ -226,42 +235,50 @@ def read_project(
         _named(document, ("name",), file.name)
     elif branch:
         raise FileError(f"{path}: previews need the project's name", hint="Add one: `name: shop`.")
-    place: Path_ = ()
-    around = _Environment()
+    environment_path: Path_ = ()
+    env_config = _Environment()
     if environment and (entry in file.environments or entry != previews.PREVIEW):
-        place = ("environments", entry)
-        around = _environment(document, file, entry)
-    is_production = entry == previews.PREVIEW and not (around.suffix or around.context)
+        environment_path = ("environments", entry)
+        env_config = _environment(document, file, entry)
+    is_production = entry == previews.PREVIEW and not (env_config.suffix or env_config.context)
     if not branch and (is_production or entry != environment):  # a variable may be empty
         hint = f"Write `--environment {entry}/BRANCH`."
         raise FileError(f"{path}: which branch's {entry}?", hint=hint)
     if branch:
-        life = previews.LIFE_S if around.expires is None else around.expires
-        around = around.model_copy(update={"suffix": f"{around.suffix}-{slug}", "expires": life})
+        ttl_s = previews.LIFE_S if env_config.expires is None else env_config.expires
+        env_config = env_config.model_copy(
+            update={"suffix": f"{env_config.suffix}-{slug}", "expires": ttl_s}
+        )
     for name in ("shared", "expires", "cleanup"):
-        if getattr(around, name) and not around.suffix:
+        if getattr(env_config, name) and not env_config.suffix:
             problem = "without a `suffix` the environment's functions are production's"
             hint = f"Remove `{name}`, or add a `suffix`."
-            raise document.mistake((*place, name), problem, hint=hint)
+            raise document.mistake((*environment_path, name), problem, hint=hint)
     # Production must never have the function that drops a database.
     cleanups = [
-        each.get("cleanup") for each in file.environments.values() if isinstance(each, dict)
+        definition.get("cleanup")
+        for definition in file.environments.values()
+        if isinstance(definition, dict)
     ]
-    left_out = {*around.shared, *(str(name) for name in cleanups if name != around.cleanup)}
+    left_out = {*env_config.shared, *(str(name) for name in cleanups if name != env_config.cleanup)}
     names = OwnNames(
-        *(file.name, environment, around.suffix),
+        file.name,
+        environment,
+        around.suffix,
         names=tuple(sorted(file.functions.keys() - left_out)),
-        shared=tuple(sorted(around.shared)),
+        shared=tuple(sorted(env_config.shared)),
         branch=branch,
-        expires=previews.end_of(around.expires or 0, time.time()),
-        cleanup=around.cleanup,
+        expires=previews.end_of(env_config.expires or 0, time.time()),
+        cleanup=env_config.cleanup,
     )
     label = "/".join(filter(None, (file.name, environment))) if file.name else ""
     # With a suffix, the environment label already records the environment.
-    owner_label = label or (f"/{environment}" if environment and not around.suffix else "")
+    owner_label = label or (f"/{environment}" if environment and not env_config.suffix else "")
     owner = f"{file.name}-{entry}" if branch else label.replace("/", "-")
-    if branch or (*place, "suffix") in document.templates:  # each branch may have other contents
-        owner += around.suffix
+    if (
+        branch or (*environment_path, "suffix") in document.templates
+    ):  # each branch may have other contents
+        owner += env_config.suffix
     contents = {
         **contents_of(document, "secret", variables, owner),
         **contents_of(document, "config", variables, owner),
@@ -274,36 +291,38 @@ def read_project(
         if key in left_out:
             continue
         layers = [_Layer(document, ("defaults",)), _Layer(document, ("functions", key))]
-        if place:
+        if environment_path:
             layers += [
-                _Layer(document, (*place, "defaults")),
-                _Layer(document, (*place, "functions", key)),
+                _Layer(document, (*environment_path, "defaults")),
+                _Layer(document, (*environment_path, "functions", key)),
             ]
         settings = [layer.settings(variables) for layer in layers]
-        if own := own_file(str(merged(*settings).get("source", ""))):
-            its, beside = _open(own, environ)
-            layers.insert(1, _Layer(its, ()))
-            settings.insert(1, layers[1].settings(beside))
-            warnings += _warnings(its, beside)
+        if function_file := own_file(str(merged(*settings).get("source", ""))):
+            function_document, function_variables = _open(function_file, environ)
+            layers.insert(1, _Layer(function_document, ()))
+            settings.insert(1, layers[1].settings(function_variables))
+            warnings += _warnings(function_document, function_variables)
         fields = merged(*settings, flags or {})
         if branch:
-            at = len(settings) - (2 if place else 0)
-            production = merged(*settings[:at])
-            own_settings = [*settings[at:], flags or {}]
-            warnings += _of_production(key, production, own_settings, layers[:at])
-            _checked(key, merged(production, *own_settings), layers)
+            first_override = len(settings) - (2 if environment_path else 0)
+            production = merged(*settings[:first_override])
+            preview_overrides = [*settings[first_override:], flags or {}]
+            warnings += _of_production(key, production, preview_overrides, layers[:first_override])
+            _checked(key, merged(production, *preview_overrides), layers)
             base = preview_settings.in_preview(production, (*names.names, *names.shared))
-            fields = merged(base, *own_settings)
-            fields |= previews.host_setting(key + around.suffix, fields, own_settings, hosts)
+            fields = merged(base, *preview_overrides)
+            fields |= previews.host_setting(
+                key + env_config.suffix, fields, preview_overrides, hosts
+            )
         _named(document, ("functions", key), key)
-        _named(document, (*place, "suffix"), key + around.suffix)
-        config = _checked(key + around.suffix, fields, layers)
+        _named(document, (*environment_path, "suffix"), key + env_config.suffix)
+        config = _checked(key + env_config.suffix, fields, layers)
         address = config.address
         if address and (other := addresses.setdefault(address, key)) != key:
             hint = "Give each function another `--http-host` or `--http-path`."
             error = SpecError("http-host", f"{other} has the address {address}, too", hint=hint)
             raise _placed(error, layers, (_key(error),))
-        if around.suffix:
+        if env_config.suffix:
             config = config.changed(labels=config.labels | names.label())
         functions.append(
             Wanted(key, config, fields, owner_label, contents, partial(_located, layers))
@@ -312,12 +331,12 @@ def read_project(
         path,
         file.name,
         label,
-        around.context,
-        around.suffix,
-        around.shared,
+        env_config.context,
+        env_config.suffix,
+        env_config.shared,
         tuple(functions),
-        tuple(dict.fromkeys([*_warnings(document, variables, place), *warnings])),
-        names if around.suffix else None,
+        tuple(dict.fromkeys([*_warnings(document, variables, environment_path), *warnings])),
+        names if env_config.suffix else None,
     )
 
 
@@ -381,39 +400,46 @@ def _environment(document: Document, file: _File, entry: str) -> _Environment:
     if entry not in file.environments:
         hint = _near(entry, file.environments)
         raise FileError(f"{document.path} has no environment {entry}", hint=hint)
-    place = ("environments", entry)
-    around = _model(document, _Environment, place)
-    for key in around.functions:
+    environment_path = ("environments", entry)
+    env_config = _model(document, _Environment, environment_path)
+    for key in env_config.functions:
         if key not in file.functions:
-            where = (*place, "functions", key)
+            error_path = (*environment_path, "functions", key)
             hint = _near(key, file.functions)
-            raise document.mistake(where, "the project has no such function", hint=hint)
-    for name, key in [*(("shared", key) for key in around.shared), ("cleanup", around.cleanup)]:
+            raise document.mistake(error_path, "the project has no such function", hint=hint)
+    for name, key in [
+        *(("shared", key) for key in env_config.shared),
+        ("cleanup", env_config.cleanup),
+    ]:
         if key and key not in file.functions:
             hint = _near(key, file.functions)
-            raise document.mistake((*place, name), f"the project has no function {key}", hint=hint)
-    _check_suffix(document, (*place, "suffix"), around.suffix)
-    return around
+            raise document.mistake(
+                (*environment_path, name), f"the project has no function {key}", hint=hint
+            )
+    _check_suffix(document, (*environment_path, "suffix"), env_config.suffix)
+    return env_config
 
 
 def _of_production(
-    key: str, production: Fields, own: Sequence[Fields], layers: list[_Layer]
+    key: str, production: Fields, overrides: Sequence[Fields], layers: list[_Layer]
 ) -> list[str]:
     """Return a warning if a preview inherits sensitive variables from production.
 
     Raises `FileError` if it would inherit production's secrets or volumes.
     """
     for field in preview_settings.PRODUCTIONS:
-        if production.get(field) and not any(field in each for each in own):
+        if production.get(field) and not any(field in override for override in overrides):
             hint = (
                 "Set a value for previews, or `null`: `environments: {preview: {functions: "
                 f"{{{key}: {{{field}: ...}}}}}}}}`."
             )
             error = SpecError(field, f"a preview doesn't get production's {field}", hint=hint)
             raise _placed(error, layers, (field,))
-    if not (same := ", ".join(preview_settings.risky_variables(production, merged(*own)))):
+    if not (
+        inherited := ", ".join(preview_settings.risky_variables(production, merged(*overrides)))
+    ):
         return []
-    return [f"{key} has production's {same}. Set or repeat it in the environment's entry"]
+    return [f"{key} has production's {inherited}. Set or repeat it in the environment's entry"]
 
 
 def _check_suffix(document: Document, path: Path_, suffix: str) -> None:
@@ -421,9 +447,9 @@ def _check_suffix(document: Document, path: Path_, suffix: str) -> None:
 
     The environment could otherwise replace production's functions.
     """
-    written = document.templates.get(path, "")
-    if written and not suffix[-1:].isalnum() and not _HAS_DEFAULT.search(written):
-        problem = f'"{written}" is "{suffix}" here, because a variable is empty'
+    template = document.templates.get(path, "")
+    if template and not suffix[-1:].isalnum() and not _HAS_DEFAULT.search(template):
+        problem = f'"{template}" is "{suffix}" here, because a variable is empty'
         raise document.mistake(path, problem, hint="Set the variable.")
 
 
@@ -442,32 +468,34 @@ class _Layer(NamedTuple):
             return {}
         if not isinstance(content, dict):
             raise self.document.mistake(self.path, "expected settings, like `timeout: 30s`")
-        found: dict[str, Any] = {}
+        settings: dict[str, Any] = {}
         for name, value in content.items():
             if name not in (*FunctionConfig.model_fields, "env_file") or name == "name":
                 if self.path or not name.startswith("x-"):
                     hint = _instead(name)
-                    where = (*self.path, name)
-                    raise self.document.mistake(where, "no such setting", hint=hint, of_key=True)
+                    error_path = (*self.path, name)
+                    raise self.document.mistake(
+                        error_path, "no such setting", hint=hint, of_key=True
+                    )
                 continue
-            found[name] = self._pairs(name, value) if isinstance(value, list) else value
-        if {"replicas", "scale"} <= {name for name in found if found[name] is not None}:
+            settings[name] = self._pairs(name, value) if isinstance(value, list) else value
+        if {"replicas", "scale"} <= {name for name in settings if settings[name] is not None}:
             hint = "`scale` enables autoscaling. Remove one of them."
             raise self.document.mistake(
                 (*self.path, "replicas"), "`replicas` and `scale` exclude each other", hint=hint
             )
-        if isinstance(found.get("command"), list):
-            found["command"] = json.dumps(found["command"])
-        if "source" in found:
-            found["source"] = self._origin(str(found["source"]))
-        if "env" in found or "env_file" in found:
-            found["env"] = self._variables(found, environ)
-        found.pop("env_file", None)
-        return found
+        if isinstance(settings.get("command"), list):
+            settings["command"] = json.dumps(settings["command"])
+        if "source" in settings:
+            settings["source"] = self._origin(str(settings["source"]))
+        if "env" in settings or "env_file" in settings:
+            settings["env"] = self._variables(settings, environ)
+        settings.pop("env_file", None)
+        return settings
 
     def _pairs(self, name: str, items: list[Any]) -> Any:
         """Return a mapping if the setting needs one, or else the list."""
-        found: dict[str, Any] = {}
+        mapping: dict[str, Any] = {}
         for index, item in enumerate(items):
             try:
                 pairs = parse_item(name, item)
@@ -475,38 +503,38 @@ class _Layer(NamedTuple):
                 raise _placed(error, [self], (name, index)) from None
             if pairs is None:
                 return items
-            found |= pairs
-        return found
+            mapping |= pairs
+        return mapping
 
     def _origin(self, text: str) -> str:
         path = os.path.normpath(self.document.path.parent / text)
         if Path(path).exists() or not is_git(text):
             if not Path(path).exists():
-                where = (*self.path, "source")
+                error_path = (*self.path, "source")
                 hint = "Write the path relative to the file."
                 if "\\" in text:
                     hint = "Separate directories with `/`."
-                raise self.document.mistake(where, f"{path} doesn't exist", hint=hint)
+                raise self.document.mistake(error_path, f"{path} doesn't exist", hint=hint)
             return path
         return text
 
-    def _variables(self, found: Mapping[str, Any], environ: Mapping[str, str]) -> dict[str, str]:
+    def _variables(self, settings: Mapping[str, Any], environ: Mapping[str, str]) -> dict[str, str]:
         """Return the variables from `env_file`, overridden by those in `env`.
 
         A NAME without a value takes its value from `environ`.
         """
         variables: dict[str, str] = {}
-        files = found.get("env_file") or []
+        files = settings.get("env_file") or []
         for file in [files] if isinstance(files, str) else files:
             try:
-                place = self.document.path.parent / file
-                variables |= parse_env_file(place, environ, warn=self.document.warnings.append)
+                env_file = self.document.path.parent / file
+                variables |= parse_env_file(env_file, environ, warn=self.document.warnings.append)
             except SpecError as error:
                 raise _placed(error, [self], ("env_file",)) from None
-        given = found.get("env") or {}
-        if not isinstance(given, dict):
+        inline_variables = settings.get("env") or {}
+        if not isinstance(inline_variables, dict):
             raise self.document.mistake((*self.path, "env"), "expected variables, like `A: text`")
-        for name, value in given.items():
+        for name, value in inline_variables.items():
             if value is not None:
                 variables[name] = value
             elif name in environ:
@@ -519,21 +547,21 @@ class _Layer(NamedTuple):
 
 def _checked(name: str, fields: Fields, layers: list[_Layer]) -> FunctionConfig:
     """Validate the settings and return the config. Raises `FileError` with the error's position."""
-    for part, kind in _PARTS.items():
-        if part in fields:
+    for section, kind in _PARTS.items():
+        if section in fields:
             try:
-                kind.model_validate(fields[part])
+                kind.model_validate(fields[section])
             except SpecError as error:
                 inner = field_of(_key(error)).rpartition(".")[2]
-                where = (part,) if inner == kind.__name__.lower() else (part, inner)
-                raise _placed(error, layers, where) from None
-    for listed, kind in _LISTS.items():
-        given = fields.get(listed)
-        for index, each in enumerate(given if isinstance(given, list) else ()):
+                error_path = (section,) if inner == kind.__name__.lower() else (section, inner)
+                raise _placed(error, layers, error_path) from None
+    for list_field, kind in _LISTS.items():
+        items = fields.get(list_field)
+        for index, item in enumerate(items if isinstance(items, list) else ()):
             try:
-                kind.model_validate(each)
+                kind.model_validate(item)
             except SpecError as error:
-                raise _placed(error, layers, (listed, index)) from None
+                raise _placed(error, layers, (list_field, index)) from None
     if "source" not in fields and "image" not in fields:
         problem = "a function needs a `source` or an `image`"
         hint = "Name the directory with the handler: `source: functions/thumb`."
@@ -551,12 +579,16 @@ def _located(layers: list[_Layer], error: SpecError) -> FileError:
 
 def _placed(error: SpecError, layers: list[_Layer], path: Path_) -> FileError:
     """Return the error at the setting's last position, with flags in the hint turned into fields."""
-    known = [layer for layer in layers if layer.document.has((*layer.path, *path))]
-    known = known or [layer for layer in layers if layer.document.has((*layer.path, *path[:1]))]
+    defining_layers = [layer for layer in layers if layer.document.has((*layer.path, *path))]
+    defining_layers = defining_layers or [
+        layer for layer in layers if layer.document.has((*layer.path, *path[:1]))
+    ]
     hint = re.sub(r"--([a-z-]+)", _path_of_flag, error.hint)
-    if not known:
+    if not defining_layers:
         return layers[-1].document.mistake(_entry(layers), error.message, hint=hint)
-    return known[-1].document.mistake((*known[-1].path, *path), error.problem, hint=hint)
+    return defining_layers[-1].document.mistake(
+        (*defining_layers[-1].path, *path), error.problem, hint=hint
+    )
 
 
 def _entry(layers: list[_Layer]) -> Path_:
@@ -569,15 +601,17 @@ def _key(error: SpecError) -> str:
     return re.split(r"[ .:]", error.field)[0].replace("-", "_")
 
 
-def _path_of_flag(found: re.Match[str]) -> str:
-    return field_of(found[1].replace("-", "_"))
+def _path_of_flag(match: re.Match[str]) -> str:
+    return field_of(match[1].replace("-", "_"))
 
 
 def _instead(name: str) -> str:
     """Return a hint for an unknown setting."""
     plain = name.replace("-", "_")
     fields = {option: setting.field for option, setting in SETTINGS.items()}
-    fields |= {each.elsewhere: each.field for each in SETTINGS.values() if each.elsewhere}
+    fields |= {
+        setting.elsewhere: setting.field for setting in SETTINGS.values() if setting.elsewhere
+    }
     fields["build"] = "source"  # in Docker's files
     if (field := fields.get(plain, plain)) != plain:
         return f"It is called `{field}` here."
@@ -598,8 +632,8 @@ def _model(document: Document, kind: type[V], path: Path_) -> V:
     try:
         return kind(**content)
     except SpecError as error:
-        where = tuple(error.field.split("."))
-        raise document.mistake((*path, *where), error.problem, hint=error.hint) from None
+        field_path = tuple(error.field.split("."))
+        raise document.mistake((*path, *field_path), error.problem, hint=error.hint) from None
 
 
 def _named(document: Document, path: Path_, name: str) -> None:
@@ -615,20 +649,22 @@ def _open(path: Path, environ: Mapping[str, str]) -> tuple[Document, dict[str, s
     Returns the document and those variables.
     """
     missing: list[str] = []
-    beside = path.parent / ".env"
-    text = read_text(beside, limit=MAX_SETTINGS) if beside.is_file() else ""
-    own = parse_dotenv(text, environ, where=beside, missing=missing.append)
-    variables = own | dict(environ)
+    dotenv_path = path.parent / ".env"
+    text = read_text(dotenv_path, limit=MAX_SETTINGS) if dotenv_path.is_file() else ""
+    dotenv_variables = parse_dotenv(text, environ, where=dotenv_path, missing=missing.append)
+    variables = dotenv_variables | dict(environ)
     document = Document(path, change=partial(substituted, variables=variables))
-    document.warnings += [_missing(beside, name) for name in missing]
+    document.warnings += [_missing(dotenv_path, name) for name in missing]
     return document, variables
 
 
-def _warnings(document: Document, variables: Mapping[str, str], place: Path_ = ()) -> list[str]:
+def _warnings(
+    document: Document, variables: Mapping[str, str], environment_path: Path_ = ()
+) -> list[str]:
     """Return a file's warnings, ignoring environments other than the one at `environment_path`."""
     missing: list[str] = []
     for path, template in document.templates.items():
-        if path[:1] != ("environments",) or path[:2] == place:
+        if path[:1] != ("environments",) or path[:2] == environment_path:
             substituted(template, variables, missing=missing.append)
     return [*(_missing(document.path, name) for name in missing), *document.warnings]
 
@@ -647,6 +683,6 @@ def _is_project(file: Path) -> bool:
     return re.search(r"^(['\"]?)functions\1\s*:", text, re.M) is not None
 
 
-def _near(name: str, known: Mapping[str, Any]) -> str:
-    close = difflib.get_close_matches(name, known, n=1)
-    return f"Did you mean {close[0]}?" if close else f"There are {', '.join(known) or 'none'}."
+def _near(name: str, candidates: Mapping[str, Any]) -> str:
+    close = difflib.get_close_matches(name, candidates, n=1)
+    return f"Did you mean {close[0]}?" if close else f"There are {', '.join(candidates) or 'none'}."

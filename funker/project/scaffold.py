@@ -27,10 +27,12 @@ def first_file(directory: Path, running: Mapping[str, FunctionSpec]) -> dict[str
 
     Functions of other projects and canaries are left out.
     """
-    sources = {name: place for place in _functions(directory) if (name := _name_of(place))}
+    sources = {name: path for path in _functions(directory) if (name := _name_of(path))}
     functions: dict[str, Any] = {}
-    ours = {name for name, spec in running.items() if not {*spec.labels} & {PROJECT_LABEL, LABEL}}
-    for name in sorted({*sources, *ours}):
+    unowned = {
+        name for name, spec in running.items() if not {*spec.labels} & {PROJECT_LABEL, LABEL}
+    }
+    for name in sorted({*sources, *unowned}):
         fields: dict[str, Any] = {}
         if name in sources:
             fields["source"] = os.path.relpath(sources[name], directory)
@@ -55,9 +57,9 @@ def _functions(directory: Path, depth: int = _DEPTH) -> Iterator[Path]:
                 yield from _functions(entry, depth - 1)
 
 
-def _name_of(place: Path) -> str:
+def _name_of(directory: Path) -> str:
     """Return the function name for a directory, or "" if that name is invalid."""
     try:
-        return check_name(name_of(place))
+        return check_name(name_of(directory))
     except SpecError:
         return ""

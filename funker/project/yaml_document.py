@@ -78,7 +78,7 @@ class Document:
             self.content: Any = None if root is None else self._read(root, ())
         except MarkedYAMLError as error:
             mark = error.problem_mark or error.context_mark
-            where = f":{mark.line + 1}:{mark.column + 1}" if mark else ""
+            position = f":{mark.line + 1}:{mark.column + 1}" if mark else ""
             problem = " ".join(str(error.problem or error.context).split())
             hint = "Indent with spaces." if r"\t" in problem else ""
             if "mapping values" in problem:
@@ -93,7 +93,7 @@ class Document:
                     f"Line {line} has a no-break space, as copied from a web page. Replace it "
                     "with a space."
                 )
-            raise FileError(f"{path}{where}: invalid YAML: {problem}", hint=hint) from None
+            raise FileError(f"{path}{position}: invalid YAML: {problem}", hint=hint) from None
         except YAMLError as error:
             raise FileError(f"{path}: invalid YAML: {error}") from None
         except RecursionError:
@@ -106,13 +106,13 @@ class Document:
 
     def placed(self, path: Path_, problem: str, *, of_key: bool = False) -> str:
         """Prefix `problem` with the position of the value, its key, or its nearest ancestor."""
-        known = path
-        while known and known not in self._places:
-            known = known[:-1]
-        places = self._keys if of_key and known in self._keys else self._places
-        place = places.get(known, Place(1, 1))
-        what = ".".join(map(str, path))
-        return f"{self.path}:{place.line}:{place.column}: {what}{': ' if what else ''}{problem}"
+        nearest_path = path
+        while nearest_path and nearest_path not in self._places:
+            nearest_path = nearest_path[:-1]
+        positions = self._keys if of_key and nearest_path in self._keys else self._places
+        position = positions.get(nearest_path, Place(1, 1))
+        dotted_path = ".".join(map(str, path))
+        return f"{self.path}:{position.line}:{position.column}: {dotted_path}{': ' if dotted_path else ''}{problem}"
 
     def has(self, path: Path_) -> bool:
         return path in self._places
@@ -133,8 +133,8 @@ class Document:
                 self.templates[path] = node.value
             return text
         if not isinstance(node, MappingNode):
-            return [self._read(each, (*path, index)) for index, each in enumerate(node.value)]
-        found: dict[str, Any] = {}
+            return [self._read(item, (*path, index)) for index, item in enumerate(node.value)]
+        fields: dict[str, Any] = {}
         merged: dict[str, Any] = {}
         for key, value in node.value:
             if key.tag == _MERGE:
@@ -143,26 +143,26 @@ class Document:
             if not isinstance(key, ScalarNode):
                 raise self.mistake(path, "keys must be strings")
             name = key.value
-            inner = (*path, key.value)
-            self._keys[inner] = _place(key)
-            if name in found:
+            child_path = (*path, key.value)
+            self._keys[child_path] = _place(key)
+            if name in fields:
                 problem = "given twice"
                 hint = "Leave one out."
-                raise self.mistake(inner, problem, hint=hint, of_key=True)
-            found[name] = self._read(value, inner)
-            if found[name] is None or isinstance(value, MappingNode):
-                self._places[inner] = _place(key)
-        return merged | found
+                raise self.mistake(child_path, problem, hint=hint, of_key=True)
+            fields[name] = self._read(value, child_path)
+            if fields[name] is None or isinstance(value, MappingNode):
+                self._places[child_path] = _place(key)
+        return merged | fields
 
     def _merged(self, node: Node, path: Path_) -> dict[str, Any]:
         """Return the fields that `<<:` merges. The first of several mappings wins."""
         if isinstance(node, MappingNode):
             return dict(self._read(node, path))
-        found: dict[str, Any] = {}
-        for each in [] if isinstance(node, ScalarNode) else node.value:
-            if isinstance(each, MappingNode):
-                found = self._read(each, path) | found
-        return found
+        fields: dict[str, Any] = {}
+        for item in [] if isinstance(node, ScalarNode) else node.value:
+            if isinstance(item, MappingNode):
+                fields = self._read(item, path) | fields
+        return fields
 
 
 def _place(node: Node) -> Place:
