@@ -264,7 +264,7 @@ def read_project(
     names = OwnNames(
         file.name,
         environment,
-        around.suffix,
+        env_config.suffix,
         names=tuple(sorted(file.functions.keys() - left_out)),
         shared=tuple(sorted(env_config.shared)),
         branch=branch,
@@ -578,7 +578,7 @@ def _located(layers: list[_Layer], error: SpecError) -> FileError:
 
 
 def _placed(error: SpecError, layers: list[_Layer], path: Path_) -> FileError:
-    """Return the error at the setting's last position, with flags in the hint turned into fields."""
+    """Return the error at the setting's last position. Flags in the hint become field names."""
     defining_layers = [layer for layer in layers if layer.document.has((*layer.path, *path))]
     defining_layers = defining_layers or [
         layer for layer in layers if layer.document.has((*layer.path, *path[:1]))

@@ -86,7 +86,7 @@ class Document:
             if "'{'" in problem:
                 hint = "Within braces, quote values like `${NAME}`."
             if mark and _has_unquoted_sign(text.splitlines()[mark.line : mark.line + 1]):
-                hint = 'Quote values that begin with a special character, like "*/5 * * * *" or "@daily".'
+                hint = 'Quote values that begin with a symbol, like "*/5 * * * *" or "@daily".'
             if _NO_BREAK_SPACE in text:
                 line = text.partition(_NO_BREAK_SPACE)[0].count("\n") + 1
                 hint = (
@@ -112,7 +112,8 @@ class Document:
         positions = self._keys if of_key and nearest_path in self._keys else self._places
         position = positions.get(nearest_path, Place(1, 1))
         dotted_path = ".".join(map(str, path))
-        return f"{self.path}:{position.line}:{position.column}: {dotted_path}{': ' if dotted_path else ''}{problem}"
+        prefix = f"{dotted_path}: " if dotted_path else ""
+        return f"{self.path}:{position.line}:{position.column}: {prefix}{problem}"
 
     def has(self, path: Path_) -> bool:
         return path in self._places

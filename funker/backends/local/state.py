@@ -176,8 +176,8 @@ class StateDirectory:
 
     @property
     def router_endpoint(self) -> str:
-        """The router's address for callers and replicas, also after a restart."""
         """The router's address for callers and replicas. Stable across restarts."""
+        return f"ipc://{self.sockets}/router"
 
     @property
     def handouts(self) -> Path:
