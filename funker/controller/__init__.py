@@ -1,2 +1,4 @@
-"""Names that copies of the first compose.yaml start: `python -m funker.controller.router`, and the
-reconciler. Both are what `funker.router` and `funker.reconciler` are. Needed until 0.3."""
+"""Legacy entry points for the router and the reconciler, which old copies of compose.yaml start.
+
+They are aliases of `funker.router` and `funker.reconciler`. Needed until 0.3.
+"""

@@ -1,1 +1,1 @@
-"""Resolves the name in a call to a function. The router imports it, so it avoids pydantic."""
+"""Resolves function names in calls. Avoids pydantic, because the router imports this package."""

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-#: Ends a canary's name. Another function may have such a name, too, but then has no share of the
-#: calls.
+#: Suffix of a canary's name. An ordinary function may have the same suffix, but gets none of the
+#: other function's traffic.
 _CANARY = "--next"
 
 
@@ -13,5 +13,5 @@ def canary_of(function: str) -> str:
 
 
 def function_of_canary(name: str) -> str:
-    """Return the function whose canary has this name. Empty: no canary is named so."""
+    """Return the function that a canary name belongs to, or "" if the name lacks the suffix."""
     return name.removesuffix(_CANARY) if name.endswith(_CANARY) else ""

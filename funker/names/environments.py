@@ -1,7 +1,7 @@
-"""Resolves names where a project runs in several environments. Pure.
+"""Name resolution and event routing for projects that run in several environments. Pure.
 
-A project can run twice on one swarm: in production, and with a suffix on all names, in an
-environment like `staging`.
+A project can run more than once on the same swarm: in production, and in environments such as
+`staging`, where all function names have a suffix.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ class Environment(NamedTuple):
     #: The name in funker.yaml, like `staging`.
     name: str
     suffix: str
-    #: Names in funker.yaml that mean the environment's own functions, deployed or not.
+    #: Names in funker.yaml that resolve to this environment's functions, deployed or not.
     names: frozenset[str]
     #: Full names of the deployed functions.
     functions: frozenset[str]
     project: str = ""
-    #: Whether the environment is made from a branch, like `preview/42`.
+    #: Whether the environment belongs to a branch, like `preview/42`.
     is_preview: bool = False
-    #: The Unix time at which the environment is removed. 0: never.
+    #: Unix time at which the environment expires. 0 if it never expires.
     expires: int = 0
 
     @property
@@ -32,7 +32,7 @@ class Environment(NamedTuple):
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
-        """Raises `KeyError` or `TypeError` for other fields."""
+        """Raises `KeyError` or `TypeError` for missing or invalid fields."""
         name = fields["name"]
         suffix = fields["suffix"]
         project = fields.get("project", "")
@@ -48,54 +48,53 @@ class Environment(NamedTuple):
 
 
 class Environments:
-    """Finds functions and subscribers where a project runs in several environments."""
+    """An index of all environments, for resolving calls and routing events."""
 
     def __init__(self, environments: Iterable[Environment] = ()) -> None:
         self._all = tuple(environments)
         self._of = {function: each for each in self._all for function in each.functions}
-        # By full name, deployed or not.
+        # The name in funker.yaml and the environment, by full function name, deployed or not.
         self._own = {name + each.suffix: (name, each) for each in self._all for name in each.names}
 
     def __bool__(self) -> bool:
         return bool(self._all)
 
     def of(self, *functions: str) -> Environment | None:
-        """Return the environment of the first function in one. None: production."""
+        """Return the environment of the first of `functions` that has one. None for production."""
         return next((self._of[name] for name in functions if name in self._of), None)
 
     def full_name(self, name: str, *callers: str) -> str:
-        """Return the full name of the caller's own version of a function, or else `name`.
+        """Resolve `name` in the caller's environment. Names that it lacks are returned unchanged.
 
-        `callers` are the functions that the caller may be. The first one in an environment counts.
+        `callers` are the caller's possible identities. The first with an environment is used.
         """
         own = self.of(*callers)
         return name + own.suffix if own is not None and name in own.names else name
 
     def missing(self, full_name: str) -> tuple[str, str] | None:
-        """Return the environment that should have this function, and the function's name in
-        funker.yaml."""
+        """Return the environment that should have this function, and its name in funker.yaml."""
         name, environment = self._own.get(full_name, ("", None))
         return None if environment is None else (environment.name, name)
 
     def named(self, name: str) -> list[Environment]:
-        """Return the environments with this name or whole name: `staging`, `shop/staging`."""
+        """Return the environments with this name (`staging`) or qualified name (`shop/staging`)."""
         return [each for each in self._all if name in (each.name, each.whole_name)]
 
     def reached_from(self, *callers: str) -> list[Environment]:
-        """Return the environments that get events of the first caller in one. Empty: production.
+        """Return the environments that receive the caller's events. Empty for production.
 
-        Events reach the caller's own environment, and those of other projects with the same name.
-        Projects share `staging`, but not their request 42.
+        Events reach the caller's environment, and other projects' environments of the same name.
+        Previews are excluded, because two projects' pull requests with number 42 are unrelated.
         """
         if (own := self.of(*callers)) is None or own.is_preview:
             return [own] if own else []
         return [each for each in self.named(own.name) if each is own or each.project != own.project]
 
     def hears(self, function: str, environments: Collection[Environment]) -> bool:
-        """Whether the function gets events for these environments. Empty: production's events.
+        """Whether the function receives events sent to `environments` (empty for production).
 
-        A function outside of all environments also gets the events of those without a copy of it,
-        but not those of previews: an order there mustn't send a real mail.
+        A production function also receives the events of environments that have no copy of it. It
+        never receives those of previews: a test order there must not send a real email.
         """
         if (own := self._of.get(function)) is not None:
             return own in environments

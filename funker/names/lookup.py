@@ -1,8 +1,8 @@
-"""Finds the function for a name, and suggests functions for misspelled names. Pure.
+"""Resolves function names, and suggests corrections for misspelled ones. Pure.
 
-A function's full name is the service's name. In stack `shop`, the function `shop_add` also has the
-short name `add`. A caller's `add` means the first of: a function of the caller's stack, a function
-with this full name, the only function with this short name.
+A function's full name is its service name. In the stack `shop`, the function `shop_add` also has
+the short name `add`. A call to `add` resolves to the first of: a function in the caller's stack,
+the function with this full name, the only function with this short name.
 """
 
 from __future__ import annotations
@@ -18,28 +18,28 @@ SUGGESTIONS, MAX_NAME = 256, 128
 
 
 class FunctionNames:
-    """All functions, by full and short names."""
+    """An index of all functions, by full and short name."""
 
     def __init__(self, functions: Mapping[str, Collection[str]]) -> None:
-        # By function, the beginning of all names in its stack (`shop_`). Empty: no stack.
+        # The stack prefix (`shop_`) of each function. Empty for a function outside of a stack.
         self._full = {name: _stack(name, short) for name, short in functions.items()}
         self._stacks = {*self._full.values()} - {""}
         self._short: dict[str, list[str]] = {}
         for function, names in functions.items():
             for name in {*names} - {function}:
                 if is_reserved(name):
-                    continue  # the name is reserved for Funker's own function
+                    continue  # reserved for a built-in function
                 self._short.setdefault(name, []).append(function)
-        # Cached, because programs repeat their mistakes, and each costs a look at all names.
+        # Cached, because programs repeat the same wrong name, and each search scans all names.
         self._nearest: dict[str, str] = {}
 
     def __contains__(self, function: object) -> bool:
         return function in self._full
 
     def meant_by(self, name: str, service: str = "") -> list[str]:
-        """Return the full names of the functions that the name may mean.
+        """Return the full names of the functions that `name` can refer to.
 
-        `service` is the caller's own service. Empty: the caller has none.
+        `service` is the caller's service, or empty if the caller isn't a service.
         """
         if own := self.in_stack(name, service):
             return own
@@ -50,13 +50,13 @@ class FunctionNames:
         if not (called := self._short.get(name)) or not (stack := self._stack_of(service)):
             return []
         own = sorted(function for function in called if self._full[function] == stack)
-        # The stack's own name for a function comes before aliases.
+        # The service name within the stack takes precedence over aliases.
         return [stack + name] if stack + name in own else own
 
     def _stack_of(self, service: str) -> str:
-        """Return the beginning of all names in the service's stack.
+        """Return the name prefix of the service's stack.
 
-        For a service that isn't a function, the longest beginning shared with functions counts.
+        For a service that isn't a function, this is the longest known prefix that its name has.
         """
         if (known := self._full.get(service)) is not None:
             return known
@@ -67,7 +67,7 @@ class FunctionNames:
         return ""
 
     def nearest(self, name: str) -> str:
-        """Return the full name most similar to this one. Empty: none is similar."""
+        """Return the full name of the most similar function, or "" if none is similar."""
         if name not in self._nearest:
             if len(self._nearest) >= SUGGESTIONS:
                 self._nearest.clear()
@@ -81,7 +81,7 @@ class FunctionNames:
         return ""
 
     def choose(self, name: str) -> str:
-        """Return the full name of the function.
+        """Resolve a name to the full name of exactly one function.
 
         Raises `FunctionNotFound` with a suggestion, or `AmbiguousFunction` with the candidates.
         """
@@ -102,8 +102,10 @@ class FunctionNames:
 
 
 def _stack(function: str, names: Collection[str]) -> str:
-    """Return the part of the name before the stack's short name, which may itself end in an
-    alias."""
+    """Return the stack prefix of a function's full name.
+
+    Strips the longest short name, because the service name may itself end in one of the aliases.
+    """
     short = [name for name in names if name and function.endswith(f"_{name}")]
     return function.removesuffix(max(short, key=len)) if short else ""
 
@@ -113,6 +115,6 @@ def short(name: str, stack: str) -> str:
 
 
 def choose(name: str, stacks: Mapping[str, str]) -> str:
-    """Like `FunctionNames.choose`. `stacks` maps full names to stacks, or to ""."""
+    """Like `FunctionNames.resolve`. `stacks` maps full names to stack names, or to "" if none."""
     functions = {full: [short(full, stack)] for full, stack in stacks.items()}
     return FunctionNames(functions).choose(name)

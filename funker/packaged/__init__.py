@@ -1,6 +1,6 @@
-"""Finds files that are at the top of a clone, and in this directory of an installation.
+"""Locates data files, which are in this directory when installed, and at the root of a Git clone.
 
-`docker build .` and `docker stack deploy` read the same files.
+In a clone, `docker build .` and `docker stack deploy` use the same files.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ _TOP = _HERE.parent.parent
 
 
 def directory(name: str) -> Path:
-    """Return a directory of examples that belongs to the program, like `languages`.
+    """Return a directory of examples that ships with Funker, such as `languages`.
 
     Raises `FunkerError`.
     """
@@ -33,9 +33,9 @@ def text(name: str) -> str:
 
 
 def controller_image() -> str:
-    """Return `REPOSITORY@sha256:...`, the image published with this release.
+    """Return the controller image published with this release, as `REPOSITORY@sha256:...`.
 
-    Empty in a clone: only `scripts/release` writes the file, into the packages that it builds.
+    Empty in a clone, because `scripts/release` only adds the file to the packages that it builds.
     """
     file = _HERE / "controller-image"
     return file.read_text(encoding="utf-8").strip() if file.is_file() else ""

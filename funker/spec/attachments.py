@@ -1,6 +1,6 @@
 """Secrets, configs, mounts and networks of a function.
 
-Each is a frozen value. Docker's flag of the same name has its spelling as text.
+Each is an immutable model that can be parsed from the syntax of Docker's flag of the same name.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ _FALSE = {"0", "false", "no"}
 
 
 class Value(BaseModel):
-    """A frozen value. Invalid fields raise `SpecError`."""
+    """Base class of immutable pydantic models whose validation errors are `SpecError`s."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", defer_build=True)
 
     def non_defaults(self) -> dict[str, Any]:
-        """Return the fields with other values than their defaults."""
+        """Return the fields whose values differ from their defaults."""
         return {
             name: value
             for name, field in type(self).model_fields.items()
@@ -59,7 +59,7 @@ class Value(BaseModel):
 
 
 def nearest(name: str, fields: Iterable[str], aliases: Mapping[str, str] = {}) -> str:
-    """Return a hint with the most similar setting. `aliases` maps other names to fields."""
+    """Return a hint with the most similar setting. `aliases` maps alternative names to fields."""
     names = sorted(fields)
     known = {**aliases, **{name: name for name in names}}
     if close := difflib.get_close_matches(name.replace("-", "_"), known, n=1):
@@ -77,7 +77,7 @@ def _problem(error: Mapping[str, Any]) -> str:
     return f"{error['msg'][:1].lower()}{error['msg'][1:]}"
 
 
-#: By how pydantic's type of the error begins.
+#: The expected type in plain words, by the prefix of pydantic's error type.
 _EXPECTED = {
     "int": "an integer",
     "float": "a number",
@@ -91,7 +91,7 @@ _EXPECTED = {
 
 
 class Attachment(Value):
-    """A value with a second form: the text of a Docker flag."""
+    """A model that can also be given as a string in the syntax of a Docker flag."""
 
     @model_validator(mode="wrap")
     @classmethod
@@ -100,7 +100,7 @@ class Attachment(Value):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Raises `SpecError`."""
+        """Parse the value of the Docker flag. Raises `SpecError`."""
         raise NotImplementedError
 
 
@@ -109,7 +109,7 @@ def _size_of(field: str) -> BeforeValidator:
 
 
 def _mode_of(field: str) -> BeforeValidator:
-    """Permission bits given as text are octal."""
+    """Return a validator that parses permission bits given as a string as octal."""
     return BeforeValidator(lambda value: _mode(field, value) if isinstance(value, str) else value)
 
 
@@ -117,11 +117,11 @@ class _File(Attachment):
     _prefix: ClassVar[str] = ""
 
     source: str = Field(min_length=1)
-    #: For a secret a path, or a name in /run/secrets; for a config a path.
+    #: An absolute path. For a secret, it may also be a file name in /run/secrets.
     target: str = Field(min_length=1)
     uid: str = "0"
     gid: str = "0"
-    #: Docker's default, with which the function's user (uid 10001) can read the file.
+    #: Docker's default mode, which lets the function's user (uid 10001) read the file.
     mode: Annotated[int, _mode_of("mode")] = Field(default=0o444, ge=0, le=0o7777)
 
     @model_validator(mode="before")
@@ -169,10 +169,11 @@ class Mount(Attachment):
     source: str = ""
     target: str
     read_only: bool = False
-    #: Only for a tmpfs: bytes and permission bits.
+    #: Size of a tmpfs in bytes.
     tmpfs_size: Annotated[int | None, _size_of("tmpfs-size")] = None
+    #: Permission bits of a tmpfs.
     tmpfs_mode: Annotated[int | None, _mode_of("tmpfs-mode")] = None
-    #: Only for a volume, until a node has created it.
+    #: Driver and options of a volume. They only take effect when a node creates the volume.
     volume_driver: str = ""
     volume_options: dict[str, str] = Field(default_factory=dict)
     volume_nocopy: bool = False
@@ -225,7 +226,7 @@ class Mount(Attachment):
 
 
 class Network(Attachment):
-    """A network besides `funker`, with the function's other names there."""
+    """A network to join in addition to `funker`, with the function's DNS aliases on it."""
 
     name: str = Field(min_length=1)
     aliases: tuple[str, ...] = ()

@@ -1,9 +1,8 @@
-"""A canary: a function's next version, which runs next to the present one and gets some calls.
-Pure.
+"""Canaries: a function's next version, run next to the current one with part of its traffic. Pure.
 
-Canaries are functions with names of their own (`function_names.canary_of`). A label has the share
-of the calls, and the function's next spec. Schedules, events and host names stay with the function,
-so that nothing happens twice.
+A canary is deployed as a separate function (see `funker.names.canaries`). A label stores its
+traffic weight and the spec to promote. Schedules, subscriptions and host names stay with the main
+function, so that nothing is triggered twice.
 """
 
 from __future__ import annotations
@@ -22,22 +21,22 @@ from funker.spec.versions import NOTHING_SAID, About
 #: A canary is released after so many calls, and withdrawn if it hasn't had them in so many seconds.
 CALLS, PATIENCE_S = 50, 600.0
 
-#: Looks like a user's label: earlier releases keep such labels.
+#: Outside the reserved `funker.` prefix, so earlier releases preserve it as a user label.
 LABEL = "io.funker.canary"
 
 
 class Canary(NamedTuple):
     """The content of a canary's label."""
 
-    #: From 0 to 1. With 0, only calls to the canary's own name arrive.
+    #: Traffic weight, from 0 to 1. With 0, the canary only gets calls to its own name.
     share: float
-    #: The function's spec if the canary succeeds.
+    #: The spec that the function gets when the canary is promoted.
     spec: FunctionSpec
     about: About
 
 
 def parse_share(text: str) -> float:
-    """Parse `10%` or `0.1`. Raises `SpecError`."""
+    """Parse a traffic weight, such as `10%` or `0.1`. Raises `SpecError`."""
     number = text.strip().removesuffix("%")
     try:
         share = float(number) / (100 if number != text.strip() else 1)
@@ -51,7 +50,7 @@ def parse_share(text: str) -> float:
 
 
 def as_canary(spec: FunctionSpec, share: float, about: About = NOTHING_SAID) -> FunctionSpec:
-    """Return the canary for a function's next spec. Raises `SpecError`."""
+    """Return the spec of the canary that runs a function's next spec. Raises `SpecError`."""
     name = canary_of(spec.name)
     if len(name) > MAX_NAME:
         hint = (
@@ -59,7 +58,7 @@ def as_canary(spec: FunctionSpec, share: float, about: About = NOTHING_SAID) -> 
             "characters."
         )
         raise SpecError("canary", f"the name {spec.name} is too long", hint=hint)
-    # Only checks call a canary without a share.
+    # A canary with weight 0 only gets the deploy's check calls, so one replica is enough.
     alone = {} if share else {"replicas": 1, "scale": None}
     content = {"share": share, "spec": spec.model_dump(mode="json"), "about": asdict(about)}
     text = json.dumps(content, separators=(",", ":"))
@@ -75,12 +74,12 @@ def as_canary(spec: FunctionSpec, share: float, about: About = NOTHING_SAID) -> 
 
 
 def is_canary(labels: Mapping[str, str]) -> bool:
-    """Whether a function is a canary. Its name doesn't tell: `shop--next` is a valid name."""
+    """Whether a function is a canary. The name isn't enough: any function may be `shop--next`."""
     return LABEL in labels
 
 
 def share_of(labels: Mapping[str, str]) -> float:
-    """Return the share of the calls, or 0 for any other function."""
+    """Return a canary's traffic weight, or 0 if the function isn't a canary."""
     try:
         return float(json.loads(labels[LABEL])["share"]) if LABEL in labels else 0.0
     except (ValueError, KeyError, TypeError):  # edited by hand
@@ -88,7 +87,7 @@ def share_of(labels: Mapping[str, str]) -> float:
 
 
 def read_canary(labels: Mapping[str, str]) -> Canary | None:
-    """Return the canary, or None if this release doesn't understand the label."""
+    """Parse the canary label. None if it is missing, or this release can't read it."""
     try:
         content = json.loads(labels.get(LABEL, "null"))
         return content and Canary(

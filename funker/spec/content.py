@@ -1,7 +1,7 @@
-"""Numbers the contents of a project's secrets and configs. Pure.
+"""Numbered revisions of a project's secrets and configs. Pure.
 
-A stored content never changes: a new content of `token` becomes `token.2` after `token.1`. So a
-deploy gives a function the new content, and a rollback restores the old one.
+Stored contents are immutable: when `token` changes, `token.2` is created next to `token.1`. A
+deploy switches a function to the new revision, and a rollback switches it back.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from typing import Literal, NamedTuple
 
 Kind = Literal["secret", "config"]
 
-#: Bytes, as a swarm allows.
+#: Docker Swarm's size limits.
 LIMITS: dict[Kind, int] = {"secret": 500 * 1024 - 1, "config": 1000 * 1024 - 1}
-#: Seconds for which an unused content is kept: a deploy may be about to use it.
+#: Grace period before an unused revision is removed, because a deploy may be about to use it.
 NEW_S = 3600.0
-#: Characters.
+#: Docker's limit on the name of a secret or config.
 _LENGTH = 64
 #: Parameters of scrypt: guessing a short secret from the digest must be slow.
 _COST, _BLOCK, _SALT = 2**14, 8, 16
@@ -68,9 +68,9 @@ def same_or_next(
 def unused_contents(
     ages: Mapping[StoredContent, float], used: Container[str], gone: Container[str] = ()
 ) -> list[StoredContent]:
-    """Return unused contents, except recent ones that a deploy may be about to use.
+    """Return the unused revisions, except recent ones that a deploy may be about to use.
 
-    `ages` are in seconds. `used` has names in use, `gone` names that no deploy will use.
+    `ages` are in seconds. `used` has the names in use, and `gone` those that no deploy will use.
     """
     newest = {kept.of: max(k.number for k in ages if k.of == kept.of) for kept in ages}
     return [

@@ -1,7 +1,7 @@
-"""The names by which functions of an environment with a suffix call each other, as a label. Pure.
+"""The label that assigns a function to an environment with a name suffix. Pure.
 
-`cart-staging` has the code of `cart`. A call to `price` from there means `price-staging`, and the
-label tells the router so. A new label restarts nothing.
+`cart-staging` runs the same code as `cart`. The label lets the router resolve its calls to `price`
+as `price-staging`. Changing the label restarts no replicas.
 """
 
 from __future__ import annotations
@@ -16,32 +16,32 @@ from typing import NamedTuple
 from funker.names.environments import Environment
 from funker.protocol.key_permissions import Key, covers
 
-#: Looks like a user's label: earlier releases keep such labels.
+#: Outside the reserved `funker.` prefix, so earlier releases preserve it as a user label.
 LABEL = "io.funker.environment"
-#: Also such a label: the function's project and environment, like `shop/staging`.
+#: The function's project and environment, such as `shop/staging`. Also preserved as a user label.
 PROJECT_LABEL = "io.funker.project"
 
 
 class OwnNames(NamedTuple):
-    """The content of the label."""
+    """The content of the environment label."""
 
     project: str
     environment: str
     suffix: str
-    #: Names in funker.yaml that mean the environment's own functions.
+    #: Names in funker.yaml that resolve to this environment's functions.
     names: tuple[str, ...]
-    #: Names in funker.yaml that mean production's functions.
+    #: Names in funker.yaml that resolve to production's functions.
     shared: tuple[str, ...] = ()
-    #: The branch of a preview. Empty: the environment is none.
+    #: The branch of a preview. Empty for other environments.
     branch: str = ""
-    #: The Unix time at which the environment is removed, unless it is deployed again. 0: never.
+    #: Unix time at which the environment expires unless it is redeployed. 0 if it never expires.
     expires: int = 0
-    #: The name in funker.yaml of the function to call before the removal.
+    #: The function to call before the environment is removed, by its name in funker.yaml.
     cleanup: str = ""
 
     @property
     def whole_name(self) -> str:
-        """Like `shop/preview/42`."""
+        """The project and environment name, such as `shop/preview/42`."""
         return f"{self.project}/{self.environment}".lstrip("/")
 
     @property
@@ -49,13 +49,13 @@ class OwnNames(NamedTuple):
         return self.expires or math.inf
 
     def label(self) -> dict[str, str]:
-        # Without the later fields, the label of an earlier release stays as it is.
+        # Omit newer fields when empty, so a label from an earlier release is unchanged.
         later = ("branch", "expires", "cleanup")
         fields = {name: each for name, each in self._asdict().items() if each or name not in later}
         return {LABEL: json.dumps(fields, separators=(",", ":"))}
 
     def variable(self) -> dict[str, str]:
-        """Return the variable for replicas that call each other without a router."""
+        """Return the variable with which replicas resolve names when they call without a router."""
         return {"FUNKER_OWN_NAMES": " ".join((self.suffix, *self.names))}
 
 
@@ -64,8 +64,8 @@ def is_in(
 ) -> bool:
     """Whether the function belongs to exactly this environment of a project.
 
-    `project` is the value of the project's label. Environments with the same label differ by
-    their suffix, such as the previews of branches. `names` are those in funker.yaml.
+    `project` is the value of the project label. Environments with the same value, such as branch
+    previews, are distinguished by their suffix. `names` are the function names in funker.yaml.
     """
     if labels.get(PROJECT_LABEL, "") != project:
         return False
@@ -74,10 +74,11 @@ def is_in(
 
 
 def _has_suffix(function: str, suffix: str, names: Collection[str]) -> bool:
-    """Whether a function of an earlier release, whose labels lack the suffix, has this one.
+    """Infer from its name whether a function has this suffix. Earlier releases didn't record it.
 
-    `web-b-a` could be `web-b` with `-a` or `web` with `-b-a`. Unless the project has `web-b`, the
-    longer suffix counts, so that nobody removes a function of another environment.
+    `web-b-a` could be `web-b` with `-a`, or `web` with `-b-a`. Unless the project has a `web-b`,
+    the longer suffix is assumed, so that a function of another environment is never removed by
+    mistake.
     """
     rest = function.removesuffix(suffix)
     return not suffix or (rest != function and (rest in names or suffix[0] not in rest))
@@ -86,16 +87,15 @@ def _has_suffix(function: str, suffix: str, names: Collection[str]) -> bool:
 def environments(functions: Mapping[str, Mapping[str, str]]) -> list[Environment]:
     """Return the environments with a suffix, from the labels of all functions.
 
-    Functions removed from funker.yaml keep their names in the project, because production may still
-    run them.
+    A function removed from funker.yaml still counts as a name of the project, because it may still
+    run in production.
     """
     found: dict[tuple[str, str, str], _Found] = {}
     others: list[tuple[str, str, str]] = []
     for function, labels in functions.items():
         if content := read(labels):
-            owner = content.project or " ".join(
-                content.names
-            )  # unnamed projects differ by their names
+            # Projects without a name are distinguished by their function names.
+            owner = content.project or " ".join(content.names)
             each = found.setdefault((owner, content.environment, content.suffix), _Found())
             each.names.update(content.names)
             each.shared.update(content.shared)
@@ -129,8 +129,7 @@ class _Found:
 
 
 def with_own_names(keys: Iterable[Key], environments: Iterable[Environment]) -> list[Key]:
-    """Extend the keys of an environment's functions to the environment's versions of the allowed
-    functions."""
+    """Let the keys of an environment's functions call that environment's copies of their targets."""
     found = {function: each for each in environments for function in each.functions}
     return [
         key._replace(call=_patterns(key.call, found[key.name]))
@@ -144,7 +143,7 @@ def _patterns(patterns: Sequence[str], environment: Environment) -> tuple[str, .
     meant = [name for name in environment.names if covers(patterns, name)]
     others = [pattern for pattern in patterns if pattern not in environment.names]
     own = [name + environment.suffix for name in sorted(meant)]
-    if environment.is_preview:  # with the branch `mail`, `send` mustn't mean anybody's `send-mail`
+    if environment.is_preview:  # on branch `mail`, `send` must not grant an unrelated `send-mail`
         own = [name for name in own if name in environment.functions]
     return (*others, *(name for name in own if not covers(others, name)))
 
@@ -155,7 +154,7 @@ def is_preview(labels: Mapping[str, str]) -> bool:
 
 
 def read(labels: Mapping[str, str]) -> OwnNames | None:
-    """Return the label's content, or None for a label of a later release."""
+    """Parse the environment label. None if it is missing, or this release can't read it."""
     return _read(labels[LABEL]) if LABEL in labels else None
 
 

@@ -1,7 +1,7 @@
-"""A function's settings as people write them, for files and comparisons. Pure.
+"""Formats a function's settings the way users write them, for files and diffs. Pure.
 
-Defaults are left out; durations and sizes are written like `30s` and `64m`.
-`FunctionConfig(**settled(fields))` reads them back.
+Defaults are omitted, and durations and sizes look like `30s` and `64m`.
+`FunctionConfig(**with_implied_defaults(fields))` parses the result.
 """
 
 from __future__ import annotations
@@ -18,13 +18,14 @@ from funker.spec.settings_table import SETTINGS
 from funker.spec.web_defaults import with_server_defaults, without_server_defaults
 
 _UNITS = {each.field.rpartition(".")[2]: each.unit for each in SETTINGS.values()}
-#: Parts of a value, like a mount's.
+#: Nested fields that hold sizes, in ulimits and mounts.
 _SIZES = {"as", "fsize", "tmpfs_size"}
+#: Nested fields that hold permission bits, which are written in octal.
 _MODES = {"mode", "tmpfs_mode"}
 
 
 class Difference(NamedTuple):
-    """A setting with two values. None: not set."""
+    """A setting whose value differs between two functions. None means unset."""
 
     path: str
     before: Any
@@ -32,14 +33,17 @@ class Difference(NamedTuple):
 
 
 def settled(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields for a `FunctionConfig`: without a number of replicas the function scales,
-    and a web server has the defaults of servers. Raises `SpecError` for a reserved label."""
+    """Add the defaults that depend on other fields, for use in a `FunctionConfig`.
+
+    A function without `replicas` autoscales, and a function with a `port` gets the defaults of web
+    servers. Raises `SpecError` for a reserved label.
+    """
     if isinstance(labels := fields.get("labels"), Mapping):
         check_user_labels(labels)
     scale = fields.get("scale")
     if fields.get("replicas") is None:
         scale = scale or {}
-    # Without a network, the function's key needs no rights either.
+    # A function without network access needs no permission to call others.
     is_offline = str(fields.get("internet")).lower() == "false"
     return {
         **({"may_call": ()} if is_offline else {}),
@@ -49,7 +53,7 @@ def settled(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def written(function: FunctionSettings) -> dict[str, Any]:
-    """Return the settings by the paths of their fields, without the name."""
+    """Return the non-default settings as a nested mapping, without the function's name."""
     found = _fields(function, but={"name", "replicas", "scale", "image_name", "platform", "labels"})
     if function.port is not None:
         for name in ("isolation", "read_only", "cap_add"):
@@ -65,7 +69,7 @@ def written(function: FunctionSettings) -> dict[str, Any]:
 
 
 def differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[Difference]:
-    """Compare two functions, as returned by `written`. Mappings are compared by entry."""
+    """Compare two results of `export_settings`. Nested mappings are compared key by key."""
     old = dict(_leaves(before))
     new = dict(_leaves(after))
     paths = [*old, *(path for path in new if path not in old)]
@@ -106,7 +110,7 @@ def _plain(name: str, value: Any) -> Any:
 
 
 def _attachment(value: Secret | Config | Network | Mount) -> Any:
-    """Return only the name, if all else is the default."""
+    """Return the attachment's fields, or only its name if all other fields are at their default."""
     if not isinstance(value, Mount):
         name = value.name if isinstance(value, Network) else value.source
         if not re.search("[=,]", name) and type(value).parse(name) == value:

@@ -1,7 +1,7 @@
 """The settings of a function: `FunctionConfig` before its image is built, `FunctionSpec` after.
 
-Both are the same for every backend. Mistakes are `SpecError`s with the field and the remedy, raised
-before anything is built or deployed.
+Both are independent of the backend. Invalid settings raise `SpecError`, with the field name and a
+hint, before anything is built or deployed.
 """
 
 from __future__ import annotations
@@ -42,18 +42,18 @@ from funker.spec.resource_limits import Ulimit, parse_generic_resources, parse_u
 from funker.spec.route import Address, parse_origins
 from funker.spec.settings_table import Isolation, Tool
 
-#: Seconds that a replica may need to stop after its time-out: outcomes wait for the caller to
-#: acknowledge them, and the rest takes 5 s.
+#: Time that a replica gets for graceful shutdown on top of its call timeout: `HOLD_S` for callers
+#: to acknowledge outcomes, and 5 s for everything else.
 GRACE = HOLD_S + 5
-#: Processes and threads of one replica's container. Honest code needs far fewer, although a library
-#: may start a thread for each CPU in each slot; a machine has far more.
+#: Default limit on processes and threads per replica container. It is high enough for libraries
+#: that start a thread per CPU in every slot, and far below the limit of the machine.
 DEFAULT_PIDS = 4096
-#: One day. Every update waits until old replicas have stopped.
+#: Upper bound for `timeout` and `max_stream`, because every update waits for old replicas to drain.
 MAX_TIMEOUT = 86_400.0
-#: Seconds after a deploy in which a crash loop rolls the function back.
+#: Default watch period: the time after a deploy in which a crash loop triggers a rollback.
 WATCH_S = 300.0
 
-_MIN_MEMORY = 6 * 1024 * 1024  # bytes; the engine refuses less
+_MIN_MEMORY = 6 * 1024 * 1024  # Docker rejects lower memory limits
 _RESERVED_LABELS = ("funker.", "com.docker.")
 
 
@@ -66,7 +66,7 @@ def _seconds_or_none(value: str | float | None, field: ValidationInfo) -> float 
 
 
 def parse_watch(value: str | float) -> float:
-    """Return the seconds of a watch period: 0 for `off`. Raises `SpecError`."""
+    """Parse a watch period into seconds. `off` is 0. Raises `SpecError`."""
     if str(value).lower() in ("off", "false"):  # YAML 1.1 reads `off` as false
         return 0.0
     return parse_duration(value, field="watch", most=MAX_WAIT_S)
@@ -85,58 +85,59 @@ Size = Annotated[int | None, BeforeValidator(_bytes)]
 
 
 class FunctionSettings(Value):
-    """How a function runs, wherever its code comes from.
+    """The runtime settings of a function, independent of where its code comes from.
 
-    Fields take Docker's spellings, too: `timeout="1m"`, `limit_memory="64m"`, `secrets=["db"]`.
+    Fields also accept Docker's syntax: `timeout="1m"`, `limit_memory="64m"`, `secrets=["db"]`.
     Raises `SpecError`.
     """
 
     #: Also the name of the service.
     name: str = ""
-    #: Seconds.
+    #: Execution timeout of a call, in seconds.
     timeout: Annotated[float, BeforeValidator(_seconds)] = Field(
         default=TIMEOUT_S, gt=0, le=MAX_TIMEOUT
     )
-    #: Seconds from the first part of a streamed answer to its end. None: 15 minutes, but only
-    #: `timeout` once the replica has to stop.
+    #: Timeout of a streaming response, in seconds. If None, it is 15 minutes, reduced to `timeout`
+    #: while the replica drains.
     max_stream: Duration = Field(default=None, gt=0, le=MAX_TIMEOUT)
-    #: With `scale`: how many to start with.
+    #: Number of replicas. With `scale`, only the initial number.
     replicas: int = Field(default=1, ge=0, le=10_000)
-    #: None: the number of replicas is fixed.
+    #: Autoscaling policy. None for a fixed number of replicas.
     scale: ScalePolicy | None = None
-    #: Seconds after a deploy in which a crash loop rolls the function back. 0: never.
+    #: Seconds after a deploy in which a crash loop triggers a rollback. 0 disables this.
     watch: Annotated[float, BeforeValidator(parse_watch)] = Field(default=WATCH_S, ge=0)
     calls: CallPolicy = CallPolicy()
     triggers: Triggers = Triggers()
-    #: Patterns of function names.
+    #: Name patterns of the functions that this function may call.
     may_call: Annotated[
         tuple[str, ...], BeforeValidator(lambda value: parse_patterns(value, field="may-call"))
     ] = ALL
-    #: The port of a web server, which gets calls as requests. None: the function isn't a server.
+    #: The port on which a web server receives calls as HTTP requests. None if not a web server.
     port: int | None = Field(default=None, ge=1, le=65535)
     #: Whether each call gets a fresh container, a fresh process, or neither.
     isolation: Isolation = "container"
-    #: Calls that a replica runs at once. None: with isolation `process`, one for each CPU; with
-    #: `none`, as many as suit the handler.
+    #: Concurrent calls per replica. If None: one per CPU with isolation `process`, and a default
+    #: that depends on the kind of handler with isolation `none`.
     slots: int | None = Field(default=None, ge=1, le=MAX_SLOTS)
-    #: With isolation `none`: replaces the process after so many calls, or when it uses so many
-    #: bytes.
+    #: With isolation `none`, restart the worker process after this many calls.
     max_calls: int | None = Field(default=None, ge=1)
+    #: With isolation `none`, restart the worker process when it uses this many bytes.
     max_memory: Size = Field(default=None, gt=0)
-    #: Of the process that runs a call.
+    #: Resource limits of the process that runs a call.
     ulimits: Annotated[dict[Ulimit, int], BeforeValidator(parse_ulimits)] = Field(
         default_factory=dict
     )
-    #: With isolation `process`: paths that calls may write to and share, besides the mounts.
+    #: With isolation `process`, paths that all calls may write to, in addition to the mounts.
     writable: tuple[str, ...] = ()
     #: Whether the function may use sockets.
     internet: bool = True
     #: Whether anyone may call the function over HTTP without a token.
     public: bool = False
-    #: Requests for this host name, below this path, go to the function.
+    #: Custom domain. The gateway routes requests for this host to the function.
     http_host: str = ""
+    #: Path prefix that restricts the route of `http_host`.
     http_path: str = ""
-    #: Sites whose pages may call the function from a browser.
+    #: Origins that may send CORS requests to the function.
     allow_origins: Annotated[tuple[str, ...], BeforeValidator(parse_origins)] = ()
     env: dict[str, str] = Field(default_factory=dict)
     secrets: tuple[Secret, ...] = ()
@@ -144,34 +145,34 @@ class FunctionSettings(Value):
     mounts: tuple[Mount, ...] = ()
     networks: tuple[Network, ...] = ()
     constraints: tuple[str, ...] = ()
-    #: CPUs, like 0.5.
+    #: In CPUs, such as 0.5.
     limit_cpu: float | None = Field(default=None, gt=0)
     reserve_cpu: float | None = Field(default=None, gt=0)
-    #: Bytes.
+    #: In bytes.
     limit_memory: Size = None
     reserve_memory: Size = None
-    #: Units of each resource that a replica needs, like GPUs.
+    #: Units of each generic resource, such as GPUs, that a replica reserves.
     generic_resources: Annotated[
         dict[str, PositiveInt], BeforeValidator(parse_generic_resources)
     ] = Field(default_factory=dict)
-    #: Set on the service, not on containers: a new label restarts nothing.
+    #: Set on the service rather than its containers, so changing a label restarts no replicas.
     labels: dict[str, str] = Field(default_factory=dict)
     #: Whether the image is mounted read-only, with a tmpfs on /tmp. Ignored with `writable`.
     read_only: bool = True
-    #: `NAME|UID[:GROUP]`. Empty: the image's user, unless that is root.
+    #: `NAME|UID[:GROUP]`. If empty, the image's user, unless that is root.
     user: str = ""
-    #: Linux capabilities, like `CAP_NET_RAW`. Replicas have no others.
+    #: Linux capabilities, such as `CAP_NET_RAW`. All others are dropped.
     cap_add: Annotated[tuple[str, ...], BeforeValidator(parse_capabilities)] = ()
-    #: Processes and threads of a replica's container. 0: no limit.
+    #: Limit on processes and threads per replica container. 0 means unlimited.
     limit_pids: int = Field(default=DEFAULT_PIDS, ge=0)
-    #: `module:callable`. Empty: the source or the image decides.
+    #: `module:callable`. If empty, the source or the image determines the handler.
     handler: str = ""
-    #: Bytes of the largest body. None: the protocol's default.
+    #: Maximum body size in bytes. None for the protocol's default.
     max_body: Size = Field(default=None, gt=0)
 
     @property
     def aliases(self) -> tuple[str, ...]:
-        """The function's other names on its networks, sorted."""
+        """The function's DNS aliases on all of its networks, sorted."""
         return tuple(sorted({alias for network in self.networks for alias in network.aliases}))
 
     @property
@@ -185,12 +186,12 @@ class FunctionSettings(Value):
         return Address.read({"host": self.http_host, "path": self.http_path})
 
     def changed(self, **fields: Any) -> Self:
-        """Return a copy with other values in these fields, checked again."""
+        """Return a validated copy with the given fields replaced."""
         return type(self)(**{**dict(self), **fields})
 
     @model_serializer(mode="wrap")
     def _without_default_watch(self, serialize: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Leave out the default, because earlier releases refuse stored specs with this field."""
+        """Omit a default `watch`, because earlier releases reject stored specs with this field."""
         fields: dict[str, Any] = serialize(self)
         if self.watch == WATCH_S:
             fields.pop("watch", None)
@@ -283,12 +284,12 @@ class FunctionSettings(Value):
 class FunctionSpec(FunctionSettings):
     """A function with its image, ready to deploy on any backend. Raises `SpecError`."""
 
-    #: `sha256:...` for a local image, or `repository@sha256:...`. Never a tag: the engine would
-    #: look it up each time a task starts.
+    #: `sha256:...` for a local image, or `repository@sha256:...`. Never a tag, because the engine
+    #: would resolve a tag again for every task.
     image: str
-    #: The readable name, kept as a label.
+    #: The human-readable image name, stored as a label.
     image_name: str = ""
-    #: `os/architecture`. Only such nodes run the function. Empty: any.
+    #: `os/architecture`. Restricts the function to matching nodes. Empty for any node.
     platform: str = ""
 
     @model_validator(mode="after")
@@ -306,25 +307,26 @@ class FunctionSpec(FunctionSettings):
 
 
 class FunctionConfig(FunctionSettings):
-    """A function as its user describes it, with the options of `funker deploy`.
+    """A function as configured by the user, with the options of `funker deploy`.
 
-    The name may come from the source. Raises `SpecError`.
+    If the name is empty, it is derived from the source. Raises `SpecError`.
     """
 
     #: A directory, a file or a git address.
     source: str | None = None
-    #: An existing function's image, by any of its names.
+    #: Any reference to an existing function image.
     image: str | None = None
-    #: `python`, `exec` or `node`, and the command to run. None: the source's files decide.
+    #: `python`, `exec` or `node`. None to detect the runtime from the source files.
     runtime: str | None = None
+    #: The program to run. None to detect it from the source files.
     command: str | None = None
-    #: The image to build on. None: the runtime's own.
+    #: The base image. None for the default.
     base: str | None = None
-    #: The registry to push to: `HOST[/PATH]`. None: the controller's.
+    #: The registry to push to, as `HOST[/PATH]`. None for the controller's registry.
     registry: str | None = None
-    #: Calls that a new version must answer before serving: `x=1 y=2 => 3`.
+    #: Test calls that a new version must pass before it gets traffic, such as `x=1 y=2 => 3`.
     checks: tuple[str, ...] = ()
-    #: For language models and forms. The deploy writes these into the label with the parameters.
+    #: Metadata for MCP tools and call forms. A deploy stores these three in the signature label.
     tool: Tool = "on"
     description: str = ""
     parameters: tuple[str, ...] = ()
@@ -339,7 +341,7 @@ class FunctionConfig(FunctionSettings):
 
     @model_validator(mode="after")
     def _runs_soon(self) -> Self:
-        # A function that is already deployed stays usable, so `FunctionSpec` doesn't check this.
+        # `FunctionSpec` omits this check, so that functions that are already deployed stay valid.
         schedule = self.triggers.schedule
         if schedule and (Schedule(schedule).after(0) or 0) > MAX_WAIT_S:
             hint = "Write it like `@every 30s`. Plain numbers are seconds."
@@ -352,6 +354,6 @@ class FunctionConfig(FunctionSettings):
         """Return the spec to deploy once the image exists."""
         settings = {field: getattr(self, field) for field in FunctionSettings.model_fields}
         if self.source is not None:
-            settings["handler"] = ""  # the image has it
+            settings["handler"] = ""  # the handler is built into the image
         made = {"name": name, "image": image, "image_name": image_name, "platform": platform}
         return FunctionSpec(**settings | made)

@@ -1,4 +1,4 @@
-"""The URLs of functions, as people type them."""
+"""Builds the URLs of a function that are shown to users."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ def urls_of(
     hosts: Collection[str] = (),
     https: int = 0,
 ) -> list[str]:
-    """Return a function's URLs. The first is the best for a browser, the last works everywhere.
+    """Return a function's URLs. The first is best for a browser, and the last always works.
 
-    `gateway` is HOST:PORT or empty, `hosts` has the host names of all functions, and `https` is the
-    port for HTTPS or 0.
+    `gateway` is HOST:PORT or empty. `hosts` has the custom domains of all functions. `https` is the
+    HTTPS port, or 0 if HTTPS is off.
     """
     urls = []
     if address and https:

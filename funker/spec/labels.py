@@ -1,13 +1,14 @@
-"""A function's policies as labels of its service, and back. Pure.
+"""Converts a function's policies to and from service labels. Pure.
 
-Changing a label restarts nothing. Stack files use the same labels. `funker.spec.settings_table` has
-the label of each setting; the others are:
+Changing a label restarts no replicas. Stack files use the same labels. `funker.spec.settings_table`
+lists the label of each setting. The other labels are:
 
-    funker.scale.pinned     `true`: `funker scale` has set the number of replicas, and the
-                            autoscaler leaves it alone
-    funker.isolation        for people and filters. Replicas read FUNKER_ISOLATION instead
-    funker.format           the version of the labels' meaning (1)
-    funker.function         `true`: the service is a function
+    funker.scale.pinned     `true` if `funker scale` has pinned the number of replicas, which
+                            suspends autoscaling
+    funker.isolation        informational, for users and filters. Replicas read FUNKER_ISOLATION
+                            instead
+    funker.format           the version of the label format (1)
+    funker.function         `true` marks the service as a function
 
 A service without `funker.schedule` may have `swarm.cronjob.schedule` instead, with
 `swarm.cronjob.enable` set to `true`.
@@ -34,23 +35,23 @@ from funker.spec.settings_table import SETTINGS
 FORMAT, FORMAT_LABEL = "1", "funker.format"
 #: Marks a service as a function.
 FUNCTION_LABEL = "funker.function"
-#: The public half of a function's own key. During a rotation, the old one follows after a comma. On
-#: configs with a key: the key's name.
+#: The function's public key. During a key rotation, the old key follows after a comma. On a config
+#: that stores a key, it is the key's name.
 KEY_LABEL = "funker.key"
-#: The readable name of an image deployed by digest or ID.
+#: The human-readable name of an image deployed by digest or ID.
 IMAGE_LABEL = "funker.image"
-#: `funker scale` has set the number of replicas: the autoscaler leaves the function alone.
+#: Set by `funker scale`, which pins the number of replicas and suspends autoscaling.
 PINNED_LABEL = "funker.scale.pinned"
-#: The port of a web server. In a stack file, the server's image has the port as well.
+#: The port of a web server. In a stack file, the image must be built with the same port.
 PORT_LABEL = SETTINGS["port"].label
 _SCALE = "funker.scale."
 _MAY_CALL = "funker.may-call"
 _WATCH = SETTINGS["watch"].label
-#: Stands for an empty list: engines drop empty labels.
+#: Placeholder for an empty list, because engines drop labels with empty values.
 _NONE = "-"
 _HTTP = "funker.http."
 _ORIGINS = f"{_HTTP}origins"
-#: By label, the path of the setting's field.
+#: The field path of each setting, by label.
 _FIELDS = {each.label: each.field for each in SETTINGS.values() if each.label}
 _CRONJOB = "swarm.cronjob."
 
@@ -69,22 +70,22 @@ class Policies:
     triggers: Triggers = field(default_factory=Triggers)
     #: Seconds of the watch period after a deploy.
     watch: float = WATCH_S
-    #: Wrong labels, each with what to write. Their policies have defaults.
+    #: An error message with a hint for each invalid label. Affected policies use their defaults.
     problems: tuple[str, ...] = ()
 
     @property
     def followed(self) -> ScalePolicy | None:
-        """The policy for the autoscaler. None: it leaves the function alone."""
+        """The policy that the autoscaler applies. None if the function is pinned or has none."""
         return None if self.pinned else self.scale
 
 
 def is_own(label: str) -> bool:
-    """Whether a deploy has set a label that looks like a user's."""
+    """Whether a label is one that Funker sets under `io.funker.`, among the user's labels."""
     return label.startswith("io.funker.")
 
 
 def write_policies(spec: FunctionSettings) -> dict[str, str]:
-    """Return the labels for a spec's policies. Defaults are left out, except those of `scale`."""
+    """Return the labels for a spec's policies. Defaults are omitted, except those of `scale`."""
     values = spec.non_defaults()
     policies = {
         "scale": dict(spec.scale or ()),
@@ -109,7 +110,7 @@ def read_http(labels: Mapping[str, str]) -> dict[str, Any]:
         http["public"] = True
     if port := read_port(labels):
         http["port"] = port
-    with contextlib.suppress(SpecError):  # `read_policies` tells
+    with contextlib.suppress(SpecError):  # `read_policies` reports the error
         if origins := parse_origins(labels.get(_ORIGINS, "")):
             http["origins"] = [*origins]
     return http
@@ -157,7 +158,7 @@ def read_policies(labels: Mapping[str, str]) -> Policies:
 
 
 def read_port(labels: Mapping[str, str]) -> int | None:
-    """Return the port of a web server. None: the service has no such label, or an invalid one."""
+    """Return the port of a web server, or None if the label is missing or invalid."""
     text = labels.get(PORT_LABEL, "").strip()
     return int(text) if is_port(text) else None
 
@@ -182,7 +183,7 @@ def read_settings(labels: Mapping[str, str]) -> dict[str, Any]:
 
 
 def _fields(policy: str, labels: Mapping[str, str]) -> dict[str, str]:
-    """By label, the policy's fields that these labels set."""
+    """Map the labels that are present to their fields in the policy with this path prefix."""
     return {
         label: field.removeprefix(policy)
         for label, field in _FIELDS.items()
@@ -193,11 +194,11 @@ def _fields(policy: str, labels: Mapping[str, str]) -> dict[str, str]:
 def _read(
     kind: type[P], labels: Mapping[str, str], fields: Mapping[str, str], problems: list[str]
 ) -> P | None:
-    """Return the policy, or None after adding to `problems`."""
+    """Parse a policy. If it is invalid, append a message to `problems` and return None."""
     try:
         return kind(**{field: labels[label].strip() for label, field in fields.items()})
     except SpecError as error:
-        # The error names a field or its option.
+        # The error has the name of a field or flag. Report the corresponding label instead.
         spelled = {each.flag.strip("-"): each.label for each in SETTINGS.values() if each.label}
         spelled |= {field: label for label, field in fields.items()}
         label = spelled.get(error.field, error.field)
@@ -212,6 +213,6 @@ def _text(value: float | bool | str | tuple[str, ...] | None, *, seconds: bool) 
         return ",".join(value) or _NONE
     if isinstance(value, bool):
         return "true" if value else "false"
-    # Plain digits, since 1e-05 isn't a valid duration, and no more than a clock has.
+    # Fixed-point with nanosecond precision, because 1e-05 isn't a valid duration.
     text = f"{value:.9f}".rstrip("0").rstrip(".")
     return f"{text}s" if seconds else text

@@ -1,7 +1,7 @@
-"""Translates functions of OpenFaaS into ours. Pure.
+"""Translates OpenFaaS function definitions into Funker's settings. Pure.
 
-A stack file is first read as the `FunctionDeployment` of the REST API, so that `settings_of`
-translates both. docs/guides/openfaas.md has the table for users.
+Stack files are first converted to the REST API's `FunctionDeployment`, so that `settings_of`
+handles both. docs/guides/openfaas.md documents the mapping.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from funker.spec.parse.values import SpecError, check_constraint, parse_size
 from funker.spec.policies.triggers import Triggers
 
 Namespace = Literal["", "openfaas-fn"]
-#: Where functions of OpenFaaS read their secrets.
+#: The directory from which OpenFaaS functions read their secrets.
 SECRETS = "/var/openfaas/secrets"
-#: Bytes for our runtime, which runs beside the watchdog (measured: 17 MiB). A function's limit
-#: covers only the function, and may be smaller than that.
+#: Added to the memory limit for Funker's runtime (measured: 17 MiB), which runs next to the
+#: watchdog. An OpenFaaS limit covers only the function, and may be too small for the runtime alone.
 RUNTIME_MEMORY = 24 * 1024 * 1024
-#: Labels for the autoscaler of OpenFaaS.
+#: Prefix of the OpenFaaS autoscaler's labels.
 SCALE = "com.openfaas.scale."
 
 _LOAD = "leave it out: functions scale with the load"
@@ -46,7 +46,7 @@ _FOLLOWED = {
     ),
     *("annotations.schedule", "annotations.topic"),
 }
-#: The topic of scheduled functions.
+#: The topic with which OpenFaaS's cron connector marks scheduled functions.
 _CRON = "cron-function"
 #: These say how an image is built.
 _BUILD = {
@@ -55,13 +55,13 @@ _BUILD = {
 
 
 class Body(BaseModel):
-    """A JSON object of the REST API, with names in camelCase."""
+    """A JSON object of the REST API, with camelCase keys."""
 
     model_config = ConfigDict(alias_generator=to_camel, populate_by_name=True)
 
 
 class Resources(Body):
-    """Amounts in Kubernetes' spelling: `40Mi`, `100m` for a tenth of a CPU."""
+    """Resource quantities in Kubernetes syntax: `40Mi`, or `100m` for a tenth of a CPU."""
 
     memory: str = ""
     cpu: str = ""
@@ -85,7 +85,7 @@ class FunctionDeployment(Body):
 
 
 def settings_of(wish: FunctionDeployment) -> dict[str, Any]:
-    """Return the fields of a `FunctionConfig`, which aren't checked yet.
+    """Return unvalidated fields for a `FunctionConfig`.
 
     Labels and annotations are left to the caller, except those for scaling.
     """
@@ -101,8 +101,8 @@ def settings_of(wish: FunctionDeployment) -> dict[str, Any]:
         "secrets": [{"source": name, "target": f"{SECRETS}/{name}"} for name in wish.secrets or []],
         "scale": _policy((wish.annotations or {}) | (wish.labels or {})),
     }
-    for timeout in (env.get("exec_timeout"), env.get("write_timeout")):  # of the watchdog
-        if timeout not in (None, "", "0", "0s"):  # no time-out
+    for timeout in (env.get("exec_timeout"), env.get("write_timeout")):  # watchdog settings
+        if timeout not in (None, "", "0", "0s"):  # these mean no timeout
             config.setdefault("timeout", timeout)
     limits = wish.limits or Resources()
     requests = wish.requests or Resources()
@@ -117,7 +117,7 @@ def settings_of(wish: FunctionDeployment) -> dict[str, Any]:
 
 
 def _policy(labels: Mapping[str, str]) -> dict[str, Any]:
-    """Keep the bounds. Our autoscaler needs no other labels."""
+    """Translate the replica range and scale to zero. Funker's autoscaler needs no other labels."""
     policy: dict[str, Any] = {
         key: labels[SCALE + key] for key in ("min", "max") if SCALE + key in labels
     }
@@ -129,34 +129,34 @@ def _policy(labels: Mapping[str, str]) -> dict[str, Any]:
 
 
 def _with_runtime(memory: str) -> int | str:
-    """Return the limit in bytes, with room for our runtime."""
+    """Return the memory limit in bytes, plus the overhead of Funker's runtime."""
     try:
         return parse_size(memory) + RUNTIME_MEMORY
     except SpecError:
-        return memory  # `FunctionConfig` refuses it, with the field's name
+        return memory  # `FunctionConfig` rejects it, and names the field
 
 
 def _cpus(text: str) -> float | str:
-    """Return CPUs: `100m` is a tenth of one."""
+    """Parse a Kubernetes CPU quantity: `100m` is 0.1."""
     number = text.removesuffix("m")
     try:
         return float(number) / 1000 if number != text else float(text)
     except ValueError:
-        return text  # `FunctionConfig` refuses it, with the field's name
+        return text  # `FunctionConfig` rejects it, and names the field
 
 
 # Stack files
 
 
 class Stack(NamedTuple):
-    """The functions of a stack file, and fields that have no counterpart."""
+    """The functions of a stack file, and the fields that couldn't be translated."""
 
     functions: list[FunctionConfig]
-    #: By replacement, the fields.
+    #: The untranslated fields, grouped by the advice to show for them.
     left_out: dict[str, list[str]]
 
 
-#: A section may be empty.
+#: An empty YAML section is parsed as null, so these two types accept None.
 Texts = Annotated[
     dict[str, str | None], BeforeValidator(lambda value: value or {}), Field(default_factory=dict)
 ]
@@ -197,7 +197,7 @@ class _Stack(Value):
 def read_stack(content: Mapping[str, Any], read: Callable[[str], Mapping[str, Any]]) -> Stack:
     """Return the functions of a stack file. Raises `SpecError`.
 
-    All values of `content` are texts. `read` returns the content of another file.
+    All scalars in `content` must be strings. `read` loads a file listed in `environment_file`.
     """
     found = Stack([], {})
     described = {key: value for key, value in content.items() if not key.startswith("x-")}
@@ -246,7 +246,7 @@ def _config(
 
 
 def _triggers(annotations: Mapping[str, str]) -> Triggers:
-    """Only stack files set triggers. Over the REST API they stay the operator's choice."""
+    """Translate triggers from a stack file. The REST API leaves triggers to the operator."""
     topics = annotations.get("topic", "").split(",")
     return Triggers(
         schedule=annotations.get("schedule", ""),
@@ -255,7 +255,7 @@ def _triggers(annotations: Mapping[str, str]) -> Triggers:
 
 
 def _left_out(fields: Mapping[str, Any], function: _Function) -> Iterator[tuple[str, str]]:
-    """Yield fields without a counterpart, and what to do instead."""
+    """Yield each field that can't be translated, with advice on what to do instead."""
     for field in fields:
         if field in _BUILD:
             yield field, "keep building images with `faas-cli build`"

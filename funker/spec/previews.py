@@ -1,7 +1,7 @@
-"""The names and the life of previews: environments like `preview/42` or `preview/feature/x`. Pure.
+"""Names and expiry of preview environments, such as `preview/42` or `preview/feature/x`. Pure.
 
-The part before the first slash is an environment of funker.yaml, or the built-in `preview`. The
-rest is the branch as written, which gives the functions their suffix.
+The part before the first slash is an environment in funker.yaml, or the built-in `preview`. The
+rest is the branch name, from which the suffix of the function names is derived.
 """
 
 from __future__ import annotations
@@ -15,24 +15,26 @@ from typing import Any
 
 from funker.spec.route import Address
 
-#: The environment that needs no entry in funker.yaml.
+#: The built-in environment, which needs no entry in funker.yaml.
 PREVIEW = "preview"
-#: Seconds from a preview's last deploy to its removal, unless the file says otherwise.
+#: Time from a preview's last deploy to its removal, unless funker.yaml sets `expires`.
 LIFE_S = 14 * 86_400
-#: Ends a preview's host names until a deploy puts the operator's domain there.
+#: Suffix of a preview's host names. A deploy replaces it with the operator's preview domain.
 HERE = ".localhost"
-#: Characters of a suffix from a branch. Names have 63, also with the `--next` of a canary.
+#: A function name, including the slug and a canary's `--next`, has at most 63 characters.
 LONGEST = 24
+#: Hex digits of the hash in a truncated slug.
 _DIGITS = 6
-#: The end is rounded up to this part of the life, or each deploy would write all functions anew.
+#: The expiry time is rounded up to a multiple of TTL / this number. Otherwise every deploy would
+#: change the label of every function.
 _PARTS = 14
 
 
 def slug(branch: str) -> str:
-    """Return the branch as a part of names: `Feature/ÄX_1` becomes `feature-ax-1`.
+    """Convert a branch name for use in function names: `Feature/ÄX_1` becomes `feature-ax-1`.
 
-    Only a slug that is cut or empty has a hash, so that links stay readable. Branches with the same
-    slug exclude each other, which the deploy reports.
+    To keep URLs readable, only a truncated or empty slug gets a hash. Two branches can therefore
+    collide, which the deploy reports.
     """
     plain = unicodedata.normalize("NFKD", branch).encode("ascii", "ignore").decode().lower()
     found = re.sub(r"[^a-z0-9]+", "-", plain).strip("-")
@@ -43,17 +45,18 @@ def slug(branch: str) -> str:
 
 
 def own_host(function: str) -> str:
-    """Return the host name of a preview's function, before the operator's domain is known."""
+    """Return the host name of a preview's function, under the placeholder domain."""
     return re.sub("[^a-z0-9]", "-", function.lower()) + HERE
 
 
 def host_setting(
     name: str, fields: Mapping[str, Any], own: Iterable[Mapping[str, Any]], first: dict[str, str]
 ) -> dict[str, str]:
-    """Return the setting for a function's host name, unless the preview's `own` settings have one.
+    """Return the `http_host` of a function in a preview, or {} if it needs none or overrides it.
 
-    Functions with a common host name in production have one in the preview, too, because a page
-    calls its neighbours by paths. `first` has the first function at each of these.
+    Functions that share a host in production also share one in the preview, because web pages call
+    sibling functions by path. `first_by_host` maps each production host to the first function seen
+    on it, and is updated in place.
     """
     if any("http_host" in each for each in own):
         return {}
@@ -63,16 +66,16 @@ def host_setting(
 
 
 def at(address: Address | None, domain: str = "") -> dict[str, Any]:
-    """Return the settings for a preview's address, below the operator's domain if there is one."""
+    """Return `http_host` and `http_path` for a preview's address, under `domain` if given."""
     return {"http_host": below(domain, address.host), "http_path": address.path} if address else {}
 
 
 def below(domain: str, host: str) -> str:
-    """Return a preview's host name below the domain of `funker up --preview-host`, if any."""
+    """Replace a host's placeholder domain with `domain` (`funker up --preview-host`), if given."""
     return f"{host.removesuffix(HERE)}.{domain}" if domain and host.endswith(HERE) else host
 
 
 def end_of(life_s: float, now: float) -> int:
-    """Return the Unix time at which an environment goes that is deployed now. 0: never."""
+    """Return the Unix time at which an environment deployed `now` expires. 0 if it has no TTL."""
     step = max(1, int(life_s / _PARTS))
     return math.ceil((now + life_s) / step) * step if life_s else 0

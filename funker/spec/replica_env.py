@@ -1,7 +1,7 @@
-"""The variables of a function's replicas: the user's, and one for each setting.
+"""The environment variables of a function's replicas: the user's, and one per setting.
 
-`funker_runtime.settings` reads the latter. Each backend adds the replica's name and node,
-and the way to the router.
+`funker_runtime.settings` reads the latter. Each backend adds the replica's name, its node, and the
+router's address.
 """
 
 from __future__ import annotations
@@ -18,14 +18,15 @@ from funker.spec.parse.values import SpecError
 from funker.spec.reserved_variables import RESERVED, SETTING_VARIABLES
 from funker.spec.settings_table import SETTINGS
 
-#: Receipts of calls name this image.
+#: Holds the function's image, which replicas report in call records.
 IMAGE_VARIABLE = "FUNKER_FUNCTION_IMAGE"
 
 
 def environment(spec: FunctionSettings) -> dict[str, str]:
-    """Return the user's variables, and one for each setting with another value than the default.
+    """Return the user's variables, plus one for each setting that differs from its default.
 
-    Defaults are left out: a new variable would restart every function at its next deploy.
+    Defaults are omitted, because otherwise adding a setting to Funker would restart every function
+    at its next deploy.
     """
     variables = {**spec.env, "FUNKER_TIMEOUT": f"{spec.timeout:g}"}
     if spec.aliases:
@@ -34,7 +35,7 @@ def environment(spec: FunctionSettings) -> dict[str, str]:
     for setting in SETTINGS.values():
         if setting.variable and setting.field in values:
             variables[setting.variable] = _text(setting.field, values[setting.field])
-    if spec.port is not None:  # a server's image may have another isolation in its environment
+    if spec.port is not None:  # override an isolation mode that a web server's image may set
         variables["FUNKER_ISOLATION"] = spec.isolation
     return variables
 
@@ -47,12 +48,12 @@ def _text(field: str, value: Any) -> str:
     return f"{value:g}" if isinstance(value, float) else str(value)
 
 
-#: Separate the values of one variable.
+#: For settings with several values, the separator within the variable.
 _SEPARATORS = {"ulimits": ",", "writable": ":"}
 
 
 def settings_of(variables: Mapping[str, str]) -> dict[str, Any]:
-    """The reverse of `environment`: return the fields for these variables."""
+    """Parse replica variables back into spec fields. The inverse of `environment`."""
     own = RESERVED.keys() | SETTING_VARIABLES.keys()
     fields: dict[str, Any] = {
         "env": {name: text for name, text in variables.items() if name not in own}
@@ -72,7 +73,7 @@ def parse_env(
 ) -> dict[str, str]:
     """Parse `NAME=VALUE`. A bare `NAME` takes its value from `environ`.
 
-    `warn` is told of each name that `environ` lacks: the result lacks it, too.
+    A bare name that isn't in `environ` is skipped, and reported to `warn`.
     """
     variables: dict[str, str] = {}
     for item in items:
@@ -92,9 +93,9 @@ def parse_env_file(
 ) -> dict[str, str]:
     """Read a file with one `NAME=VALUE` or `NAME` on each line. `#` starts a comment line.
 
-    Quotes belong to the value, as in `docker run --env-file`. An `export` before a name is ignored,
-    so that shells can read the file, too. `warn` is told of missing variables, and of values that
-    Compose reads differently.
+    Quotes are part of the value, as in `docker run --env-file`. A leading `export` is ignored, so
+    that shells can source the file too. `warn` is called for unset variables, and for values that
+    Compose would parse differently.
     """
     try:
         text = read_text(path, limit=MAX_SETTINGS)
@@ -102,7 +103,7 @@ def parse_env_file(
         hint = error.hint or "Give a readable file with one NAME=VALUE on each line."
         raise SpecError("env-file", error.message, hint=hint) from error
     variables: dict[str, str] = {}
-    for number, line in enumerate(text.split("\n"), start=1):  # values may contain other line ends
+    for number, line in enumerate(text.split("\n"), start=1):  # `splitlines` would split values
         entry = line.lstrip()
         if entry and not entry.startswith("#"):
             entry = re.sub(r"^export\s+(?=[^\s=]+(?:=|$))", "", entry)
@@ -120,9 +121,9 @@ def parse_env_file(
 
 
 def differs_in_compose(value: str) -> bool:
-    """Whether Compose would read another value from the same line of a file.
+    """Whether Compose would parse this value of an env file differently.
 
-    Compose removes quotes and trailing spaces, fills in variables, and ends a value before ` #`.
+    Compose strips quotes and trailing spaces, interpolates variables, and treats ` #` as a comment.
     """
     return value[:1] in ("'", '"') or "$" in value or " #" in value or value != value.strip()
 

@@ -1,4 +1,4 @@
-"""The few valid names that belong to the controller, and that users can't take. Pure.
+"""Function names, secret names and labels that are reserved for Funker. Pure.
 
 docs/reference/names.md lists them for users.
 """
@@ -11,8 +11,8 @@ from funker.protocol.key_files import ROUTER_NAME
 from funker.protocol.key_permissions import CONTROL, GATEWAY
 from funker.spec.parse.values import SpecError
 
-#: A function's name is also the name of its key and its DNS name. With one of these it would get
-#: the controller's rights, or traffic meant for the controller.
+#: A function's name is also its key name and its DNS name. A function with one of these names would
+#: get the controller's permissions, or traffic meant for the controller.
 _FUNCTIONS = {
     CONTROL: "the name of the controller's key",
     GATEWAY: "the gateway's host name",
@@ -23,7 +23,7 @@ SECRETS = frozenset(
     {"funker-caddy-key", "funker-client-key", "funker-gateway-key", "funker-router-key"}
     | {"funker-store"}
 )
-#: Labels that say who owns a function, or that it is a canary.
+#: Labels that assign a function to a project or environment, or mark it as a canary.
 LABELS = frozenset({"io.funker.canary", "io.funker.environment", "io.funker.project"})
 
 
@@ -38,7 +38,7 @@ def check_function_name(name: str, *, exists: bool) -> tuple[str, ...]:
 
 
 def check_secret_name(name: str) -> None:
-    """Raise `SpecError` for a secret of the controller."""
+    """Raise `SpecError` if the name is reserved for one of the controller's secrets."""
     if name in SECRETS:
         raise SpecError(
             "name", f"{name} is reserved for the controller", hint="Choose another name."

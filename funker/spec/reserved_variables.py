@@ -7,12 +7,13 @@ from collections.abc import Mapping
 from funker.spec.parse.values import SpecError
 from funker.spec.settings_table import SETTINGS
 
-#: Users may also set this variable themselves, without the other defaults that `--port` brings.
+#: Not reserved: users may set it directly, to avoid the other defaults that `--port` implies.
 PORT_VARIABLE = "FUNKER_SERVER_PORT"
+#: Variables that pass settings to replicas, each with a hint that names the setting's flag.
 SETTING_VARIABLES = {
     each.variable: f"use `{each.flag}`" for each in SETTINGS.values() if each.variable
 }
-#: Variables that only a deploy sets, and what to do instead.
+#: Variables that only a deploy may set, each with the hint for users who try.
 RESERVED = {
     "FUNKER_FUNCTION": "the function's name is the name of its service",
     "FUNKER_FUNCTION_IMAGE": "each deploy sets it to the function's image",
@@ -25,7 +26,7 @@ RESERVED = {
 
 
 def check_variables(variables: Mapping[str, str]) -> None:
-    """Raises `SpecError` for reserved variables and impossible names."""
+    """Raise `SpecError` for a reserved or invalid environment variable."""
     for name, value in variables.items():
         if name in RESERVED:
             raise SpecError("env", f"{name} is reserved", hint=RESERVED[name])

@@ -1,4 +1,4 @@
-"""Limits of a call's process (`--ulimit`), and counted resources of a replica, like GPUs."""
+"""Parses ulimits for a call's process, and generic resources such as GPUs for a replica."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import Literal, get_args
 
 from funker.spec.parse.values import SpecError, parse_duration, parse_pair, parse_size
 
-#: Docker's names: bytes of address space, seconds of CPU time, bytes of a written file, open files,
-#: processes.
+#: Docker's ulimit names: address space in bytes, CPU time in seconds, file size in bytes, number of
+#: open files, and number of processes.
 Ulimit = Literal["as", "cpu", "fsize", "nofile", "nproc"]
 
 
@@ -31,7 +31,7 @@ def parse_ulimits(items: Iterable[str] | Mapping[str, str | int]) -> dict[Ulimit
 
 
 def parse_generic_resources(items: Iterable[str] | Mapping[str, int]) -> dict[str, int]:
-    """Parse `NAME=N`: how many units of a resource a replica needs. Raises `SpecError`."""
+    """Parse `NAME=N`, the units of a resource that a replica reserves. Raises `SpecError`."""
     field = "generic-resource"
     if not isinstance(items, Mapping):
         pairs = [parse_pair(item, field=field) for item in items]

@@ -1,4 +1,4 @@
-"""The address at which the gateway serves a function: a host name and a path. Pure."""
+"""A function's route in the gateway (host and path prefix), and its CORS origins. Pure."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ _is_origin = re.compile(
 
 
 class Address(NamedTuple):
-    """Two equal addresses get the same requests, however people have written them."""
+    """A normalized host and path prefix. Addresses that match the same requests are equal."""
 
     host: str
-    #: Only requests below this path. Empty: all.
+    #: Path prefix. Empty to match all paths.
     path: str = ""
 
     @classmethod
@@ -31,12 +31,12 @@ class Address(NamedTuple):
 
 
 def host_name(text: str) -> str:
-    """Return the host name in a label or a `Host` header: in lower case, without a port."""
+    """Normalize a host from a label or `Host` header: lower case, without port or trailing dot."""
     return re.sub(r":\d+$", "", text).rstrip(".").lower()
 
 
 def parse_origins(origins: str | Iterable[str]) -> tuple[str, ...]:
-    """Return sites as browsers name them in `Origin`. Commas separate several in one text."""
+    """Parse comma-separated origins into the form that browsers send in the `Origin` header."""
     texts = [origins] if isinstance(origins, str) else origins
     words = [word.strip() for text in texts for word in str(text).split(",") if word.strip()]
     for word in words:

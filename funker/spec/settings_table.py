@@ -1,11 +1,11 @@
-"""Every setting of a function, one row each: option, help text, field, variable, label.
+"""The table of function settings. Each row has the flag, help text, field, variable and label.
 
-To add a setting, write a row here and a typed field with the default in `funker.spec.function`, or
-in `scale_policy`, `call_policy` or `trigger_settings`. The row takes the value to the place that
-obeys the setting: as a label to the controller, as a resource to Docker, and as a variable to
-replicas (`funker_runtime.settings`).
+To add a setting, add a row here, and a typed field with the default to `funker.spec.function` or a
+module of `funker.spec.policies`. The row determines how the value reaches the component that
+enforces it: the controller reads a label, Docker a resource field, and replicas an environment
+variable (`funker_runtime.settings`).
 
-Plain data without imports, because every command loads this table.
+Every command loads this module, so it is plain data and imports nothing else from Funker.
 """
 
 from __future__ import annotations
@@ -40,27 +40,28 @@ class Setting(NamedTuple):
     unit: Unit
     help: str
     group: Group
-    #: What a key for `funker.fleet:deploy` may do: `set` any value; set its `own` secrets and
-    #: labels, and keep an operator's; or only `keep` what an operator has set.
+    #: What a key with the scope `funker.fleet:deploy` may do. `set`: choose any value. `own`: set
+    #: its own secrets and labels, but not change an operator's. `keep`: no changes to the value
+    #: that an operator has set.
     deployers: Literal["set", "own", "keep"]
-    #: Needed where the unit doesn't imply a placeholder such as DURATION.
+    #: Placeholder in `--help`. Only needed if the unit doesn't imply one, such as DURATION.
     metavar: str = ""
     short: str = ""
     minimum: int | None = None
     choices: tuple[str, ...] = ()
-    #: Sets the option from the shell's environment.
+    #: Environment variable from which the CLI reads the option.
     envvar: str | None = None
-    #: The path in `FunctionConfig` and `funker.yaml`. Default: the option's name.
+    #: Dotted path in `FunctionConfig` and `funker.yaml`. Defaults to the option's name.
     field: str = ""
-    #: Tells replicas the value. A new value restarts replicas.
+    #: Environment variable that passes the value to replicas. Changing it restarts them.
     variable: str = ""
-    #: Stores the value at the service. A changed label restarts nothing.
+    #: Service label that stores the value. Changing it restarts no replicas.
     label: str = ""
-    #: Where Docker's API has the value, under `Resources` of a task.
+    #: Path of the value under a task's `Resources` in the Docker API.
     resource: str = ""
-    #: The name in files of Docker and of other function platforms, for hints.
+    #: The equivalent key in Compose files or on other platforms, for "Did you mean" hints.
     elsewhere: str = ""
-    #: For settings that need a swarm: what to do on the local backend.
+    #: Marks a setting as swarm-only. The hint to show when the local backend rejects it.
     without_swarm: str = ""
 
     @property
@@ -272,10 +273,10 @@ _ROWS = (
         deployers="keep"),
 )  # fmt: skip
 
-#: By option. Within a group, `--help` has this order.
+#: Settings by option name. Within a group, `--help` lists them in this order.
 SETTINGS = {row.option: row._replace(field=row.field or row.option) for row in _ROWS}
 
 
 def field_of(option: str) -> str:
-    """Return the path of the option's field, or other names unchanged."""
+    """Return the field path of an option. Unknown names are returned unchanged."""
     return SETTINGS[option].field if option in SETTINGS else option

@@ -1,7 +1,7 @@
-"""The parameters of a function's handler, as a label. Pure.
+"""The signature of a function's handler, stored as a service label. Pure.
 
-The deploy reads them from the source, so that a person can call the function from a form, and a
-language model as a tool. A new label restarts nothing.
+A deploy extracts the signature from the source. It is used to generate call forms and MCP tool
+definitions. Changing the label restarts no replicas.
 """
 
 from __future__ import annotations
@@ -10,34 +10,35 @@ import json
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-#: Looks like a user's label: earlier releases keep such labels.
+#: Outside the reserved `funker.` prefix, so earlier releases preserve it as a user label.
 LABEL = "io.funker.parameters"
 #: Characters of a docstring, and of the whole label. Longer parameters are left out.
 MAX_DOC, MAX_LABEL = 4000, 8192
 #: Characters of a docstring that leave room for many parameters.
 _SHORT_DOC = 1000
-#: Annotations for the body as a file, or as bytes.
+#: Annotations with which a handler receives the body as a file object.
 FILES = ("BinaryIO", "typing.BinaryIO", "IO[bytes]", "typing.IO[bytes]")
+#: Annotations with which a handler receives the raw body, as bytes or a file object.
 BODIES = ("bytes", *FILES)
 
 
 class Parameter(NamedTuple):
     name: str
-    #: The annotation as written. Empty: none.
+    #: The source text of the annotation. Empty if there is none.
     type: str = ""
-    #: A JSON value; None also if the default is no such value.
+    #: The default as a JSON value. None if there is no default, or it isn't a JSON literal.
     default: Any = None
     required: bool = True
 
 
 class Signature(NamedTuple):
     doc: str = ""
-    #: None: unknown, as in other languages than Python.
+    #: None if unknown, as for languages other than Python.
     parameters: tuple[Parameter, ...] | None = None
-    #: Whether the only parameter gets the whole body.
+    #: Whether the handler's only parameter receives the entire body.
     takes_body: bool = False
-    # Earlier releases ignore new fields here, but not in a `Parameter`.
-    #: JSON schemas of the module's own classes and aliases that annotations name.
+    # New fields are safe here. In `Parameter`, earlier releases would reject them.
+    #: JSON schemas of the classes and aliases from the handler's module that annotations refer to.
     types: Mapping[str, Any] = {}
     #: Whether the handler has `**kwargs`.
     takes_more: bool = False
@@ -46,11 +47,11 @@ class Signature(NamedTuple):
 
     @property
     def is_tool(self) -> bool:
-        """Whether language models get the function. They can't use one that nobody describes."""
+        """Whether to expose the function as an MCP tool. Requires a docstring or parameters."""
         return self.tool != "off" and bool(self.doc or self.parameters is not None)
 
     def label(self) -> dict[str, str]:
-        """Return the label, or nothing if nothing is known."""
+        """Return the signature as a label, shortened to fit, or {} if the signature is empty."""
         if not self.doc and self.parameters is None:
             return {}
         known, short = (self._replace(doc=self.doc[:most]) for most in (MAX_DOC, _SHORT_DOC))
@@ -63,7 +64,7 @@ class Signature(NamedTuple):
     def to_json(self) -> dict[str, Any]:
         parameters = self.parameters
         described = None if parameters is None else [each._asdict() for each in parameters]
-        # Without the later fields, the label of an earlier release stays as it is.
+        # Omit newer fields at their defaults, so a label from an earlier release is unchanged.
         usual = {name: self._field_defaults[name] for name in ("types", "takes_more", "tool")}
         fields = {
             n: each for n, each in self._asdict().items() if n not in usual or usual[n] != each
@@ -83,5 +84,5 @@ def read(labels: Mapping[str, str]) -> Signature:
             bool(fields.get("takes_more")),
             str(fields.get("tool", "on")),
         )
-    except (ValueError, TypeError, AttributeError):  # edited by hand, or by a later release
+    except (ValueError, TypeError, AttributeError):  # edited by hand, or from a later release
         return Signature()

@@ -1,4 +1,4 @@
-"""JSON schemas for Python's annotations, as they are written. Nothing is imported or run. Pure."""
+"""Converts Python type annotations to JSON Schema, without importing or running any code. Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 from funker.spec.parse.python_syntax import parse_expression
 
 Schema = dict[str, Any]
-#: By name, the schemas of a module's own classes and aliases.
+#: Schemas of the classes and type aliases that a module defines, by name.
 Types = Mapping[str, Schema]
 
 _KINDS = {
@@ -26,7 +26,7 @@ _PLAIN: dict[str, Schema] = {
     "datetime": {"type": "string", "format": "date-time"},
 }
 _NULL = {"type": "null"}
-#: Keywords of pydantic's `Field` that mean the same in a schema.
+#: JSON Schema keywords for the arguments of pydantic's `Field`.
 _KEYWORDS = {
     "ge": "minimum",
     "gt": "exclusiveMinimum",
@@ -35,12 +35,12 @@ _KEYWORDS = {
     "pattern": "pattern",
     "description": "description",
 }
-#: How deep classes may contain each other.
+#: Number of passes over a module, which limits how deeply forward references are resolved.
 _DEPTH = 4
 
 
 def of_annotation(written: str, types: Types) -> Schema:
-    """Return the schema for an annotation. Empty: any value will do."""
+    """Return the schema for the source text of an annotation. {} accepts any value."""
     try:
         return _of(parse_expression(written), types)
     except (SyntaxError, ValueError, IndexError, RecursionError):
@@ -52,16 +52,16 @@ def of_value(value: object) -> Schema:
 
 
 def without_null(schema: Schema) -> Schema:
-    """Return the schema of an optional argument, which a model can just leave out."""
+    """Remove `null` from the schema of an optional argument, which an LLM can simply omit."""
     rest = [each for each in schema.get("anyOf", ()) if each != _NULL]
     others = {name: each for name, each in schema.items() if name != "anyOf"}
     return {**rest[0], **others} if len(rest) == 1 else schema
 
 
 def own_types(module: ast.Module, written: Sequence[str]) -> dict[str, Schema]:
-    """Return the schemas of the module's classes and aliases that these annotations name."""
+    """Return the schemas of the module's classes and aliases that the annotations refer to."""
     types: dict[str, Schema] = {}
-    for node in module.body * _DEPTH:  # a class may name a later one
+    for node in module.body * _DEPTH:  # several passes, because a class may refer to a later one
         match node:
             case ast.ClassDef(name):
                 types[name] = _of_class(node, {n: each for n, each in types.items() if n != name})
@@ -72,7 +72,7 @@ def own_types(module: ast.Module, written: Sequence[str]) -> dict[str, Schema]:
 
 
 def _of_class(node: ast.ClassDef, types: Types) -> Schema:
-    """Dataclasses, pydantic's models, TypedDicts and NamedTuples all have annotated fields."""
+    """Return the schema of an enum, dataclass, pydantic model, TypedDict or NamedTuple."""
     if any("Enum" in _name(base) for base in node.bases):
         values = [each.value for each in node.body if isinstance(each, ast.Assign)]
         is_plain = all(isinstance(each, ast.Constant) for each in values)
@@ -123,7 +123,7 @@ def _of_generic(name: str, items: Sequence[ast.expr], types: Types) -> Schema:
     if name in ("Annotated", "Required", "NotRequired"):
         return inner[0] | {key: each for note in items[1:] for key, each in _of_note(note).items()}
     is_even = len(items) == 1 or ast.unparse(items[1]) == "..."
-    if schema.get("type") == "array":  # some providers of models refuse an array without `items`
+    if schema.get("type") == "array":  # some LLM providers reject an array without `items`
         schema["items"] = inner[0] if is_even else {}
     elif schema.get("type") == "object" and inner[-1]:
         schema["additionalProperties"] = inner[-1]
@@ -131,7 +131,7 @@ def _of_generic(name: str, items: Sequence[ast.expr], types: Types) -> Schema:
 
 
 def _of_note(note: ast.expr | None) -> Schema:
-    """Return what a text or a `Field(ge=1)` says about a value."""
+    """Return the schema keywords for field metadata: a description string or a `Field(ge=1)`."""
     if isinstance(note, ast.Constant) and isinstance(note.value, str):
         return {"description": note.value}
     if not isinstance(note, ast.Call):
@@ -162,5 +162,5 @@ def _any_of(schemas: Sequence[Schema]) -> Schema:
 
 
 def _name(node: ast.expr) -> str:
-    """Return the last part of a dotted name, because modules are imported in many ways."""
+    """Return the last part of a dotted name, so that the import style doesn't matter."""
     return ast.unparse(node).rpartition(".")[2]

@@ -1,22 +1,22 @@
-"""Options to try if an image's replicas don't come up, like `--user root`. Pure.
+"""Options to suggest when an image's replicas fail to start, such as `--user root`. Pure.
 
-A label keeps them at the service, for `funker ls`.
+They are stored in a service label, so that `funker ls` can show them.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-#: Looks like a user's label: earlier releases keep such labels.
+#: Outside the reserved `funker.` prefix, so earlier releases preserve it as a user label.
 LABEL = "io.funker.remedies"
 
 
 def label(options: Sequence[str]) -> dict[str, str]:
-    """Return the label for these options, if there are any."""
+    """Return the label that stores these options, or {} if there are none."""
     return {LABEL: ", ".join(options)} if options else {}
 
 
 def hint(labels: Mapping[str, str]) -> str:
-    """Return a sentence for the error. Empty: no option is known."""
+    """Return a hint to add to a startup error, or "" if the labels suggest no option."""
     options = [f"`{option}`" for option in labels.get(LABEL, "").split(", ") if option]
     return f"Its image may need {' or '.join(options)}." if options else ""

@@ -1,10 +1,11 @@
-"""The versions of a function, and the choice of a version to roll back to. Pure.
+"""A function's version history, and the choice of a rollback target. Pure.
 
-Each deploy adds a version. A rollback adds a version too, with the numbers of the repeated version
-and of the version given up. Stored versions never change.
+Each deploy adds a version. A rollback adds one too, which records the numbers of the restored
+version and of the rolled-back version. Stored versions are immutable, and lists of them are newest
+first.
 
-A version is stored when its replicas are up. The running function describes its version, too, so
-`with_running` completes the stored versions after a deploy that was killed.
+A version is stored once its replicas are ready. The labels of the running function also describe
+its version, so `with_running` can complete the history after a deploy was killed.
 """
 
 from __future__ import annotations
@@ -22,18 +23,18 @@ from funker.spec.function import FunctionSpec
 from funker.spec.labels import is_own
 from funker.spec.parse.values import SpecError
 
-#: Stored versions of a function.
+#: Number of versions to retain per function.
 KEPT = 10
-#: The version of the stored JSON, raised for changes that older releases would misread.
+#: Format version of the stored JSON. Increment it for changes that earlier releases would misread.
 FORMAT = 1
-#: Stored characters of a message.
+#: Longer deploy messages are truncated when stored.
 MAX_MESSAGE = 500
-#: On the service: the number of the version that runs. Looks like a user's label: earlier releases
-#: keep such labels.
+#: Service label with the number of the running version. Outside the reserved `funker.` prefix, so
+#: earlier releases preserve it as a user label.
 NUMBER_LABEL = "io.funker.version"
-#: Beside the number: the version's other fields as JSON, without the spec.
+#: Service label with the running version's metadata as JSON, without the spec.
 DEPLOY_LABEL = "io.funker.deploy"
-#: The end of the name of an image built by Funker: a hash of the contents.
+#: Matches the tag of an image built by Funker, which is a content hash.
 _BUILT = re.compile(r":[0-9a-f]{12}$")
 
 
@@ -45,7 +46,7 @@ class NoVersion(FunkerError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class About:
-    """Who deployed, and why."""
+    """Metadata of a deploy: its author, message and commit."""
 
     #: For example `ann@laptop`.
     by: str = ""
@@ -55,7 +56,7 @@ class About:
 
 
 NOTHING_SAID = About()
-#: For a version that no deploy has described.
+#: Placeholder metadata for a running version that no deploy has recorded.
 _FOUND = About(message="found running")
 #: The fields of a version in `DEPLOY_LABEL`.
 _DESCRIPTION = ("at", "by", "message", "commit", "repeats", "gives_up")
@@ -71,8 +72,9 @@ class Version:
     #: None if only a later release can read the spec.
     spec: FunctionSpec | None
     about: About = NOTHING_SAID
-    #: For a rollback: the version repeated and the version given up. Otherwise 0.
+    #: For a rollback, the number of the restored version. Otherwise 0.
     repeats: int = 0
+    #: For a rollback, the number of the rolled-back version. Otherwise 0.
     gives_up: int = 0
 
     def to_json(self) -> dict[str, Any]:
@@ -111,9 +113,9 @@ class Version:
 
 
 def is_same(one: FunctionSpec | None, other: FunctionSpec | None) -> bool:
-    """Whether a user would call both the same version.
+    """Whether two specs are the same version from the user's point of view.
 
-    Ignores the autoscaler's number of replicas and Funker's own labels.
+    Ignores an autoscaled number of replicas, and Funker's internal labels.
     """
     if one is None or other is None:
         return one is other
@@ -122,7 +124,7 @@ def is_same(one: FunctionSpec | None, other: FunctionSpec | None) -> bool:
 
 def _essence(spec: FunctionSpec) -> FunctionSpec:
     labels = {name: text for name, text in spec.labels.items() if not is_own(name)}
-    # Building the same source again makes another image with the same name.
+    # Rebuilding the same source gives a new image ID but the same tag, so compare tags.
     is_built = _BUILT.search(spec.image_name)
     image = f"sha256:{spec.image_name}" if is_built else spec.image
     replicas = spec.replicas if spec.scale is None else 1
@@ -134,8 +136,8 @@ def numbered(
 ) -> FunctionSpec:
     """Return the spec with labels that describe its version.
 
-    The version is new unless the newest one has the same spec. `back_to` is the number of the
-    version to repeat in a rollback.
+    The version is new unless the newest one has the same spec. In a rollback, `back_to` is the
+    number of the version to restore.
     """
     if versions and not back_to and is_same(versions[0].spec, spec):
         version = versions[0]
@@ -150,7 +152,7 @@ def numbered(
 def version_in(spec: FunctionSpec, changed: float) -> Version:
     """Return the version that the labels of a running function describe.
 
-    `changed` is the Unix time of the function's last change, for functions without such labels.
+    `changed_at`, the Unix time of the function's last update, is used if the labels are missing.
     """
     if version := described_in(spec.labels):
         return replace(version, spec=spec)
@@ -158,7 +160,7 @@ def version_in(spec: FunctionSpec, changed: float) -> Version:
 
 
 def described_in(labels: Mapping[str, str]) -> Version | None:
-    """Return the version that a deploy has described in these labels, without its spec."""
+    """Return the version recorded in these labels, without its spec. None if there is none."""
     try:
         fields = json.loads(labels[DEPLOY_LABEL])
         return Version.from_json({**fields, "number": number_in(labels) or 1})
@@ -169,13 +171,13 @@ def described_in(labels: Mapping[str, str]) -> Version | None:
 def with_running(
     versions: Sequence[Version], runs: FunctionSpec, changed: float
 ) -> Sequence[Version]:
-    """Return the versions, and before them the one that runs if no deploy has stored that one.
+    """Return the stored versions, preceded by the running version if it hasn't been stored.
 
-    `changed` is the Unix time of the function's last change.
+    `changed_at` is the Unix time of the function's last update.
     """
     newest = versions[0] if versions else None
     number = number_in(runs.labels)
-    if newest is None or number > newest.number:  # its deploy was killed, or goes on
+    if newest is None or number > newest.number:  # its deploy was killed, or is in progress
         return [version_in(runs, changed), *versions]
     if newest.spec is None or _is_same_but_scaled(newest.spec, runs):
         return versions
@@ -189,7 +191,7 @@ def _is_same_but_scaled(one: FunctionSpec | None, other: FunctionSpec) -> bool:
 
 
 def unnumbered(spec: FunctionSpec) -> FunctionSpec:
-    """Return the spec as it was deployed."""
+    """Return the spec without the labels that describe its version."""
     own = (NUMBER_LABEL, DEPLOY_LABEL)
     return spec.changed(
         labels={name: text for name, text in spec.labels.items() if name not in own}
@@ -197,7 +199,7 @@ def unnumbered(spec: FunctionSpec) -> FunctionSpec:
 
 
 def number_in(labels: Mapping[str, str]) -> int:
-    """Return the number of the version that runs. 0: unknown."""
+    """Return the number of the running version, or 0 if unknown."""
     text = labels.get(NUMBER_LABEL, "")
     return int(text) if text.isdecimal() else 0
 
@@ -207,7 +209,7 @@ def next_version(
 ) -> Version:
     """Return the version after `versions`, which are newest first.
 
-    `back_to` is the number of the version to repeat in a rollback.
+    In a rollback, `back_to` is the number of the version to restore.
     """
     newest = versions[0].number if versions else 0
     return Version(
@@ -221,7 +223,7 @@ def next_version(
 
 
 def given_up(versions: Sequence[Version]) -> set[int]:
-    """Return the numbers of versions given up by a rollback, with the versions repeated in them."""
+    """Return the numbers of all rolled-back versions, and of the versions that those restored."""
     left = {version.gives_up for version in versions}
     return (left | {version.repeats for version in versions if version.number in left}) - {0}
 
@@ -249,9 +251,10 @@ def rollback_target(name: str, versions: Sequence[Version], number: int | None =
 
 
 def _before(versions: Sequence[Version]) -> Version | None:
-    """Return the last good version before the current one, or before the version repeated there.
+    """Return the newest earlier version that differs from the current one and wasn't rolled back.
 
-    A rollback stands for the version that it repeats, which may be too old to be stored.
+    A rollback counts as the version that it restored. It also substitutes for that version if the
+    original is too old to be retained.
     """
     if not versions:
         return None
@@ -268,7 +271,7 @@ def _before(versions: Sequence[Version]) -> Version | None:
 
 
 def find_given_up(versions: Sequence[Version], spec: FunctionSpec) -> Version | None:
-    """Return the version equal to `spec` if the last rollbacks gave up that version."""
+    """Return the version equal to `spec`, if it was rolled back since the last deploy."""
     left: set[int] = set()
     for version in versions:
         if version.number in left and is_same(version.spec, spec):

@@ -1,4 +1,4 @@
-"""The defaults of web servers: with a `port`, a function runs like a container of Docker. Pure."""
+"""Defaults for web servers. With a `port`, a function runs like a plain Docker container. Pure."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ CAPABILITIES = tuple(
 
 
 def with_server_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Add the defaults that follow from a function's `port`, if there is one."""
+    """Add the defaults that a `port` implies, if the function has one."""
     if not fields.get("port"):
         return dict(fields)
     found = {"isolation": "none", **fields}
@@ -30,9 +30,10 @@ def with_server_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def without_server_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the given ones of these fields: `isolation`, `read_only`, `cap_add`.
+    """Return those of `isolation`, `read_only` and `cap_add` that differ from the server defaults.
 
-    The reverse of `with_server_defaults`, for all fields of a function with a `port`.
+    The inverse of `with_server_defaults`. `fields` must have all fields of a function with a
+    `port`.
     """
     chosen = {name: fields[name] for name in ("port", "user", "isolation")}
     usual = {"read_only": True, "cap_add": (), **with_server_defaults(chosen), "isolation": "none"}
@@ -43,5 +44,5 @@ def without_server_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def is_root(user: str) -> bool:
-    """Return whether an image's `USER` is root, the default."""
+    """Return whether an image's `USER` is root. An empty user means root."""
     return user.partition(":")[0] in ("", "root", "0")

@@ -1,13 +1,13 @@
 """Parses a project's `.env` like Docker Compose. Pure.
 
-NAME=text # comment        a comment begins after a space; variables like ${OTHER} are filled in
-NAME="text\\n${OTHER}"      may have several lines, escapes and variables
-NAME='text'                may have several lines, and stays as it is, but for \\'
+NAME=text # comment        a comment needs a space before it; ${OTHER} is interpolated
+NAME="text\\n${OTHER}"      may span lines, and contain escapes and variables
+NAME='text'                may span lines, and is literal except for \\'
 NAME: text                 the same as with `=`
 export NAME=text           the same as without `export`
 
-python-dotenv has other rules: it fills in variables between single quotes, and leaves `$NAME` and
-`$$` as they are.
+python-dotenv isn't used because its rules differ: it interpolates inside single quotes, and doesn't
+expand `$NAME` or `$$`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _NAME = re.compile(r"(?:export[^\S\n]+)?([\w.\[\]-]+)[^\S\n]*(?:([=:])[^\S\n]*|(
 _QUOTED = re.compile(r""""((?:\\.|[^"\\])*)"|'((?:\\.|[^'\\])*)'""", re.DOTALL)
 _LINE = re.compile(r"[^\n]*")
 _ESCAPE = re.compile(r"""\\(?:([abfnrtv$"\\])|0([0-3][0-7]{2}))""")
-#: By escape, the text before variables are filled in.
+#: Replacement for each escape character. `$` becomes `$$`, because interpolation runs afterwards.
 _ESCAPED = {**dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True)), "$": "$$"}
 
 
@@ -35,9 +35,10 @@ def parse_dotenv(
     where: object,
     missing: Callable[[str], object] = str,
 ) -> dict[str, str]:
-    """Return the file's variables. In references, `environ` comes before the file.
+    """Return the file's variables. During interpolation, `environ` takes precedence over the file.
 
-    `missing` gets the names that aren't set. Raises `SpecError` with the line.
+    `missing` is called for each unset variable. Raises `SpecError` with `where` and the line
+    number.
     """
     found: dict[str, str] = {}
     known = ChainMap(dict(environ), found)
@@ -51,7 +52,7 @@ def parse_dotenv(
                 hint = "Write NAME=VALUE, with a \\ before quotes within quotes."
                 raise SpecError(entry[0] if entry else "", "expected a variable", hint=hint)
             place = name.end()
-            if name[2]:  # a name alone refers to `environ`, which has its value
+            if name[2]:  # a bare name takes its value from `environ`, so there is nothing to add
                 template, place = _value(text, place)
                 found[name[1]] = substituted(template, known, missing=missing)
         except SpecError as error:
@@ -62,7 +63,7 @@ def parse_dotenv(
 
 
 def _value(text: str, place: int) -> tuple[str, int]:
-    """Return the value at this place, before variables are filled in, and where the value ends."""
+    """Return the uninterpolated value that starts at `position`, and the offset of its end."""
     if text[place : place + 1] not in ("'", '"'):
         end = _end(_LINE, text, place)
         return text[place:end].partition(" #")[0].rstrip(), end

@@ -1,10 +1,10 @@
-"""Fills variables into texts, like Docker Compose. Pure.
+"""Variable interpolation with the syntax of Docker Compose. Pure.
 
-${NAME}  $NAME      the variable's value, or nothing if it isn't set
-${NAME:-default}    the default if it isn't set or empty; with `-` alone, if it isn't set
-${NAME:?message}    an error if it isn't set or empty
+${NAME}  $NAME      the variable's value, or nothing if it is unset
+${NAME:-default}    the default if it is unset or empty; without the colon, only if it is unset
+${NAME:?message}    an error if it is unset or empty
 ${NAME:+text}       the text if it is set and not empty
-$$                  a `$`
+$$                  a literal `$`
 """
 
 from __future__ import annotations
@@ -25,9 +25,10 @@ def substituted(
     bare: bool = True,
     missing: Callable[[str], object] = str,
 ) -> str:
-    """Return the text with the variables' values. Raises `SpecError` for unknown expressions.
+    """Interpolate variables into the text. Raises `SpecError` for an invalid expression.
 
-    Without `bare`, `$NAME` stays in the text. `missing` gets the names of unset variables.
+    If `bare` is false, `$NAME` without braces is left as is. `missing` is called for each unset
+    variable.
     """
 
     def value(found: re.Match[str]) -> str:

@@ -1,4 +1,4 @@
-"""Parses Python source safely in threads. Use this instead of `ast.parse`."""
+"""Thread-safe wrappers for `ast.parse`. Use these instead of calling it directly."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Reads text files in the encodings that people use.
+"""Reads user-written text files, handling byte order marks and line endings.
 
-On Windows, editors and spreadsheets write UTF-16, or UTF-8 with a byte order mark, and end lines
-with CR LF.
+Editors and spreadsheets on Windows write UTF-16, or UTF-8 with a byte order mark (BOM), and end
+lines with CR LF.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from pathlib import Path
 from funker.protocol.errors import FunkerError
 
 _MIB = 1024 * 1024
-#: Bytes of the largest file that a deploy parses, like a lock file or a module.
+#: Size limit for files that a deploy parses, such as lock files and modules.
 MAX_PARSED = 16 * _MIB
-#: Bytes of the largest file of settings. Parsing YAML takes seconds for each MiB.
+#: Size limit for settings files. It is lower because parsing YAML takes seconds per MiB.
 MAX_SETTINGS = _MIB
 
-#: By byte order mark, the longest first: UTF-32's begins like UTF-16's.
+#: Encodings by BOM. Longest first, because the UTF-32 LE BOM starts with the UTF-16 LE BOM.
 _MARKS = (
     (codecs.BOM_UTF32_LE, "utf-32"),
     (codecs.BOM_UTF32_BE, "utf-32"),
@@ -34,7 +34,7 @@ class TextError(FunkerError):
 
 
 def decoded(content: bytes, where: object) -> str:
-    """Decode a file, without its byte order mark. Raises `TextError`."""
+    """Decode a file's content and strip its BOM. Raises `TextError`, which names `where`."""
     encoding = next((name for mark, name in _MARKS if content.startswith(mark)), "utf-8")
     try:
         return content.decode(encoding)
@@ -47,11 +47,10 @@ def decoded(content: bytes, where: object) -> str:
 
 
 def read_text(path: Path, *, limit: int = MAX_PARSED) -> str:
-    """Read a text file. Every line ends in LF. Raises `TextError`."""
+    """Read a text file, with line endings normalized to LF. Raises `TextError`."""
     text = decoded(read_bytes(path, limit=limit), path).replace("\r\n", "\n")
-    return (
-        text if "\n" in text else text.replace("\r", "\n")
-    )  # some editors for the Mac write CR alone
+    # Some Mac editors end lines with a lone CR.
+    return text if "\n" in text else text.replace("\r", "\n")
 
 
 def read_bytes(path: Path, *, limit: int = MAX_PARSED) -> bytes:

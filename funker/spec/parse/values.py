@@ -1,7 +1,7 @@
-"""Parses the texts of flags, labels and files: names, durations, sizes, pairs.
+"""Parses the values of flags, labels and files: names, durations, sizes and key-value pairs.
 
-Spellings are Docker's: anything that `docker service create` accepts works here, too. Other texts
-raise `SpecError` with the field's name and the right spelling.
+The syntax is Docker's: any value that `docker service create` accepts works here too. Invalid
+values raise `SpecError` with the field name and an example of the correct syntax.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ if TYPE_CHECKING:
 
 #: A function's name is a DNS label, which has at most 63 octets.
 MAX_NAME = 63
-#: Seconds in a year. Limits in years find mistakes, such as a time since 1970 for a duration.
+#: Seconds in a year. The limits below catch mistakes such as a Unix timestamp used as a duration.
 YEAR_S = 365.25 * 86400
 #: The longest wait for a job or the next run of a schedule, and the longest life of anything.
 MAX_WAIT_S, MAX_LIFE_S = 50 * YEAR_S, 1000 * YEAR_S
 
 _NAME = re.compile(r"[a-z0-9](?:[-_]*[a-z0-9])*")
-#: After a colon stands one operation of a platform function: `funker.fleet:deploy`.
+#: A pattern of function names. A colon selects a built-in function's scope: `funker.fleet:deploy`.
 _PATTERN = re.compile(r"[A-Za-z0-9_.*?-]+(?::[a-z_]+(?::[A-Za-z0-9_*?-]+)?)?")
 _DURATION_PART = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(d|h|ms|m|s|us|µs|ns)")
 _SECONDS = {
@@ -47,7 +47,7 @@ _CONSTRAINT = re.compile(r"\s*[A-Za-z_][\w.\-]*\s*(?:==|!=)\s*[A-Za-z0-9:\-_\s.*
 
 
 class SpecError(FunkerError):
-    """Raised when a setting can't be used as written.
+    """Raised when a setting is invalid.
 
     `field` is the setting's name as users write it: `timeout`, `secret`, `limit-memory`.
     """
@@ -61,9 +61,9 @@ class SpecError(FunkerError):
 
 
 def check_name(name: str) -> str:
-    """Return the name if a function can have it. Services, DNS names and images have the same name.
+    """Validate and return a function name, which is also its service, DNS and image name.
 
-    Raises `SpecError` with a similar valid name.
+    Raises `SpecError`, with a similar valid name as a suggestion.
     """
     if len(name) <= MAX_NAME and _NAME.fullmatch(name):
         return name
@@ -80,7 +80,7 @@ def check_name(name: str) -> str:
 
 
 def parse_patterns(patterns: str | Iterable[str], *, field: str) -> tuple[str, ...]:
-    """Return patterns of function names, from `add,shop_*` or several such texts."""
+    """Parse comma-separated patterns of function names, such as `add,shop_*`."""
     texts = [patterns] if isinstance(patterns, str) else patterns
     found = [word.strip() for text in texts for word in text.split(",") if word.strip()]
     for pattern in found:
@@ -94,9 +94,9 @@ def parse_patterns(patterns: str | Iterable[str], *, field: str) -> tuple[str, .
 
 
 def parse_duration(text: str | float, *, field: str = "duration", most: float = math.inf) -> float:
-    """Return the seconds in `90`, `1.5`, `500ms`, `1m30s`, `2h` or `30d`, up to `most`.
+    """Parse `90`, `1.5`, `500ms`, `1m30s`, `2h` or `30d` into seconds. Plain numbers are seconds.
 
-    Plain numbers are seconds.
+    Raises `SpecError` if the text is invalid or the duration exceeds `max_s`.
     """
     if (seconds := _duration(text, field)) <= most:
         return seconds
@@ -132,17 +132,17 @@ def parse_positive_duration(text: str | float, *, field: str) -> float:
 
 
 def date_and_time(seconds: float) -> datetime:
-    """Return a Unix time in UTC. Times outside of the calendar become its first or last day."""
+    """Convert a Unix time to a UTC datetime, clamped to the supported range of dates."""
     return datetime.fromtimestamp(min(max(_FIRST_DAY, seconds), _LAST_DAY), UTC)
 
 
 def rfc3339(moment: datetime, timespec: str = "auto") -> str:
-    """Format a time in UTC. `timespec` is the one of `datetime.isoformat`."""
+    """Format a time as RFC 3339 in UTC. `timespec` is passed to `datetime.isoformat`."""
     return moment.astimezone(UTC).isoformat(timespec=timespec).replace("+00:00", "Z")
 
 
 def parse_address(text: str, *, field: str) -> tuple[str, int]:
-    """Return host and port from `127.0.0.1:8080`; from `8080` an empty host."""
+    """Parse `127.0.0.1:8080` into host and port. For a bare `8080`, the host is empty."""
     host, _, port = text.strip().rpartition(":")
     if not is_port(port):
         raise SpecError(
@@ -152,8 +152,8 @@ def parse_address(text: str, *, field: str) -> tuple[str, int]:
 
 
 def parse_networks(text: str, *, field: str) -> list[IPv4Network | IPv6Network]:
-    """Return the networks in `192.0.2.7,10.1.0.0/16`. A single address is a network, too."""
-    from ipaddress import ip_network  # few commands need it
+    """Parse CIDR ranges and single IP addresses, such as `192.0.2.7,10.1.0.0/16`."""
+    from ipaddress import ip_network  # imported lazily, because few commands need it
 
     try:
         return [ip_network(word) for word in text.replace(",", " ").split()]
@@ -179,7 +179,7 @@ def is_port(text: str) -> bool:
 
 
 def parse_size(text: str | int, *, field: str = "size") -> int:
-    """Return the bytes in `512`, `64m`, `1.5g`, `40Mi` or `100KiB`. Units are powers of 1024."""
+    """Parse `512`, `64m`, `1.5g`, `40Mi` or `100KiB` into bytes. Units are powers of 1024."""
     written = str(text).strip()
     match = _SIZE.fullmatch(written)
     if match is None or isinstance(text, bool):
@@ -193,7 +193,7 @@ def parse_size(text: str | int, *, field: str = "size") -> int:
 
 
 def parse_capabilities(items: Iterable[str]) -> tuple[str, ...]:
-    """Return `CAP_NET_RAW` for `NET_RAW` or `cap_net_raw`. `ALL` stays as it is."""
+    """Normalize `NET_RAW` or `cap_net_raw` to `CAP_NET_RAW`. `ALL` gets no prefix."""
     names = []
     for item in items:
         name = item.upper().removeprefix("CAP_")
@@ -214,7 +214,7 @@ def parse_pair(text: str, *, field: str) -> tuple[str, str]:
 
 
 def check_constraint(text: str) -> str:
-    """Return the constraint without extra spaces."""
+    """Validate a placement constraint, and return it without extra spaces."""
     if not _CONSTRAINT.fullmatch(text):
         raise SpecError(
             "constraint",

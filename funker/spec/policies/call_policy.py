@@ -1,4 +1,4 @@
-"""How the router retries, limits and records a function's calls."""
+"""The retry, concurrency and recording policy for a function's calls."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from funker.spec.parse.values import parse_positive_duration
 class CallPolicy(Value):
     """How the router retries, limits and records calls. Raises `SpecError`."""
 
-    #: Whether running a call twice does no harm.
+    #: Whether it is safe to run a call twice.
     idempotent: bool = False
-    #: How often to retry a failed call. Unless the function is idempotent, only calls that no
-    #: replica accepted are retried.
+    #: Maximum number of retries. Unless the function is idempotent, only calls that no replica
+    #: accepted are retried.
     retries: int = Field(default=0, ge=0, le=100)
-    #: Seconds before the first retry, doubled for each further one, with full jitter.
+    #: Initial delay in seconds of the exponential backoff between retries, which uses full jitter.
     backoff: Annotated[
         float, BeforeValidator(partial(parse_positive_duration, field="retry-backoff"))
     ] = Field(default=0.2, le=60)
-    #: Calls that run at once in all replicas. None: as many as the replicas have slots.
+    #: Limit on concurrent calls across all replicas. If None, only the slots limit them.
     max_inflight: int | None = Field(default=None, ge=1)
-    #: Whether to keep the beginnings of input and answer. None: only on the local backend.
+    #: Whether to record payload samples. If None, they are recorded only on the local backend.
     record: bool | None = None
 
     def __str__(self) -> str:

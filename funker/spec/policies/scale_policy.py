@@ -1,7 +1,7 @@
-"""How a function's number of replicas follows the load: the range, and how many start at a time.
+"""The autoscaling policy of a function, and the limit on concurrent replica starts.
 
-A swarm keeps the range as labels of the service (`funker.scale.min=2`), so that stack files can set
-them and a change restarts nothing.
+On a swarm, the policy is stored in service labels (`funker.scale.min=2`), so that stack files can
+set it and a change restarts no replicas.
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ from pydantic import BeforeValidator, Field, model_validator
 from funker.spec.attachments import Value
 from funker.spec.parse.values import SpecError, parse_positive_duration
 
-#: Replicas that start at a time, for each core. Starts are bound by the CPU: they are quickest at
-#: about this number, and more replicas would only wait for each other.
+#: Concurrent replica starts per CPU core. Starts are CPU-bound: their throughput peaks at about
+#: this number, and additional starts only compete for the CPU.
 STARTS_PER_CORE = 4
 
 
 class ScalePolicy(Value):
     """The range of replicas for the autoscaler. Raises `SpecError`."""
 
-    #: Replicas that run without any calls.
+    #: Replicas that keep running when there are no calls.
     min: int = Field(default=1, ge=0, le=10_000)
     max: int = Field(default=20, ge=1, le=10_000)
     #: Seconds after the last call until the function scales to zero, if `min` is 0.
     idle: Annotated[float, BeforeValidator(partial(parse_positive_duration, field="idle"))] = 300.0
-    #: k in a + k·√a, the replicas for a load of a calls at once.
+    #: The k in a + k·√a, the number of replicas for a concurrent calls (square-root staffing).
     headroom: float = Field(default=1.0, ge=0, le=100)
 
     @model_validator(mode="after")
@@ -41,5 +41,5 @@ class ScalePolicy(Value):
         return self
 
     def clamp(self, replicas: int) -> int:
-        """Return the nearest allowed number."""
+        """Clamp a number of replicas to the policy's range."""
         return max(self.min, min(self.max, replicas))

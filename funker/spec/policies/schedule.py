@@ -1,10 +1,10 @@
-"""Parses schedules and computes their ticks, the moments of their runs. Pure.
+"""Parses cron schedules and computes their ticks, the Unix times of their runs. Pure.
 
-*/5 * * * *                     minute, hour, day, month, day of the week; with seconds first, six
+*/5 * * * *                     minute, hour, day, month, weekday; a sixth field first is seconds
 @daily                          or @hourly, @weekly, @monthly, @yearly
-@every 30s                      whole seconds, counted from 1970: at :00 and :30
-CRON_TZ=Europe/Berlin 0 8 * * * a time zone, also for the schedules after it; else UTC
-0 8 * * *; 0 20 * * *           several in one
+@every 30s                      whole seconds, aligned to the Unix epoch: at :00 and :30
+CRON_TZ=Europe/Berlin 0 8 * * * the time zone for this and the following entries; default UTC
+0 8 * * *; 0 20 * * *           several entries in one schedule
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ _NAMED = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
-#: Seconds around a change of clocks in which the same time of day may come twice.
+#: Margin around a daylight saving time (DST) change, within which a local time may occur twice.
 _CHANGE_S = 2 * 3600
 _ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+")
 
 
 class Schedule:
-    """The ticks of a schedule. Raises `SpecError` for invalid texts.
+    """The ticks of a schedule. Raises `SpecError` if the text is invalid.
 
-    When the clocks change, a daily run with a skipped time comes right after, and a run with a
-    repeated time comes once.
+    At a DST change, a daily run whose local time is skipped happens right after the change, and one
+    whose local time occurs twice happens once.
     """
 
     def __init__(self, text: str) -> None:
@@ -57,11 +57,11 @@ class Schedule:
             raise SpecError("schedule", f'"{text}" never runs')
 
     def after(self, moment: float) -> int | None:
-        """Return the first tick after this moment, or None."""
+        """Return the first tick after the Unix time `moment`, or None."""
         return min((tick for part in self._parts if (tick := part.after(moment))), default=None)
 
     def latest(self, moment: float) -> int | None:
-        """Return the last tick up to this moment, or None."""
+        """Return the last tick at or before the Unix time `moment`, or None."""
         return max((tick for part in self._parts if (tick := part.latest(moment))), default=None)
 
 
@@ -97,10 +97,10 @@ class _Cron:
         return next((tick for tick in ticks if tick <= moment), None)
 
     def _ticks(self, moment: int, margin: int) -> Iterator[int]:
-        """Yield ticks from this moment on, or somewhat earlier. A positive margin goes backwards.
+        """Yield ticks from `moment` on, backwards in time if `margin` is positive.
 
-        `CronSim` confuses the two equal hours of a clock change when starting within them, so start
-        well outside.
+        `CronSim` confuses the two occurrences of a repeated hour if it starts inside them. Near a
+        DST change, iteration therefore begins well outside, and callers must skip the extra ticks.
         """
         before, start, after = (
             datetime.fromtimestamp(moment + seconds, self._zone) for seconds in (-margin, 0, margin)

@@ -1,4 +1,4 @@
-"""What calls a function without a caller: schedules and events."""
+"""Triggers that call a function automatically: cron schedules and event subscriptions."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def _check_schedule(text: str) -> str:
 
 
 def _split(texts: str | Iterable[str]) -> tuple[str, ...]:
-    """Split `orders.*,users.created`, or several such texts."""
+    """Split comma-separated patterns, such as `orders.*,users.created`, and drop duplicates."""
     texts = [texts] if isinstance(texts, str) else texts
     words = (word.strip() for text in texts for word in text.split(","))
     return tuple(dict.fromkeys(filter(None, words)))
@@ -28,16 +28,16 @@ def _split(texts: str | Iterable[str]) -> tuple[str, ...]:
 class Triggers(Value):
     """Schedules and events that call a function. Raises `SpecError`."""
 
-    #: See `funker.spec.policies.schedule`. Empty: never.
+    #: See `funker.spec.policies.schedule` for the syntax. Empty for no schedule.
     schedule: Annotated[str, AfterValidator(_check_schedule)] = ""
-    #: Whether a run may start before the previous one has ended. Otherwise the run waits, and
+    #: Whether a run may start before the previous one has finished. Otherwise the run waits, and
     #: counts as missed.
     overlap: bool = False
     #: How to catch up after missed runs: with one run, all of them, or none.
     missed: Missed = "one"
-    #: Patterns of event types.
+    #: Patterns of the event types that the function subscribes to.
     subscribe: Annotated[tuple[str, ...], BeforeValidator(_split)] = ()
 
     def subscribed(self, patterns: Iterable[str]) -> Triggers:
-        """Return a copy with more patterns."""
+        """Return a copy that also subscribes to these patterns."""
         return Triggers(**{**dict(self), "subscribe": (*self.subscribe, *patterns)})
