@@ -82,7 +82,7 @@ _EXPECTED = {
     "int": "an integer",
     "float": "a number",
     "bool": "true or false",
-    "string": "a text",
+    "string": "a string",
     "list": "a list",
     "tuple": "a list",
     "dict": "a mapping",

@@ -44,7 +44,7 @@ def parse_share(text: str) -> float:
         share = -1.0
     if not 0 < share < 1:
         raise SpecError(
-            "canary", f'"{text}" isn\'t a share of the calls', hint="Write it like `10%`."
+            "canary", f'"{text}" isn\'t a percentage between 0 and 100', hint="Write it like `10%`."
         )
     return share
 

@@ -201,7 +201,7 @@ class FunctionSettings(Value):
     def _fits_together(self) -> Self:
         check_variables(self.env)
         if self.port is not None and PORT_VARIABLE in self.env:
-            raise SpecError("env", f"{PORT_VARIABLE} and a port exclude each other")
+            raise SpecError("env", f"{PORT_VARIABLE} can't be set together with a port")
         self._check_memory()
         self._check_http()
         for constraint in self.constraints:
@@ -242,7 +242,7 @@ class FunctionSettings(Value):
             if getattr(self, field) is not None and self.isolation != "none":
                 raise SpecError(
                     field.replace("_", "-"),
-                    f"with isolation `{self.isolation}` each call has a process of its own",
+                    f"with isolation `{self.isolation}` each call already gets a fresh process",
                     hint="Add `--isolation none`, or leave it out.",
                 )
         if "cpu" in self.ulimits and self.isolation == "none":
@@ -272,7 +272,9 @@ class FunctionSettings(Value):
         reserve = self.reserve_memory
         for field, size in {"limit-memory": limit, "max-memory": self.max_memory}.items():
             if size is not None and size < _MIN_MEMORY:
-                raise SpecError(field, f"{size} bytes are too few", hint="Give at least 6m.")
+                raise SpecError(
+                    field, f"{size} bytes is below the minimum", hint="Give at least 6m."
+                )
         if limit is not None and reserve is not None and reserve > limit:
             raise SpecError(
                 "reserve-memory",

@@ -27,8 +27,8 @@ RUNTIME_MEMORY = 24 * 1024 * 1024
 SCALE = "com.openfaas.scale."
 
 _LOAD = "leave it out: functions scale with the load"
-_READY = "leave it out: replicas say when they are ready"
-#: Replacements for annotations and labels, by how their names begin. The first match counts.
+_READY = "leave it out: replicas report their own readiness"
+#: Advice for unsupported annotations and labels, by name prefix. The first match wins.
 _INSTEAD = {
     "annotations.com.openfaas.retry.": "add the labels funker.retries and, if a call may run "
     "twice, funker.idempotent",

@@ -41,8 +41,8 @@ def parse_origins(origins: str | Iterable[str]) -> tuple[str, ...]:
     words = [word.strip() for text in texts for word in str(text).split(",") if word.strip()]
     for word in words:
         if not _is_origin(_origin(word)):
-            hint = "Write the beginning of the page's address, without a path: https://example.com."
-            raise SpecError("allow-origin", f'"{word}" isn\'t a site', hint=hint)
+            hint = "Write the scheme and host, without a path: https://example.com."
+            raise SpecError("allow-origin", f'"{word}" isn\'t an origin', hint=hint)
     return tuple(dict.fromkeys(map(_origin, words)))
 
 

@@ -245,7 +245,8 @@ _ROWS = (
     Setting("cap_add", "texts",
         "Add a Linux capability, such as NET_RAW. By default replicas have none.",
         group="Network and security", metavar="CAP",
-        without_swarm="Leave it out: a local function has your user's rights.", deployers="keep"),
+        without_swarm="Leave it out: a local function has your user's permissions.",
+        deployers="keep"),
 
     Setting("public", "switch", "Allow anyone to call the function over HTTP, without a token.",
         group="HTTP and web apps", label="funker.http.public", deployers="set"),

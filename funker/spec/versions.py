@@ -242,8 +242,8 @@ def rollback_target(name: str, versions: Sequence[Version], number: int | None =
     else:
         found = _before(versions)
         if found is None:
-            hint = "`funker versions` shows what there is; each deploy makes one."
-            raise NoVersion(f"{name} has no version to go back to", hint=hint)
+            hint = "`funker versions` lists the versions. Each deploy creates one."
+            raise NoVersion(f"{name} has no version to roll back to", hint=hint)
     if found.spec is None:
         hint = "Use that release, or a later one."
         raise NoVersion(f"version {found.number} of {name} needs a later funker", hint=hint)
