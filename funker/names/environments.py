@@ -36,9 +36,10 @@ class Environment(NamedTuple):
         name = fields["name"]
         suffix = fields["suffix"]
         project = fields.get("project", "")
-        names, functions = (frozenset(fields[each]) for each in ("names", "functions"))
-        if not all(type(each) is str for each in (name, suffix, project, *names, *functions)):
-            raise TypeError("expected only texts")
+        names = frozenset(fields["names"])
+        functions = frozenset(fields["functions"])
+        if not all(type(value) is str for value in (name, suffix, project, *names, *functions)):
+            raise TypeError("expected only strings")
         is_preview = bool(fields.get("is_preview"))
         expires = int(fields.get("expires", 0))
         return cls(name, suffix, names, functions, project, is_preview, expires)
@@ -52,9 +53,15 @@ class Environments:
 
     def __init__(self, environments: Iterable[Environment] = ()) -> None:
         self._all = tuple(environments)
-        self._of = {function: each for each in self._all for function in each.functions}
+        self._of = {
+            function: environment for environment in self._all for function in environment.functions
+        }
         # The name in funker.yaml and the environment, by full function name, deployed or not.
-        self._own = {name + each.suffix: (name, each) for each in self._all for name in each.names}
+        self._own = {
+            name + environment.suffix: (name, environment)
+            for environment in self._all
+            for name in environment.names
+        }
 
     def __bool__(self) -> bool:
         return bool(self._all)
@@ -68,8 +75,10 @@ class Environments:
 
         `callers` are the caller's possible identities. The first with an environment is used.
         """
-        own = self.of(*callers)
-        return name + own.suffix if own is not None and name in own.names else name
+        environment = self.of(*callers)
+        if environment is not None and name in environment.names:
+            return name + environment.suffix
+        return name
 
     def missing(self, full_name: str) -> tuple[str, str] | None:
         """Return the environment that should have this function, and its name in funker.yaml."""
@@ -78,7 +87,11 @@ class Environments:
 
     def named(self, name: str) -> list[Environment]:
         """Return the environments with this name (`staging`) or qualified name (`shop/staging`)."""
-        return [each for each in self._all if name in (each.name, each.whole_name)]
+        return [
+            environment
+            for environment in self._all
+            if name in (environment.name, environment.whole_name)
+        ]
 
     def reached_from(self, *callers: str) -> list[Environment]:
         """Return the environments that receive the caller's events. Empty for production.
@@ -86,9 +99,13 @@ class Environments:
         Events reach the caller's environment, and other projects' environments of the same name.
         Previews are excluded, because two projects' pull requests with number 42 are unrelated.
         """
-        if (own := self.of(*callers)) is None or own.is_preview:
-            return [own] if own else []
-        return [each for each in self.named(own.name) if each is own or each.project != own.project]
+        if (source := self.of(*callers)) is None or source.is_preview:
+            return [source] if source else []
+        return [
+            environment
+            for environment in self.named(source.name)
+            if environment is source or environment.project != source.project
+        ]
 
     def hears(self, function: str, environments: Collection[Environment]) -> bool:
         """Whether the function receives events sent to `environments` (empty for production).
@@ -96,6 +113,8 @@ class Environments:
         A production function also receives the events of environments that have no copy of it. It
         never receives those of previews: a test order there must not send a real email.
         """
-        if (own := self._of.get(function)) is not None:
-            return own in environments
-        return not any(each.is_preview or function in each.names for each in environments)
+        if (function_environment := self._of.get(function)) is not None:
+            return function_environment in environments
+        return not any(
+            environment.is_preview or function in environment.names for environment in environments
+        )

@@ -13,8 +13,10 @@ from collections.abc import Collection, Mapping
 from funker.protocol.errors import AmbiguousFunction, FunctionNotFound
 from funker.protocol.key_permissions import is_reserved
 
-#: Cached suggestions, and compared characters of a misspelled name.
-SUGGESTIONS, MAX_NAME = 256, 128
+#: Number of cached suggestions. The cache is cleared when it is full.
+SUGGESTIONS = 256
+#: Only this many characters of a name are compared, which bounds the cost of a lookup.
+MAX_NAME = 128
 
 
 class FunctionNames:
@@ -41,15 +43,15 @@ class FunctionNames:
 
         `service` is the caller's service, or empty if the caller isn't a service.
         """
-        if own := self.in_stack(name, service):
-            return own
+        if in_stack := self.in_stack(name, service):
+            return in_stack
         return [name] if name in self._full else sorted(self._short.get(name, ()))
 
     def in_stack(self, name: str, service: str) -> list[str]:
         """Return the functions with this short name in the service's stack."""
-        if not (called := self._short.get(name)) or not (stack := self._stack_of(service)):
+        if not (candidates := self._short.get(name)) or not (stack := self._stack_of(service)):
             return []
-        own = sorted(function for function in called if self._full[function] == stack)
+        own = sorted(function for function in candidates if self._full[function] == stack)
         # The service name within the stack takes precedence over aliases.
         return [stack + name] if stack + name in own else own
 
@@ -58,8 +60,8 @@ class FunctionNames:
 
         For a service that isn't a function, this is the longest known prefix that its name has.
         """
-        if (known := self._full.get(service)) is not None:
-            return known
+        if (prefix := self._full.get(service)) is not None:
+            return prefix
         end = len(service[:MAX_NAME])
         while (end := service.rfind("_", 0, end)) > 0:
             if service[: end + 1] in self._stacks:
@@ -75,8 +77,8 @@ class FunctionNames:
         return self._nearest[name]
 
     def _find_nearest(self, name: str) -> str:
-        for known in (self._full, self._short):
-            if close := difflib.get_close_matches(name, known, n=1):
+        for names in (self._full, self._short):
+            if close := difflib.get_close_matches(name, names, n=1):
                 return self.meant_by(close[0])[0]
         return ""
 
@@ -85,12 +87,14 @@ class FunctionNames:
 
         Raises `FunctionNotFound` with a suggestion, or `AmbiguousFunction` with the candidates.
         """
-        meant = self.meant_by(name)
-        if len(meant) == 1:
-            return meant[0]
-        if meant:
+        candidates = self.meant_by(name)
+        if len(candidates) == 1:
+            return candidates[0]
+        if candidates:
             raise AmbiguousFunction(
-                f'"{name}" fits {", ".join(meant)}', hint="Use the full name.", function=name
+                f'"{name}" matches {", ".join(candidates)}',
+                hint="Use the full name.",
+                function=name,
             )
         if not self._full:
             hint = "There are no functions yet: `funker deploy PATH`."

@@ -18,9 +18,9 @@ def directory(name: str) -> Path:
 
     Raises `FunkerError`.
     """
-    for place in (_HERE / name, _TOP / "examples" / name):
-        if place.is_dir():
-            return place
+    for path in (_HERE / name, _TOP / "examples" / name):
+        if path.is_dir():
+            return path
     raise _missing(name)
 
 

@@ -61,9 +61,9 @@ class Value(BaseModel):
 def nearest(name: str, fields: Iterable[str], aliases: Mapping[str, str] = {}) -> str:
     """Return a hint with the most similar setting. `aliases` maps alternative names to fields."""
     names = sorted(fields)
-    known = {**aliases, **{name: name for name in names}}
-    if close := difflib.get_close_matches(name.replace("-", "_"), known, n=1):
-        return f"Did you mean `{known[close[0]]}`?"
+    candidates = {**aliases, **{name: name for name in names}}
+    if close := difflib.get_close_matches(name.replace("-", "_"), candidates, n=1):
+        return f"Did you mean `{candidates[close[0]]}`?"
     return f"The settings are {', '.join(names)}."
 
 
@@ -71,8 +71,8 @@ def _problem(error: Mapping[str, Any]) -> str:
     kind = str(error["type"])
     if kind == "literal_error":
         return f"expected {error['ctx']['expected']}"
-    for start, expected in _EXPECTED.items():
-        if kind.startswith(start) and kind.endswith(("_type", "_parsing", "_from_float")):
+    for prefix, expected in _EXPECTED.items():
+        if kind.startswith(prefix) and kind.endswith(("_type", "_parsing", "_from_float")):
             return f"expected {expected}"
     return f"{error['msg'][:1].lower()}{error['msg'][1:]}"
 
@@ -292,5 +292,5 @@ def _boolean(field: str, key: str, text: str) -> bool:
     )
 
 
-def _unknown(field: str, key: str, known: Collection[str]) -> SpecError:
-    return SpecError(field, f'unknown key "{key}"', hint=f"The keys are {', '.join(known)}.")
+def _unknown(field: str, key: str, valid_keys: Collection[str]) -> SpecError:
+    return SpecError(field, f'unknown key "{key}"', hint=f"The keys are {', '.join(valid_keys)}.")

@@ -18,8 +18,10 @@ from funker.spec.parse.values import MAX_NAME, SpecError
 from funker.spec.policies.triggers import Triggers
 from funker.spec.versions import NOTHING_SAID, About
 
-#: A canary is released after so many calls, and withdrawn if it hasn't had them in so many seconds.
-CALLS, PATIENCE_S = 50, 600.0
+#: Number of calls after which a healthy canary is promoted.
+CALLS = 50
+#: A canary that hasn't received enough calls within this time is aborted.
+PATIENCE_S = 600.0
 
 #: Outside the reserved `funker.` prefix, so earlier releases preserve it as a user label.
 LABEL = "io.funker.canary"
@@ -39,17 +41,17 @@ def parse_share(text: str) -> float:
     """Parse a traffic weight, such as `10%` or `0.1`. Raises `SpecError`."""
     number = text.strip().removesuffix("%")
     try:
-        share = float(number) / (100 if number != text.strip() else 1)
+        weight = float(number) / (100 if number != text.strip() else 1)
     except ValueError:
-        share = -1.0
-    if not 0 < share < 1:
+        weight = -1.0
+    if not 0 < weight < 1:
         raise SpecError(
             "canary", f'"{text}" isn\'t a percentage between 0 and 100', hint="Write it like `10%`."
         )
-    return share
+    return weight
 
 
-def as_canary(spec: FunctionSpec, share: float, about: About = NOTHING_SAID) -> FunctionSpec:
+def as_canary(spec: FunctionSpec, weight: float, about: About = NOTHING_SAID) -> FunctionSpec:
     """Return the spec of the canary that runs a function's next spec. Raises `SpecError`."""
     name = canary_of(spec.name)
     if len(name) > MAX_NAME:
@@ -59,8 +61,8 @@ def as_canary(spec: FunctionSpec, share: float, about: About = NOTHING_SAID) -> 
         )
         raise SpecError("canary", f"the name {spec.name} is too long", hint=hint)
     # A canary with weight 0 only gets the deploy's check calls, so one replica is enough.
-    alone = {} if share else {"replicas": 1, "scale": None}
-    content = {"share": share, "spec": spec.model_dump(mode="json"), "about": asdict(about)}
+    scaling = {} if weight else {"replicas": 1, "scale": None}
+    content = {"share": weight, "spec": spec.model_dump(mode="json"), "about": asdict(about)}
     text = json.dumps(content, separators=(",", ":"))
     return spec.changed(
         name=name,
@@ -69,7 +71,7 @@ def as_canary(spec: FunctionSpec, share: float, about: About = NOTHING_SAID) -> 
         http_path="",
         networks=[network.model_copy(update={"aliases": ()}) for network in spec.networks],
         labels=spec.labels | {LABEL: text},
-        **alone,
+        **scaling,
     )
 
 

@@ -20,8 +20,11 @@ LIMITS: dict[Kind, int] = {"secret": 500 * 1024 - 1, "config": 1000 * 1024 - 1}
 NEW_S = 3600.0
 #: Docker's limit on the name of a secret or config.
 _LENGTH = 64
-#: Parameters of scrypt: guessing a short secret from the digest must be slow.
-_COST, _BLOCK, _SALT = 2**14, 8, 16
+#: scrypt's cost factor N. A slow hash makes it expensive to brute-force a short secret.
+_COST = 2**14
+#: scrypt's block size r.
+_BLOCK = 8
+_SALT = 16
 
 
 class StoredContent(NamedTuple):
@@ -33,36 +36,36 @@ class StoredContent(NamedTuple):
 
     @property
     def name(self) -> str:
-        end = f".{self.number}"
-        return self.of[: _LENGTH - len(end)] + end
+        suffix = f".{self.number}"
+        return self.of[: _LENGTH - len(suffix)] + suffix
 
 
 def digest(content: bytes, salt: bytes | None = None) -> str:
     salt = os.urandom(_SALT) if salt is None else salt
-    found = hashlib.scrypt(content, salt=salt, n=_COST, r=_BLOCK, p=1, dklen=32)
-    return f"{salt.hex()}:{found.hex()}"
+    hashed = hashlib.scrypt(content, salt=salt, n=_COST, r=_BLOCK, p=1, dklen=32)
+    return f"{salt.hex()}:{hashed.hex()}"
 
 
-def is_digest_of(digested: str, content: bytes) -> bool:
+def is_digest_of(stored_digest: str, content: bytes) -> bool:
     try:
-        salt = bytes.fromhex(digested.partition(":")[0])
+        salt = bytes.fromhex(stored_digest.partition(":")[0])
     except ValueError:
         return False
-    return hmac.compare_digest(digest(content, salt), digested)
+    return hmac.compare_digest(digest(content, salt), stored_digest)
 
 
 def same_or_next(
-    known: Iterable[StoredContent], of: str, content: bytes
+    stored: Iterable[StoredContent], base_name: str, content: bytes
 ) -> tuple[StoredContent, bool]:
-    """Return the stored content equal to `content` and False, or the next number and True."""
-    # Compare names, because the local backend stores only the beginning of a long `of`.
-    mine = [kept for kept in known if kept.name == kept._replace(of=of).name]
-    mine.sort(key=lambda kept: kept.number)
-    for kept in reversed(mine):
-        if is_digest_of(kept.digest, content):
-            return kept, False
-    number = mine[-1].number + 1 if mine else 1
-    return StoredContent(of, number, digest(content)), True
+    """Return the stored revision with this content and False, or a new revision and True."""
+    # Compare full names, because the local backend truncates a long base name.
+    revisions = [entry for entry in stored if entry.name == entry._replace(of=base_name).name]
+    revisions.sort(key=lambda revision: revision.number)
+    for revision in reversed(revisions):
+        if is_digest_of(revision.digest, content):
+            return revision, False
+    number = revisions[-1].number + 1 if revisions else 1
+    return StoredContent(base_name, number, digest(content)), True
 
 
 def unused_contents(
@@ -72,10 +75,13 @@ def unused_contents(
 
     `ages` are in seconds. `used` has the names in use, and `gone` those that no deploy will use.
     """
-    newest = {kept.of: max(k.number for k in ages if k.of == kept.of) for kept in ages}
+    newest = {
+        revision.of: max(other.number for other in ages if other.of == revision.of)
+        for revision in ages
+    }
     return [
-        kept
-        for kept, age in ages.items()
-        if kept.name not in used
-        and (kept.number < newest[kept.of] or age > NEW_S or kept.name in gone)
+        revision
+        for revision, age in ages.items()
+        if revision.name not in used
+        and (revision.number < newest[revision.of] or age > NEW_S or revision.name in gone)
     ]

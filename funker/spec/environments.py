@@ -50,8 +50,10 @@ class OwnNames(NamedTuple):
 
     def label(self) -> dict[str, str]:
         # Omit newer fields when empty, so a label from an earlier release is unchanged.
-        later = ("branch", "expires", "cleanup")
-        fields = {name: each for name, each in self._asdict().items() if each or name not in later}
+        newer = ("branch", "expires", "cleanup")
+        fields = {
+            name: value for name, value in self._asdict().items() if value or name not in newer
+        }
         return {LABEL: json.dumps(fields, separators=(",", ":"))}
 
     def variable(self) -> dict[str, str]:
@@ -69,8 +71,8 @@ def is_in(
     """
     if labels.get(PROJECT_LABEL, "") != project:
         return False
-    own = read(labels)
-    return own.suffix == suffix if own else _has_suffix(function, suffix, names)
+    label = read(labels)
+    return label.suffix == suffix if label else _has_suffix(function, suffix, names)
 
 
 def _has_suffix(function: str, suffix: str, names: Collection[str]) -> bool:
@@ -80,8 +82,10 @@ def _has_suffix(function: str, suffix: str, names: Collection[str]) -> bool:
     the longer suffix is assumed, so that a function of another environment is never removed by
     mistake.
     """
-    rest = function.removesuffix(suffix)
-    return not suffix or (rest != function and (rest in names or suffix[0] not in rest))
+    base_name = function.removesuffix(suffix)
+    return not suffix or (
+        base_name != function and (base_name in names or suffix[0] not in base_name)
+    )
 
 
 def environments(functions: Mapping[str, Mapping[str, str]]) -> list[Environment]:
@@ -90,32 +94,40 @@ def environments(functions: Mapping[str, Mapping[str, str]]) -> list[Environment
     A function removed from funker.yaml still counts as a name of the project, because it may still
     run in production.
     """
-    found: dict[tuple[str, str, str], _Found] = {}
+    groups: dict[tuple[str, str, str], _Found] = {}
     others: list[tuple[str, str, str]] = []
     for function, labels in functions.items():
         if content := read(labels):
             # Projects without a name are distinguished by their function names.
             owner = content.project or " ".join(content.names)
-            each = found.setdefault((owner, content.environment, content.suffix), _Found())
-            each.names.update(content.names)
-            each.shared.update(content.shared)
-            each.functions.add(function)
-            each.is_preview = each.is_preview or bool(content.branch)
-            each.end = max(each.end, content.end)
+            group = groups.setdefault((owner, content.environment, content.suffix), _Found())
+            group.names.update(content.names)
+            group.shared.update(content.shared)
+            group.functions.add(function)
+            group.is_preview = group.is_preview or bool(content.branch)
+            group.end = max(group.end, content.end)
         elif project := labels.get(PROJECT_LABEL):
             others.append((function, *project.partition("/")[::2]))
-    for (owner, name, suffix), each in found.items():
-        mine = [(function, where) for function, project, where in others if project == owner]
-        each.names |= {function for function, where in mine if where != name}
-        before = {function for function, where in mine if where == name}
-        each.functions |= {one for one in before if _has_suffix(one, suffix, each.names)}
+    for (owner, name, suffix), group in groups.items():
+        in_project = [
+            (function, environment) for function, project, environment in others if project == owner
+        ]
+        group.names |= {function for function, environment in in_project if environment != name}
+        legacy = {function for function, environment in in_project if environment == name}
+        group.functions |= {
+            function for function in legacy if _has_suffix(function, suffix, group.names)
+        }
     return [
         Environment(
-            *(name, suffix, frozenset(each.names - each.shared), frozenset(each.functions), owner),
-            is_preview=each.is_preview,
-            expires=0 if each.end == math.inf else int(each.end),
+            name,
+            suffix,
+            frozenset(group.names - group.shared),
+            frozenset(group.functions),
+            owner,
+            is_preview=group.is_preview,
+            expires=0 if group.end == math.inf else int(group.end),
         )
-        for (owner, name, suffix), each in found.items()
+        for (owner, name, suffix), group in groups.items()
     ]
 
 
@@ -130,19 +142,21 @@ class _Found:
 
 def with_own_names(keys: Iterable[Key], environments: Iterable[Environment]) -> list[Key]:
     """Let the keys of an environment's functions call that environment's copies of their targets."""
-    found = {function: each for each in environments for function in each.functions}
+    by_function = {
+        function: environment for environment in environments for function in environment.functions
+    }
     return [
-        key._replace(call=_patterns(key.call, found[key.name]))
-        if key.name in found and key.serve == (key.name,)
+        key._replace(call=_patterns(key.call, by_function[key.name]))
+        if key.name in by_function and key.serve == (key.name,)
         else key
         for key in keys
     ]
 
 
 def _patterns(patterns: Sequence[str], environment: Environment) -> tuple[str, ...]:
-    meant = [name for name in environment.names if covers(patterns, name)]
+    allowed = [name for name in environment.names if covers(patterns, name)]
     others = [pattern for pattern in patterns if pattern not in environment.names]
-    own = [name + environment.suffix for name in sorted(meant)]
+    own = [name + environment.suffix for name in sorted(allowed)]
     if environment.is_preview:  # on branch `mail`, `send` must not grant an unrelated `send-mail`
         own = [name for name in own if name in environment.functions]
     return (*others, *(name for name in own if not covers(others, name)))
@@ -150,7 +164,7 @@ def _patterns(patterns: Sequence[str], environment: Environment) -> tuple[str, .
 
 def is_preview(labels: Mapping[str, str]) -> bool:
     """Whether a function with these labels belongs to a preview."""
-    return bool((own := read(labels)) and own.branch)
+    return bool((label := read(labels)) and label.branch)
 
 
 def read(labels: Mapping[str, str]) -> OwnNames | None:

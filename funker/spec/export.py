@@ -17,7 +17,7 @@ from funker.spec.reserved_names import check_user_labels
 from funker.spec.settings_table import SETTINGS
 from funker.spec.web_defaults import with_server_defaults, without_server_defaults
 
-_UNITS = {each.field.rpartition(".")[2]: each.unit for each in SETTINGS.values()}
+_UNITS = {setting.field.rpartition(".")[2]: setting.unit for setting in SETTINGS.values()}
 #: Nested fields that hold sizes, in ulimits and mounts.
 _SIZES = {"as", "fsize", "tmpfs_size"}
 #: Nested fields that hold permission bits, which are written in octal.
@@ -54,18 +54,20 @@ def settled(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 def written(function: FunctionSettings) -> dict[str, Any]:
     """Return the non-default settings as a nested mapping, without the function's name."""
-    found = _fields(function, but={"name", "replicas", "scale", "image_name", "platform", "labels"})
+    settings = _fields(
+        function, but={"name", "replicas", "scale", "image_name", "platform", "labels"}
+    )
     if function.port is not None:
         for name in ("isolation", "read_only", "cap_add"):
-            found.pop(name, None)
-        chosen = without_server_defaults(dict(function))
-        found |= {name: _plain(name, value) for name, value in chosen.items()}
-    if labels := {k: v for k, v in function.labels.items() if not is_own(k)}:
-        found["labels"] = labels
+            settings.pop(name, None)
+        explicit = without_server_defaults(dict(function))
+        settings |= {name: _plain(name, value) for name, value in explicit.items()}
+    if labels := {label: text for label, text in function.labels.items() if not is_own(label)}:
+        settings["labels"] = labels
     if function.scale is None:
-        return {"replicas": function.replicas, **found}
+        return {"replicas": function.replicas, **settings}
     scale = _fields(function.scale)
-    return {"scale": scale, **found} if scale else found
+    return {"scale": scale, **settings} if scale else settings
 
 
 def differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[Difference]:
@@ -80,17 +82,17 @@ def differences(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[Dif
     ]
 
 
-def _leaves(fields: Mapping[str, Any], start: str = "") -> Iterator[tuple[str, Any]]:
+def _leaves(fields: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
     for name, value in fields.items():
         if isinstance(value, Mapping) and value:
-            yield from _leaves(value, f"{start}{name}.")
+            yield from _leaves(value, f"{prefix}{name}.")
         else:
-            yield f"{start}{name}", value
+            yield f"{prefix}{name}", value
 
 
 def _fields(value: Value, but: Collection[str] = ()) -> dict[str, Any]:
-    given = value.non_defaults()
-    return {name: _plain(name, given[name]) for name in given if name not in but}
+    fields = value.non_defaults()
+    return {name: _plain(name, fields[name]) for name in fields if name not in but}
 
 
 def _plain(name: str, value: Any) -> Any:
@@ -105,8 +107,10 @@ def _plain(name: str, value: Any) -> Any:
     if isinstance(value, Value):
         return _fields(value)
     if isinstance(value, Mapping):
-        return {key: _plain(key, one) if name == "ulimits" else one for key, one in value.items()}
-    return [_plain("", one) for one in value] if isinstance(value, tuple) else value
+        return {
+            key: _plain(key, item) if name == "ulimits" else item for key, item in value.items()
+        }
+    return [_plain("", item) for item in value] if isinstance(value, tuple) else value
 
 
 def _attachment(value: Secret | Config | Network | Mount) -> Any:
@@ -119,16 +123,16 @@ def _attachment(value: Secret | Config | Network | Mount) -> Any:
 
 
 def _duration(seconds: float) -> str:
-    for unit, length in (("h", 3600), ("m", 60)):
-        if seconds >= length and seconds % length == 0:
-            return f"{seconds // length:.0f}{unit}"
+    for unit, unit_s in (("h", 3600), ("m", 60)):
+        if seconds >= unit_s and seconds % unit_s == 0:
+            return f"{seconds // unit_s:.0f}{unit}"
     if seconds < 1:
         return f"{seconds * 1000:g}ms"
     return f"{seconds:g}s"
 
 
 def _size(count: int) -> str:
-    for unit, length in (("g", 1 << 30), ("m", 1 << 20), ("k", 1 << 10)):
-        if count >= length and count % length == 0:
-            return f"{count // length}{unit}"
+    for unit, unit_bytes in (("g", 1 << 30), ("m", 1 << 20), ("k", 1 << 10)):
+        if count >= unit_bytes and count % unit_bytes == 0:
+            return f"{count // unit_bytes}{unit}"
     return str(count)

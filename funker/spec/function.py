@@ -357,5 +357,5 @@ class FunctionConfig(FunctionSettings):
         settings = {field: getattr(self, field) for field in FunctionSettings.model_fields}
         if self.source is not None:
             settings["handler"] = ""  # the handler is built into the image
-        made = {"name": name, "image": image, "image_name": image_name, "platform": platform}
-        return FunctionSpec(**settings | made)
+        overrides = {"name": name, "image": image, "image_name": image_name, "platform": platform}
+        return FunctionSpec(**settings | overrides)

@@ -31,8 +31,10 @@ from funker.spec.policies.triggers import Triggers
 from funker.spec.route import parse_origins
 from funker.spec.settings_table import SETTINGS
 
-#: The version of the labels' meaning, and the label for another one.
-FORMAT, FORMAT_LABEL = "1", "funker.format"
+#: The version of the label format that this release understands.
+FORMAT = "1"
+#: The version of a service's label format. If missing, `FORMAT` is assumed.
+FORMAT_LABEL = "funker.format"
 #: Marks a service as a function.
 FUNCTION_LABEL = "funker.function"
 #: The function's public key. During a key rotation, the old key follows after a comma. On a config
@@ -52,7 +54,7 @@ _NONE = "-"
 _HTTP = "funker.http."
 _ORIGINS = f"{_HTTP}origins"
 #: The field path of each setting, by label.
-_FIELDS = {each.label: each.field for each in SETTINGS.values() if each.label}
+_FIELDS = {setting.label: setting.field for setting in SETTINGS.values() if setting.label}
 _CRONJOB = "swarm.cronjob."
 
 P = TypeVar("P", bound=Value)
@@ -95,9 +97,9 @@ def write_policies(spec: FunctionSettings) -> dict[str, str]:
     for policy, fields in policies.items():
         values |= {f"{policy}.{name}": value for name, value in fields.items()}
     return {
-        each.label: _text(values[each.field], seconds=each.unit == "duration")
-        for each in SETTINGS.values()
-        if each.label and each.field in values
+        setting.label: _text(values[setting.field], seconds=setting.unit == "duration")
+        for setting in SETTINGS.values()
+        if setting.label and setting.field in values
     }
 
 
@@ -128,9 +130,10 @@ def read_policies(labels: Mapping[str, str]) -> Policies:
     if "funker.schedule" not in labels and labels.get(f"{_CRONJOB}enable", "").lower() == "true":
         triggers |= {f"{_CRONJOB}schedule": "schedule"} if f"{_CRONJOB}schedule" in labels else {}
     problems: list[str] = []
-    if (form := labels.get(FORMAT_LABEL, FORMAT)) != FORMAT:
+    if (version := labels.get(FORMAT_LABEL, FORMAT)) != FORMAT:
         problems.append(
-            f"label {FORMAT_LABEL}: {form} needs a later release of Funker: this one knows {FORMAT}"
+            f"label {FORMAT_LABEL}: {version} needs a later release of Funker: "
+            f"this one supports {FORMAT}"
         )
     if PORT_LABEL in labels and read_port(labels) is None:
         problems.append(
@@ -192,16 +195,18 @@ def _fields(policy: str, labels: Mapping[str, str]) -> dict[str, str]:
 
 
 def _read(
-    kind: type[P], labels: Mapping[str, str], fields: Mapping[str, str], problems: list[str]
+    policy_class: type[P], labels: Mapping[str, str], fields: Mapping[str, str], problems: list[str]
 ) -> P | None:
     """Parse a policy. If it is invalid, append a message to `problems` and return None."""
     try:
-        return kind(**{field: labels[label].strip() for label, field in fields.items()})
+        return policy_class(**{field: labels[label].strip() for label, field in fields.items()})
     except SpecError as error:
         # The error has the name of a field or flag. Report the corresponding label instead.
-        spelled = {each.flag.strip("-"): each.label for each in SETTINGS.values() if each.label}
-        spelled |= {field: label for label, field in fields.items()}
-        label = spelled.get(error.field, error.field)
+        label_by_name = {
+            setting.flag.strip("-"): setting.label for setting in SETTINGS.values() if setting.label
+        }
+        label_by_name |= {field: label for label, field in fields.items()}
+        label = label_by_name.get(error.field, error.field)
         problems.append(f"label {label}: {error.problem}. {error.hint}".strip())
         return None
 

@@ -38,19 +38,27 @@ _INSTEAD = {
     "annotations.com.openfaas.": "leave it out: Funker has nothing like it",
     "labels.com.openfaas.": "leave it out: Funker has nothing like it",
 }
+#: Annotations and labels that are translated into settings.
 _FOLLOWED = {
     *(
         f"{field}.{SCALE}{name}"
         for field in ("annotations", "labels")
         for name in ("min", "max", "zero", "zero-duration")
     ),
-    *("annotations.schedule", "annotations.topic"),
+    "annotations.schedule",
+    "annotations.topic",
 }
 #: The topic with which OpenFaaS's cron connector marks scheduled functions.
 _CRON = "cron-function"
-#: These say how an image is built.
+#: Fields of a stack file that only affect the image build.
 _BUILD = {
-    *("lang", "handler", "skip_build", "build_options", "build_args", "build_secrets", "platforms")
+    "lang",
+    "handler",
+    "skip_build",
+    "build_options",
+    "build_args",
+    "build_secrets",
+    "platforms",
 }
 
 
@@ -84,35 +92,37 @@ class FunctionDeployment(Body):
     read_only_root_filesystem: bool = False
 
 
-def settings_of(wish: FunctionDeployment) -> dict[str, Any]:
+def settings_of(deployment: FunctionDeployment) -> dict[str, Any]:
     """Return unvalidated fields for a `FunctionConfig`.
 
     Labels and annotations are left to the caller, except those for scaling.
     """
-    env = dict(wish.env_vars or {})
-    if wish.env_process:
-        env["fprocess"] = wish.env_process
+    env = dict(deployment.env_vars or {})
+    if deployment.env_process:
+        env["fprocess"] = deployment.env_process
     config: dict[str, Any] = {
-        "name": wish.service,
-        "image": wish.image,
-        "read_only": wish.read_only_root_filesystem,
+        "name": deployment.service,
+        "image": deployment.image,
+        "read_only": deployment.read_only_root_filesystem,
         "env": env,
-        "constraints": wish.constraints or [],
-        "secrets": [{"source": name, "target": f"{SECRETS}/{name}"} for name in wish.secrets or []],
-        "scale": _policy((wish.annotations or {}) | (wish.labels or {})),
+        "constraints": deployment.constraints or [],
+        "secrets": [
+            {"source": name, "target": f"{SECRETS}/{name}"} for name in deployment.secrets or []
+        ],
+        "scale": _policy((deployment.annotations or {}) | (deployment.labels or {})),
     }
     for timeout in (env.get("exec_timeout"), env.get("write_timeout")):  # watchdog settings
         if timeout not in (None, "", "0", "0s"):  # these mean no timeout
             config.setdefault("timeout", timeout)
-    limits = wish.limits or Resources()
-    requests = wish.requests or Resources()
-    found = {
+    limits = deployment.limits or Resources()
+    requests = deployment.requests or Resources()
+    resources = {
         "limit_memory": _with_runtime(limits.memory) if limits.memory else None,
         "limit_cpu": _cpus(limits.cpu) if limits.cpu else None,
         "reserve_memory": requests.memory or None,
         "reserve_cpu": _cpus(requests.cpu) if requests.cpu else None,
     }
-    config |= {field: amount for field, amount in found.items() if amount is not None}
+    config |= {field: amount for field, amount in resources.items() if amount is not None}
     return config
 
 
@@ -199,18 +209,20 @@ def read_stack(content: Mapping[str, Any], read: Callable[[str], Mapping[str, An
 
     All scalars in `content` must be strings. `read` loads a file listed in `environment_file`.
     """
-    found = Stack([], {})
-    described = {key: value for key, value in content.items() if not key.startswith("x-")}
-    for name, fields in _Stack(**described).functions.items():
-        known = {field: value for field, value in fields.items() if field in _Function.model_fields}
+    stack = Stack([], {})
+    sections = {key: value for key, value in content.items() if not key.startswith("x-")}
+    for name, fields in _Stack(**sections).functions.items():
+        supported = {
+            field: value for field, value in fields.items() if field in _Function.model_fields
+        }
         try:
-            function = _Function(**known)
-            found.functions.append(_config(name, function, read))
+            function = _Function(**supported)
+            stack.functions.append(_config(name, function, read))
         except SpecError as error:
             raise SpecError(f"functions.{name}", error.message, hint=error.hint) from None
-        for field, instead in _left_out(fields, function):
-            found.left_out.setdefault(instead, []).append(f"{name}.{field}")
-    return found
+        for field, advice in _left_out(fields, function):
+            stack.left_out.setdefault(advice, []).append(f"{name}.{field}")
+    return stack
 
 
 def _config(
@@ -222,12 +234,14 @@ def _config(
     variables = dict(function.environment)
     for file in function.environment_file:
         variables |= _Environment(**read(file)).environment
-    wish = FunctionDeployment(
+    deployment = FunctionDeployment(
         service=name,
         image=function.image,
         env_process=function.fprocess,
         env_vars=_texts(variables),
-        constraints=[each for each in function.constraints if _is_constraint(each)],
+        constraints=[
+            constraint for constraint in function.constraints if _is_constraint(constraint)
+        ],
         secrets=function.secrets,
         labels=_texts(function.labels),
         annotations=_texts(function.annotations),
@@ -242,7 +256,7 @@ def _config(
         if f"{field}.{label}" not in _FOLLOWED and not _instead(f"{field}.{label}")
     }
     triggers = _triggers(_texts(function.annotations))
-    return FunctionConfig(**settings_of(wish), triggers=triggers, labels=labels)
+    return FunctionConfig(**settings_of(deployment), triggers=triggers, labels=labels)
 
 
 def _triggers(annotations: Mapping[str, str]) -> Triggers:
@@ -272,13 +286,13 @@ def _left_out(fields: Mapping[str, Any], function: _Function) -> Iterator[tuple[
                 yield f"{field}.{name}", "use `generic_resources` of the service"
     for field in ("annotations", "labels"):
         for name in getattr(function, field):
-            told = f"{field}.{name}"
-            if told not in _FOLLOWED and (instead := _instead(told)):
-                yield told, instead
+            path = f"{field}.{name}"
+            if path not in _FOLLOWED and (instead := _instead(path)):
+                yield path, instead
 
 
 def _instead(field: str) -> str:
-    return next((text for start, text in _INSTEAD.items() if field.startswith(start)), "")
+    return next((advice for prefix, advice in _INSTEAD.items() if field.startswith(prefix)), "")
 
 
 def _is_constraint(text: str) -> bool:

@@ -36,12 +36,12 @@ def slug(branch: str) -> str:
     To keep URLs readable, only a truncated or empty slug gets a hash. Two branches can therefore
     collide, which the deploy reports.
     """
-    plain = unicodedata.normalize("NFKD", branch).encode("ascii", "ignore").decode().lower()
-    found = re.sub(r"[^a-z0-9]+", "-", plain).strip("-")
-    if found and len(found) <= LONGEST:
-        return found
+    ascii_name = unicodedata.normalize("NFKD", branch).encode("ascii", "ignore").decode().lower()
+    cleaned = re.sub(r"[^a-z0-9]+", "-", ascii_name).strip("-")
+    if cleaned and len(cleaned) <= LONGEST:
+        return cleaned
     digest = hashlib.sha256(branch.encode(errors="replace")).hexdigest()[:_DIGITS]
-    return f"{found[: LONGEST - _DIGITS - 1].strip('-')}-{digest}".lstrip("-")
+    return f"{cleaned[: LONGEST - _DIGITS - 1].strip('-')}-{digest}".lstrip("-")
 
 
 def own_host(function: str) -> str:
@@ -50,7 +50,10 @@ def own_host(function: str) -> str:
 
 
 def host_setting(
-    name: str, fields: Mapping[str, Any], own: Iterable[Mapping[str, Any]], first: dict[str, str]
+    name: str,
+    fields: Mapping[str, Any],
+    overrides: Iterable[Mapping[str, Any]],
+    first_by_host: dict[str, str],
 ) -> dict[str, str]:
     """Return the `http_host` of a function in a preview, or {} if it needs none or overrides it.
 
@@ -58,10 +61,10 @@ def host_setting(
     sibling functions by path. `first_by_host` maps each production host to the first function seen
     on it, and is updated in place.
     """
-    if any("http_host" in each for each in own):
+    if any("http_host" in settings for settings in overrides):
         return {}
     if host := str(fields.get("http_host") or "").lower():
-        return {"http_host": own_host(first.setdefault(host, name))}
+        return {"http_host": own_host(first_by_host.setdefault(host, name))}
     return {"http_host": own_host(name)} if fields.get("port") or fields.get("public") else {}
 
 
@@ -75,7 +78,7 @@ def below(domain: str, host: str) -> str:
     return f"{host.removesuffix(HERE)}.{domain}" if domain and host.endswith(HERE) else host
 
 
-def end_of(life_s: float, now: float) -> int:
+def end_of(ttl_s: float, now: float) -> int:
     """Return the Unix time at which an environment deployed `now` expires. 0 if it has no TTL."""
-    step = max(1, int(life_s / _PARTS))
-    return math.ceil((now + life_s) / step) * step if life_s else 0
+    step = max(1, int(ttl_s / _PARTS))
+    return math.ceil((now + ttl_s) / step) * step if ttl_s else 0

@@ -54,9 +54,9 @@ _SEPARATORS = {"ulimits": ",", "writable": ":"}
 
 def settings_of(variables: Mapping[str, str]) -> dict[str, Any]:
     """Parse replica variables back into spec fields. The inverse of `environment`."""
-    own = RESERVED.keys() | SETTING_VARIABLES.keys()
+    internal = RESERVED.keys() | SETTING_VARIABLES.keys()
     fields: dict[str, Any] = {
-        "env": {name: text for name, text in variables.items() if name not in own}
+        "env": {name: text for name, text in variables.items() if name not in internal}
     }
     for setting in SETTINGS.values():
         if setting.variable and (text := variables.get(setting.variable)):

@@ -20,8 +20,13 @@ _FUNCTIONS = {
 }
 #: `funker up` uses the secrets with these names if they exist.
 SECRETS = frozenset(
-    {"funker-caddy-key", "funker-client-key", "funker-gateway-key", "funker-router-key"}
-    | {"funker-store"}
+    {
+        "funker-caddy-key",
+        "funker-client-key",
+        "funker-gateway-key",
+        "funker-router-key",
+        "funker-store",
+    }
 )
 #: Labels that assign a function to a project or environment, or mark it as a canary.
 LABELS = frozenset({"io.funker.canary", "io.funker.environment", "io.funker.project"})

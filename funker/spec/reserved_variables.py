@@ -11,7 +11,7 @@ from funker.spec.settings_table import SETTINGS
 PORT_VARIABLE = "FUNKER_SERVER_PORT"
 #: Variables that pass settings to replicas, each with a hint that names the setting's flag.
 SETTING_VARIABLES = {
-    each.variable: f"use `{each.flag}`" for each in SETTINGS.values() if each.variable
+    setting.variable: f"use `{setting.flag}`" for setting in SETTINGS.values() if setting.variable
 }
 #: Variables that only a deploy may set, each with the hint for users who try.
 RESERVED = {
@@ -21,7 +21,7 @@ RESERVED = {
     "FUNKER_REPLICA": "each replica gets its own name",
     "FUNKER_OWN_NAMES": "use an environment with a `suffix` in funker.yaml",
     "FUNKER_ALIASES": "use `--network name=NETWORK,alias=NAME`",
-    **{name: instead for name, instead in SETTING_VARIABLES.items() if name != PORT_VARIABLE},
+    **{name: hint for name, hint in SETTING_VARIABLES.items() if name != PORT_VARIABLE},
 }
 
 

@@ -47,5 +47,5 @@ def parse_origins(origins: str | Iterable[str]) -> tuple[str, ...]:
 
 
 def _origin(word: str) -> str:
-    plain = word.lower().removesuffix("/")
-    return plain.removesuffix(":443" if plain.startswith("https:") else ":80")
+    origin = word.lower().removesuffix("/")
+    return origin.removesuffix(":443" if origin.startswith("https:") else ":80")

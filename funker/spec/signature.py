@@ -12,9 +12,11 @@ from typing import Any, NamedTuple
 
 #: Outside the reserved `funker.` prefix, so earlier releases preserve it as a user label.
 LABEL = "io.funker.parameters"
-#: Characters of a docstring, and of the whole label. Longer parameters are left out.
-MAX_DOC, MAX_LABEL = 4000, 8192
-#: Characters of a docstring that leave room for many parameters.
+#: Longer docstrings are truncated.
+MAX_DOC = 4000
+#: To fit, a label loses most of its docstring first, then its types, then its parameters.
+MAX_LABEL = 8192
+#: Length to which the docstring is truncated if the label is too long.
 _SHORT_DOC = 1000
 #: Annotations with which a handler receives the body as a file object.
 FILES = ("BinaryIO", "typing.BinaryIO", "IO[bytes]", "typing.IO[bytes]")
@@ -54,22 +56,27 @@ class Signature(NamedTuple):
         """Return the signature as a label, shortened to fit, or {} if the signature is empty."""
         if not self.doc and self.parameters is None:
             return {}
-        known, short = (self._replace(doc=self.doc[:most]) for most in (MAX_DOC, _SHORT_DOC))
-        plain = short._replace(types={})
-        for each in (known, short, plain, plain._replace(parameters=None)):
-            if len(text := json.dumps(each.to_json(), separators=(",", ":"))) <= MAX_LABEL:
+        full = self._replace(doc=self.doc[:MAX_DOC])
+        short = self._replace(doc=self.doc[:_SHORT_DOC])
+        untyped = short._replace(types={})
+        for candidate in (full, short, untyped, untyped._replace(parameters=None)):
+            if len(text := json.dumps(candidate.to_json(), separators=(",", ":"))) <= MAX_LABEL:
                 return {LABEL: text}
         return {}
 
     def to_json(self) -> dict[str, Any]:
         parameters = self.parameters
-        described = None if parameters is None else [each._asdict() for each in parameters]
+        serialized = (
+            None if parameters is None else [parameter._asdict() for parameter in parameters]
+        )
         # Omit newer fields at their defaults, so a label from an earlier release is unchanged.
-        usual = {name: self._field_defaults[name] for name in ("types", "takes_more", "tool")}
+        defaults = {name: self._field_defaults[name] for name in ("types", "takes_more", "tool")}
         fields = {
-            n: each for n, each in self._asdict().items() if n not in usual or usual[n] != each
+            name: value
+            for name, value in self._asdict().items()
+            if name not in defaults or defaults[name] != value
         }
-        return {**fields, "parameters": described}
+        return {**fields, "parameters": serialized}
 
 
 def read(labels: Mapping[str, str]) -> Signature:
@@ -78,9 +85,11 @@ def read(labels: Mapping[str, str]) -> Signature:
         parameters = fields.get("parameters")
         return Signature(
             str(fields.get("doc", "")),
-            None if parameters is None else tuple(Parameter(**each) for each in parameters),
+            None
+            if parameters is None
+            else tuple(Parameter(**parameter) for parameter in parameters),
             bool(fields.get("takes_body")),
-            {name: dict(each) for name, each in fields.get("types", {}).items()},
+            {name: dict(schema) for name, schema in fields.get("types", {}).items()},
             bool(fields.get("takes_more")),
             str(fields.get("tool", "on")),
         )

@@ -39,10 +39,10 @@ _KEYWORDS = {
 _DEPTH = 4
 
 
-def of_annotation(written: str, types: Types) -> Schema:
+def of_annotation(annotation: str, types: Types) -> Schema:
     """Return the schema for the source text of an annotation. {} accepts any value."""
     try:
-        return _of(parse_expression(written), types)
+        return _of(parse_expression(annotation), types)
     except (SyntaxError, ValueError, IndexError, RecursionError):
         return {}
 
@@ -53,35 +53,41 @@ def of_value(value: object) -> Schema:
 
 def without_null(schema: Schema) -> Schema:
     """Remove `null` from the schema of an optional argument, which an LLM can simply omit."""
-    rest = [each for each in schema.get("anyOf", ()) if each != _NULL]
-    others = {name: each for name, each in schema.items() if name != "anyOf"}
-    return {**rest[0], **others} if len(rest) == 1 else schema
+    variants = [variant for variant in schema.get("anyOf", ()) if variant != _NULL]
+    keywords = {name: value for name, value in schema.items() if name != "anyOf"}
+    return {**variants[0], **keywords} if len(variants) == 1 else schema
 
 
-def own_types(module: ast.Module, written: Sequence[str]) -> dict[str, Schema]:
+def own_types(module: ast.Module, annotations_text: Sequence[str]) -> dict[str, Schema]:
     """Return the schemas of the module's classes and aliases that the annotations refer to."""
     types: dict[str, Schema] = {}
     for node in module.body * _DEPTH:  # several passes, because a class may refer to a later one
         match node:
             case ast.ClassDef(name):
-                types[name] = _of_class(node, {n: each for n, each in types.items() if n != name})
+                types[name] = _of_class(
+                    node, {other: schema for other, schema in types.items() if other != name}
+                )
             case ast.Assign([ast.Name(name)], ast.Subscript() | ast.BinOp()):
                 types[name] = of_annotation(ast.unparse(node.value), types)
-    words = "".join(one if one.isidentifier() or one.isdigit() else " " for one in str(written))
+    words = "".join(
+        char if char.isidentifier() or char.isdigit() else " " for char in str(annotations_text)
+    )
     return {name: types[name] for name in words.split() if types.get(name)}
 
 
 def _of_class(node: ast.ClassDef, types: Types) -> Schema:
     """Return the schema of an enum, dataclass, pydantic model, TypedDict or NamedTuple."""
     if any("Enum" in _name(base) for base in node.bases):
-        values = [each.value for each in node.body if isinstance(each, ast.Assign)]
-        is_plain = all(isinstance(each, ast.Constant) for each in values)
-        return _one_of(values) if is_plain else {}
+        values = [statement.value for statement in node.body if isinstance(statement, ast.Assign)]
+        all_constant = all(isinstance(value, ast.Constant) for value in values)
+        return _one_of(values) if all_constant else {}
     parents = [types.get(_name(base), {}) for base in node.bases]
-    fields = {name: each for one in parents for name, each in one.get("properties", {}).items()}
-    required = [name for one in parents for name in one.get("required", ())]
-    for each in node.body:
-        match each:
+    fields = {
+        name: schema for parent in parents for name, schema in parent.get("properties", {}).items()
+    }
+    required = [name for parent in parents for name in parent.get("required", ())]
+    for statement in node.body:
+        match statement:
             case ast.AnnAssign(ast.Name(name), annotation, value) if "ClassVar" not in ast.unparse(
                 annotation
             ):
@@ -94,8 +100,10 @@ def _of_class(node: ast.ClassDef, types: Types) -> Schema:
 
 def _has_default(value: ast.expr | None) -> bool:
     if isinstance(value, ast.Call) and _name(value.func).lower() == "field":
-        given = [each for each in value.args if ast.unparse(each) != "..."]
-        return bool(given) or any(str(each.arg).startswith("default") for each in value.keywords)
+        positional = [argument for argument in value.args if ast.unparse(argument) != "..."]
+        return bool(positional) or any(
+            str(keyword.arg).startswith("default") for keyword in value.keywords
+        )
     return value is not None
 
 
@@ -116,30 +124,32 @@ def _of(node: ast.expr, types: Types) -> Schema:
 def _of_generic(name: str, items: Sequence[ast.expr], types: Types) -> Schema:
     if name == "Literal":
         return _one_of(items)
-    inner = [_of(each, types) for each in items]
+    inner = [_of(item, types) for item in items]
     schema = dict(_PLAIN.get(name, {}))
     if name in ("Optional", "Union"):
-        return _any_of(inner + [_NULL] * (name == "Optional"))
+        return _any_of([*inner, _NULL] if name == "Optional" else inner)
     if name in ("Annotated", "Required", "NotRequired"):
-        return inner[0] | {key: each for note in items[1:] for key, each in _of_note(note).items()}
-    is_even = len(items) == 1 or ast.unparse(items[1]) == "..."
+        return inner[0] | {
+            key: value for metadata in items[1:] for key, value in _of_note(metadata).items()
+        }
+    is_homogeneous = len(items) == 1 or ast.unparse(items[1]) == "..."
     if schema.get("type") == "array":  # some LLM providers reject an array without `items`
-        schema["items"] = inner[0] if is_even else {}
+        schema["items"] = inner[0] if is_homogeneous else {}
     elif schema.get("type") == "object" and inner[-1]:
         schema["additionalProperties"] = inner[-1]
     return schema
 
 
-def _of_note(note: ast.expr | None) -> Schema:
+def _of_note(metadata: ast.expr | None) -> Schema:
     """Return the schema keywords for field metadata: a description string or a `Field(ge=1)`."""
-    if isinstance(note, ast.Constant) and isinstance(note.value, str):
-        return {"description": note.value}
-    if not isinstance(note, ast.Call):
+    if isinstance(metadata, ast.Constant) and isinstance(metadata.value, str):
+        return {"description": metadata.value}
+    if not isinstance(metadata, ast.Call):
         return {}
     return {
-        _KEYWORDS[each.arg]: ast.literal_eval(each.value)
-        for each in note.keywords
-        if each.arg in _KEYWORDS and _is_literal(each.value)
+        _KEYWORDS[keyword.arg]: ast.literal_eval(keyword.value)
+        for keyword in metadata.keywords
+        if keyword.arg in _KEYWORDS and _is_literal(keyword.value)
     }
 
 
@@ -151,13 +161,13 @@ def _is_literal(node: ast.expr) -> bool:
 def _one_of(nodes: Sequence[ast.expr]) -> Schema:
     if not nodes or not all(map(_is_literal, nodes)):
         return {}
-    values = [ast.literal_eval(each) for each in nodes]
-    is_even = len({type(each) for each in values}) == 1
-    return {**(of_value(values[0]) if is_even else {}), "enum": values}
+    values = [ast.literal_eval(node) for node in nodes]
+    is_homogeneous = len({type(value) for value in values}) == 1
+    return {**(of_value(values[0]) if is_homogeneous else {}), "enum": values}
 
 
 def _any_of(schemas: Sequence[Schema]) -> Schema:
-    flat = [one for each in schemas for one in each.get("anyOf", [each])]
+    flat = [variant for schema in schemas for variant in schema.get("anyOf", [schema])]
     return {"anyOf": flat} if all(schemas) else {}
 
 

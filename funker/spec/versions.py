@@ -112,14 +112,14 @@ class Version:
         )
 
 
-def is_same(one: FunctionSpec | None, other: FunctionSpec | None) -> bool:
+def is_same(first: FunctionSpec | None, second: FunctionSpec | None) -> bool:
     """Whether two specs are the same version from the user's point of view.
 
     Ignores an autoscaled number of replicas, and Funker's internal labels.
     """
-    if one is None or other is None:
-        return one is other
-    return _essence(one) == _essence(other)
+    if first is None or second is None:
+        return first is second
+    return _essence(first) == _essence(second)
 
 
 def _essence(spec: FunctionSpec) -> FunctionSpec:
@@ -149,14 +149,14 @@ def numbered(
     return spec.changed(labels={**spec.labels, **labels})
 
 
-def version_in(spec: FunctionSpec, changed: float) -> Version:
+def version_in(spec: FunctionSpec, changed_at: float) -> Version:
     """Return the version that the labels of a running function describe.
 
     `changed_at`, the Unix time of the function's last update, is used if the labels are missing.
     """
     if version := described_in(spec.labels):
         return replace(version, spec=spec)
-    return Version(number=number_in(spec.labels) or 1, at=changed, spec=spec, about=_FOUND)
+    return Version(number=number_in(spec.labels) or 1, at=changed_at, spec=spec, about=_FOUND)
 
 
 def described_in(labels: Mapping[str, str]) -> Version | None:
@@ -169,32 +169,37 @@ def described_in(labels: Mapping[str, str]) -> Version | None:
 
 
 def with_running(
-    versions: Sequence[Version], runs: FunctionSpec, changed: float
+    versions: Sequence[Version], running: FunctionSpec, changed_at: float
 ) -> Sequence[Version]:
     """Return the stored versions, preceded by the running version if it hasn't been stored.
 
     `changed_at` is the Unix time of the function's last update.
     """
     newest = versions[0] if versions else None
-    number = number_in(runs.labels)
+    number = number_in(running.labels)
     if newest is None or number > newest.number:  # its deploy was killed, or is in progress
-        return [version_in(runs, changed), *versions]
-    if newest.spec is None or _is_same_but_scaled(newest.spec, runs):
+        return [version_in(running, changed_at), *versions]
+    if newest.spec is None or _is_same_but_scaled(newest.spec, running):
         return versions
     # The function was changed without a deploy, perhaps back to an earlier version.
-    back = next((v.number for v in versions if _is_same_but_scaled(v.spec, runs)), 0)
-    return [replace(next_version(versions, runs, _FOUND, back_to=back), at=changed), *versions]
+    restored = next(
+        (version.number for version in versions if _is_same_but_scaled(version.spec, running)), 0
+    )
+    return [
+        replace(next_version(versions, running, _FOUND, back_to=restored), at=changed_at),
+        *versions,
+    ]
 
 
-def _is_same_but_scaled(one: FunctionSpec | None, other: FunctionSpec) -> bool:
-    return one is not None and is_same(one.changed(replicas=other.replicas), other)
+def _is_same_but_scaled(first: FunctionSpec | None, second: FunctionSpec) -> bool:
+    return first is not None and is_same(first.changed(replicas=second.replicas), second)
 
 
 def unnumbered(spec: FunctionSpec) -> FunctionSpec:
     """Return the spec without the labels that describe its version."""
-    own = (NUMBER_LABEL, DEPLOY_LABEL)
+    version_labels = (NUMBER_LABEL, DEPLOY_LABEL)
     return spec.changed(
-        labels={name: text for name, text in spec.labels.items() if name not in own}
+        labels={name: text for name, text in spec.labels.items() if name not in version_labels}
     )
 
 
@@ -224,8 +229,10 @@ def next_version(
 
 def given_up(versions: Sequence[Version]) -> set[int]:
     """Return the numbers of all rolled-back versions, and of the versions that those restored."""
-    left = {version.gives_up for version in versions}
-    return (left | {version.repeats for version in versions if version.number in left}) - {0}
+    rolled_back = {version.gives_up for version in versions}
+    return (
+        rolled_back | {version.repeats for version in versions if version.number in rolled_back}
+    ) - {0}
 
 
 def rollback_target(name: str, versions: Sequence[Version], number: int | None = None) -> Version:
@@ -233,21 +240,21 @@ def rollback_target(name: str, versions: Sequence[Version], number: int | None =
 
     Raises `NoVersion`.
     """
-    known = ", ".join(str(version.number) for version in versions)
+    numbers = ", ".join(str(version.number) for version in versions)
     if number is not None:
-        found = next((version for version in versions if version.number == number), None)
-        if found is None:
-            hint = f"There are {known}." if known else ""
+        target = next((version for version in versions if version.number == number), None)
+        if target is None:
+            hint = f"Available versions: {numbers}." if numbers else ""
             raise NoVersion(f"{name} has no version {number}", hint=hint)
     else:
-        found = _before(versions)
-        if found is None:
+        target = _before(versions)
+        if target is None:
             hint = "`funker versions` lists the versions. Each deploy creates one."
             raise NoVersion(f"{name} has no version to roll back to", hint=hint)
-    if found.spec is None:
+    if target.spec is None:
         hint = "Use that release, or a later one."
-        raise NoVersion(f"version {found.number} of {name} needs a later funker", hint=hint)
-    return found
+        raise NoVersion(f"version {target.number} of {name} needs a later funker", hint=hint)
+    return target
 
 
 def _before(versions: Sequence[Version]) -> Version | None:
@@ -258,26 +265,26 @@ def _before(versions: Sequence[Version]) -> Version | None:
     """
     if not versions:
         return None
-    present = versions[0]
+    current = versions[0]
     bad = given_up(versions)
-    place = present.repeats or present.number
+    place = current.repeats or current.number
     stored = {version.number: version for version in versions}
     for version in versions[1:]:
         number = version.repeats or version.number
         is_older = number < place and not bad & {number, version.number}
-        if is_older and not is_same(version.spec, present.spec):
+        if is_older and not is_same(version.spec, current.spec):
             return stored.get(number, version)
     return None
 
 
 def find_given_up(versions: Sequence[Version], spec: FunctionSpec) -> Version | None:
     """Return the version equal to `spec`, if it was rolled back since the last deploy."""
-    left: set[int] = set()
+    rolled_back: set[int] = set()
     for version in versions:
-        if version.number in left and is_same(version.spec, spec):
+        if version.number in rolled_back and is_same(version.spec, spec):
             return version
         if version.gives_up:
-            left.add(version.gives_up)
-        elif version.number not in left:  # a newer deploy
+            rolled_back.add(version.gives_up)
+        elif version.number not in rolled_back:  # a newer deploy
             break
     return None

@@ -5,14 +5,23 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-#: Docker's default capabilities. Images that start as root change their user and own their files
-#: with these.
-CAPABILITIES = tuple(
-    f"CAP_{name}"
-    for name in (
-        *("AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD"),
-        *("NET_BIND_SERVICE", "NET_RAW", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"),
-    )
+#: Docker's default capabilities. Images that start as root need them to chown files and switch
+#: user.
+CAPABILITIES = (
+    "CAP_AUDIT_WRITE",
+    "CAP_CHOWN",
+    "CAP_DAC_OVERRIDE",
+    "CAP_FOWNER",
+    "CAP_FSETID",
+    "CAP_KILL",
+    "CAP_MKNOD",
+    "CAP_NET_BIND_SERVICE",
+    "CAP_NET_RAW",
+    "CAP_SETFCAP",
+    "CAP_SETGID",
+    "CAP_SETPCAP",
+    "CAP_SETUID",
+    "CAP_SYS_CHROOT",
 )
 
 
@@ -20,13 +29,13 @@ def with_server_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
     """Add the defaults that a `port` implies, if the function has one."""
     if not fields.get("port"):
         return dict(fields)
-    found = {"isolation": "none", **fields}
-    if found["isolation"] != "process":  # whose calls may not write to the image
-        found.setdefault("read_only", False)
-    user = str(found.get("user") or "").partition(":")[0]
+    settings = {"isolation": "none", **fields}
+    if settings["isolation"] != "process":  # sandboxed calls can't write to the image
+        settings.setdefault("read_only", False)
+    user = str(settings.get("user") or "").partition(":")[0]
     if user and is_root(user):
-        found["cap_add"] = (*CAPABILITIES, *(found.get("cap_add") or ()))
-    return found
+        settings["cap_add"] = (*CAPABILITIES, *(settings.get("cap_add") or ()))
+    return settings
 
 
 def without_server_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
@@ -35,10 +44,12 @@ def without_server_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
     The inverse of `with_server_defaults`. `fields` must have all fields of a function with a
     `port`.
     """
-    chosen = {name: fields[name] for name in ("port", "user", "isolation")}
-    usual = {"read_only": True, "cap_add": (), **with_server_defaults(chosen), "isolation": "none"}
+    inputs = {name: fields[name] for name in ("port", "user", "isolation")}
+    usual = {"read_only": True, "cap_add": (), **with_server_defaults(inputs), "isolation": "none"}
     found = {name: fields[name] for name in ("isolation", "read_only")}
-    found["cap_add"] = tuple(each for each in fields["cap_add"] if each not in usual["cap_add"])
+    found["cap_add"] = tuple(
+        capability for capability in fields["cap_add"] if capability not in usual["cap_add"]
+    )
     usual["cap_add"] = ()
     return {name: value for name, value in found.items() if value != usual[name]}
 

@@ -40,8 +40,8 @@ def parse_dotenv(
     `missing` is called for each unset variable. Raises `SpecError` with `where` and the line
     number.
     """
-    found: dict[str, str] = {}
-    known = ChainMap(dict(environ), found)
+    variables: dict[str, str] = {}
+    known = ChainMap(dict(environ), variables)
     place = _end(_SKIPPED, text, 0)
     while place < len(text):
         start = place
@@ -54,23 +54,23 @@ def parse_dotenv(
             place = name.end()
             if name[2]:  # a bare name takes its value from `environ`, so there is nothing to add
                 template, place = _value(text, place)
-                found[name[1]] = substituted(template, known, missing=missing)
+                variables[name[1]] = substituted(template, known, missing=missing)
         except SpecError as error:
             line = text.count("\n", 0, start) + 1
             raise SpecError(f"{where}:{line}", error.message, hint=error.hint) from None
         place = _end(_SKIPPED, text, place)
-    return found
+    return variables
 
 
-def _value(text: str, place: int) -> tuple[str, int]:
+def _value(text: str, position: int) -> tuple[str, int]:
     """Return the uninterpolated value that starts at `position`, and the offset of its end."""
-    if text[place : place + 1] not in ("'", '"'):
-        end = _end(_LINE, text, place)
-        return text[place:end].partition(" #")[0].rstrip(), end
-    quoted = _QUOTED.match(text, place)
+    if text[position : position + 1] not in ("'", '"'):
+        end = _end(_LINE, text, position)
+        return text[position:end].partition(" #")[0].rstrip(), end
+    quoted = _QUOTED.match(text, position)
     if quoted is None:
         raise SpecError(
-            text[place], "the closing quote is missing", hint="Put one at the end of the value."
+            text[position], "the closing quote is missing", hint="Put one at the end of the value."
         )
     if quoted[2] is not None:
         return quoted[2].replace("\\'", "'").replace("$", "$$"), quoted.end()
@@ -81,6 +81,6 @@ def _unescaped(escape: re.Match[str]) -> str:
     return _ESCAPED.get(escape[1], escape[1]) if escape[1] else chr(int(escape[2], 8))
 
 
-def _end(pattern: re.Pattern[str], text: str, place: int) -> int:
-    found = pattern.match(text, place)
-    return found.end() if found else place
+def _end(pattern: re.Pattern[str], text: str, position: int) -> int:
+    found = pattern.match(text, position)
+    return found.end() if found else position

@@ -31,25 +31,25 @@ def substituted(
     variable.
     """
 
-    def value(found: re.Match[str]) -> str:
-        sign, braced, name, unclosed = found.groups()
+    def value(match: re.Match[str]) -> str:
+        sign, braced, name, unclosed = match.groups()
         if unclosed and bare:
             raise SpecError(
-                found[0], "the closing } is missing", hint="For a literal `${`, write `$${`."
+                match[0], "the closing } is missing", hint="For a literal `${`, write `$${`."
             )
         if unclosed:
-            return found[0]
+            return match[0]
         if sign:
             return "$"
         if name:
-            return _plain(name) if bare else found[0]
+            return lookup(name) if bare else match[0]
         expression = _VARIABLE.fullmatch(braced)
         if expression is None:
             hint = "Write ${NAME} or ${NAME:-default}."
-            raise SpecError(found[0], "unknown expression", hint=hint)
+            raise SpecError(match[0], "unknown expression", hint=hint)
         name, colon, operator, other = expression.groups()
         if operator is None:
-            return _plain(name)
+            return lookup(name)
         is_set = bool(variables.get(name)) if colon else name in variables
         if operator == "+":
             return _nested(other) if is_set else ""
@@ -59,12 +59,12 @@ def substituted(
             raise SpecError(name, _nested(other) or "it isn't set", hint="Set this variable.")
         return _nested(other)
 
-    def _plain(name: str) -> str:
+    def lookup(name: str) -> str:
         if name not in variables:
             missing(name)
         return variables.get(name, "")
 
-    def _nested(other: str) -> str:
-        return substituted(other, variables, bare=bare, missing=missing)
+    def _nested(operand: str) -> str:
+        return substituted(operand, variables, bare=bare, missing=missing)
 
     return _EXPRESSION.sub(value, text)

@@ -21,8 +21,10 @@ if TYPE_CHECKING:
 MAX_NAME = 63
 #: Seconds in a year. The limits below catch mistakes such as a Unix timestamp used as a duration.
 YEAR_S = 365.25 * 86400
-#: The longest wait for a job or the next run of a schedule, and the longest life of anything.
-MAX_WAIT_S, MAX_LIFE_S = 50 * YEAR_S, 1000 * YEAR_S
+#: Longest delay before a job or the next scheduled run.
+MAX_WAIT_S = 50 * YEAR_S
+#: Longest time until a key, invitation or environment expires.
+MAX_LIFE_S = 1000 * YEAR_S
 
 _NAME = re.compile(r"[a-z0-9](?:[-_]*[a-z0-9])*")
 #: A pattern of function names. A colon selects a built-in function's scope: `funker.fleet:deploy`.
@@ -38,10 +40,10 @@ _SECONDS = {
     "µs": 1e-6,
     "ns": 1e-9,
 }
-#: Not the very first and last day, so that both exist in every time zone.
-_FIRST_DAY, _LAST_DAY = (
-    datetime(*day, tzinfo=UTC).timestamp() for day in ((1, 1, 2), (9999, 12, 30))
-)
+#: Range of supported Unix times. One day inside the range of `datetime` at each end, so that the
+#: bounds are valid in every time zone.
+_FIRST_DAY = datetime(1, 1, 2, tzinfo=UTC).timestamp()
+_LAST_DAY = datetime(9999, 12, 30, tzinfo=UTC).timestamp()
 _SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*(?:([kmgtp])i?)?b?", re.IGNORECASE)
 _CONSTRAINT = re.compile(r"\s*[A-Za-z_][\w.\-]*\s*(?:==|!=)\s*[A-Za-z0-9:\-_\s.*()?+\[\]\\^$|/]+")
 
@@ -82,15 +84,15 @@ def check_name(name: str) -> str:
 def parse_patterns(patterns: str | Iterable[str], *, field: str) -> tuple[str, ...]:
     """Parse comma-separated patterns of function names, such as `add,shop_*`."""
     texts = [patterns] if isinstance(patterns, str) else patterns
-    found = [word.strip() for text in texts for word in text.split(",") if word.strip()]
-    for pattern in found:
+    parsed = [word.strip() for text in texts for word in text.split(",") if word.strip()]
+    for pattern in parsed:
         if not _PATTERN.fullmatch(pattern):
             raise SpecError(
                 field,
                 f'"{pattern}" can\'t be a pattern of function names',
                 hint="Write names; * stands for any characters: `add,shop_*`.",
             )
-    return tuple(dict.fromkeys(found))
+    return tuple(dict.fromkeys(parsed))
 
 
 def parse_duration(text: str | float, *, field: str = "duration", most: float = math.inf) -> float:
@@ -111,17 +113,17 @@ def parse_duration(text: str | float, *, field: str = "duration", most: float = 
 def _duration(text: str | float, field: str) -> float:
     if isinstance(text, int | float) and not isinstance(text, bool):
         return _finite(float(text), text, field)
-    written = str(text).strip()
-    if re.fullmatch(r"\d+(?:\.\d+)?|\.\d+", written):
-        return _finite(float(written), written, field)
-    parts = _DURATION_PART.findall(written)
-    if not parts or "".join(number + unit for number, unit in parts) != written:
+    stripped = str(text).strip()
+    if re.fullmatch(r"\d+(?:\.\d+)?|\.\d+", stripped):
+        return _finite(float(stripped), stripped, field)
+    parts = _DURATION_PART.findall(stripped)
+    if not parts or "".join(number + unit for number, unit in parts) != stripped:
         raise SpecError(
             field,
-            f'"{written}" isn\'t a duration',
+            f'"{stripped}" isn\'t a duration',
             hint="Write seconds (`90`) or numbers with units, like `500ms`, `1m30s` or `30d`.",
         )
-    return _finite(sum(float(number) * _SECONDS[unit] for number, unit in parts), written, field)
+    return _finite(sum(float(number) * _SECONDS[unit] for number, unit in parts), stripped, field)
 
 
 def parse_positive_duration(text: str | float, *, field: str) -> float:
@@ -180,12 +182,12 @@ def is_port(text: str) -> bool:
 
 def parse_size(text: str | int, *, field: str = "size") -> int:
     """Parse `512`, `64m`, `1.5g`, `40Mi` or `100KiB` into bytes. Units are powers of 1024."""
-    written = str(text).strip()
-    match = _SIZE.fullmatch(written)
+    stripped = str(text).strip()
+    match = _SIZE.fullmatch(stripped)
     if match is None or isinstance(text, bool):
         raise SpecError(
             field,
-            f'"{written}" isn\'t a size',
+            f'"{stripped}" isn\'t a size',
             hint="Write bytes or a number with a unit, like `64m` or `1.5g`.",
         )
     number, unit = match.groups()
@@ -224,7 +226,7 @@ def check_constraint(text: str) -> str:
     return re.sub(r"\s*(==|!=)\s*", r"\1", text.strip())
 
 
-def _finite(value: float, written: str | float, field: str) -> float:
+def _finite(value: float, text: str | float, field: str) -> float:
     if 0 <= value < float("inf"):
         return value
-    raise SpecError(field, f"{written} isn't a duration", hint="Give zero or more seconds.")
+    raise SpecError(field, f"{text} isn't a duration", hint="Give zero or more seconds.")

@@ -30,5 +30,5 @@ class CallPolicy(Value):
 
     def __str__(self) -> str:
         kind = "idempotent" if self.idempotent else "not idempotent"
-        most = f", at most {self.max_inflight} at once" if self.max_inflight else ""
-        return f"its calls are {kind}, retries {self.retries} after {self.backoff:g} s{most}"
+        limit = f", at most {self.max_inflight} at once" if self.max_inflight else ""
+        return f"its calls are {kind}, retries {self.retries} after {self.backoff:g} s{limit}"

@@ -43,14 +43,14 @@ class Schedule:
     def __init__(self, text: str) -> None:
         self._parts: list[_Cron | _Every] = []
         zone: tzinfo = UTC
-        for part in filter(None, map(str.strip, text.split(";"))):
-            if found := _ZONE.match(part):
-                zone = _zone(found[1])
-                part = part[found.end() :]
-            if part.startswith("@every"):
-                self._parts.append(_Every(part))
+        for entry in filter(None, map(str.strip, text.split(";"))):
+            if zone_match := _ZONE.match(entry):
+                zone = _zone(zone_match[1])
+                entry = entry[zone_match.end() :]
+            if entry.startswith("@every"):
+                self._parts.append(_Every(entry))
             else:
-                self._parts.append(_Cron(part, zone))
+                self._parts.append(_Cron(entry, zone))
         if not self._parts:
             raise SpecError("schedule", "it is empty", hint=_HINT)
         if self.after(0) is None:
@@ -58,11 +58,11 @@ class Schedule:
 
     def after(self, moment: float) -> int | None:
         """Return the first tick after the Unix time `moment`, or None."""
-        return min((tick for part in self._parts if (tick := part.after(moment))), default=None)
+        return min((tick for entry in self._parts if (tick := entry.after(moment))), default=None)
 
     def latest(self, moment: float) -> int | None:
         """Return the last tick at or before the Unix time `moment`, or None."""
-        return max((tick for part in self._parts if (tick := part.latest(moment))), default=None)
+        return max((tick for entry in self._parts if (tick := entry.latest(moment))), default=None)
 
 
 class _Every:
@@ -82,7 +82,8 @@ class _Every:
 class _Cron:
     def __init__(self, text: str, zone: tzinfo) -> None:
         # Some cron libraries write `?` for any day.
-        self._text, self._zone = _NAMED.get(text, text).replace("?", "*"), zone
+        self._text = _NAMED.get(text, text).replace("?", "*")
+        self._zone = zone
         try:
             self.after(0)
         except CronSimError as error:
