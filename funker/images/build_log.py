@@ -1,7 +1,8 @@
-"""Reads what the engine's classic builder streams: steps, their output, and a failure. Pure.
+"""Parses the output of Docker's classic builder: steps, their output, and errors. Pure.
 
-Each message is an object with one of these fields: `stream` (text, cut anywhere), `status` (of a
-pull), `aux` (the image's id) or `errorDetail`. A step begins with `Step 3/7 : COMMAND`.
+Each message is an object with one of these fields: `stream` (text, split at arbitrary points),
+`status` (pull progress), `aux` (the image ID) or `errorDetail`. A step starts with the line
+`Step 3/7 : COMMAND`.
 """
 
 from __future__ import annotations
@@ -11,10 +12,10 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-#: Shown lines of a failed step. Package managers print the cause last.
+#: Number of output lines shown for a failed step. Package managers print the cause last.
 TAIL_LINES = 40
 
-#: Longest command in a line of progress, in characters. Errors show the whole command.
+#: Commands are truncated to this length in progress messages. Errors show the full command.
 SHOWN = 100
 
 _STEP = re.compile(r"Step (\d+/\d+) : (.*)")
@@ -28,13 +29,13 @@ WITHOUT_BUILDKIT = (
 
 
 class BuildLog:
-    """The state of one build. Feed it the engine's messages in order."""
+    """Tracks the state of one build. Pass the engine's messages to `feed` in order."""
 
     def __init__(self) -> None:
         self.step = ""  # "3/7"
         self.command = ""
         self.image = ""  # the id, once the build has succeeded
-        self.error = ""  # in the engine's words
+        self.error = ""  # the engine's error message
         self.exit_code: int | None = None
         self._output: deque[str] = deque(maxlen=TAIL_LINES)
         self._rest = ""
@@ -65,18 +66,18 @@ class BuildLog:
 
     def failure(self) -> str:
         output = self.tail()
-        # The engine's error repeats the whole command. Only the exit code is new.
+        # The engine's error repeats the full command, so show only its exit code.
         why = f"exit code {self.exit_code}" if self.exit_code is not None else self.error
         head = f"step {self.step} of the build failed: {why}" if self.step else why
         parts = [head, f"  {self.command}"] if self.command else [head]
         return "\n".join([*parts, *(f"  | {line}" for line in output.splitlines())])
 
     def hint(self) -> str:
-        """Say what to do about the error, if known."""
+        """Return a hint for the error, or "" if there is none."""
         return WITHOUT_BUILDKIT if "BuildKit" in self.error else ""
 
     def _keep(self, line: str) -> None:
-        # A progress bar overwrites its line. Keep the last state.
+        # Progress bars overwrite their line with CR. Keep only the final state.
         line = _COLOUR.sub("", line).rstrip().rpartition("\r")[2].rstrip()
         if line and not _CHATTER.match(line):
             self._output.append(line)

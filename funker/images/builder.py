@@ -1,8 +1,8 @@
-"""Builds a function's image in the engine.
+"""Builds a function's image on the Docker engine.
 
-The `*_dockerfile` modules decide what an image contains. This module reads the files, talks to the
-engine and explains failures. The engine's classic builder works through the API with every engine,
-and without a docker command on this machine.
+`funker.images.dockerfiles` defines what an image contains. This module sends the build context to
+the engine and translates its errors. It uses the classic builder instead of BuildKit, because that
+works through the API of every engine and needs no local `docker` command.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ from funker.images.source.reader import Source, check_syntax, read_source
 from funker.progress_log import announce
 from funker.protocol.errors import FunkerError
 
-#: Seconds: the modification time of all files in an archive, so that times don't change a layer.
-#: Zip files can't hold times before 1980.
+#: Fixed modification time (1980-01-01) of all files in a build context, for reproducible layers. It
+#: isn't 0 because zip files can't store times before 1980.
 MODIFIED = 315532800
 
-#: Held while a deploy builds the runtime, so that parallel deploys don't build the same.
+#: Held while building a runtime image, so that parallel deploys don't build it twice.
 _RUNTIME = threading.Lock()
 
 
@@ -62,7 +62,7 @@ class Image:
     tag: str  # funker/NAME:HASH, or the caller's own tag
     name: str
     platform: str  # like linux/amd64
-    remedies: tuple[str, ...] = ()  # options to try if replicas don't come up
+    remedies: tuple[str, ...] = ()  # startup hints: options to suggest if replicas fail to start
 
 
 @dataclass(frozen=True)
@@ -71,13 +71,16 @@ class Planned:
     base: str
     platform: str
     plan: Plan
-    #: For all functions of this language.
+    #: The plan of the runtime image, which all functions of this language share.
     runtime: Plan
     files: Mapping[str, bytes]
 
 
 def planned(source: Source, *, docker: DockerClient, base: str | None = None) -> Planned:
-    """Decide what the image contains. Raises `SourceError`, `BaseImageError` or `BuildError`."""
+    """Plan a source's image without building it.
+
+    Raises `SourceError`, `BaseImageError` or `BuildError`.
+    """
     base = base or DEFAULT_BASE
     with engine_errors(f"can't build {source.name}"):
         found = base_image(docker, base)
@@ -104,10 +107,10 @@ def build(
     tag: str | None = None,
     handler: str | None = None,
 ) -> Image:
-    """Build a function's image unless the engine has it.
+    """Build a function's image, unless the engine already has it.
 
-    `tag` is an additional name for the image. Raises `SourceError` or `SpecError` if the author has
-    to change the source, `BaseImageError`, or `BuildError` if a step failed.
+    `tag` is an additional name for the image. Raises `SourceError` or `SpecError` for an invalid
+    source, `BaseImageError`, or `BuildError` if a build step fails.
     """
     if not isinstance(source, Source):
         source = read_source(source, name=name, handler=handler)
@@ -138,14 +141,14 @@ def build_planned(planned: Planned, *, docker: DockerClient) -> Image:
 
 
 def tagged(image: Image, tag: str, *, docker: DockerClient) -> Image:
-    """Give the image another name."""
+    """Add a tag to the image."""
     with engine_errors(f"can't tag {image.name}"):
         _tag(docker, image.id, tag)
     return replace(image, tag=tag)
 
 
 def base_image(docker: DockerClient, base: str) -> Mapping[str, Any]:
-    """Describe the base image. Pulls a missing image, but never updates an existing one."""
+    """Inspect the base image, pulling it if it is missing. An existing image is never updated."""
     found = inspect_image(docker, base)
     if found is not None:
         return found
@@ -178,9 +181,9 @@ def ensure_runtime(
 
 
 def _variables(source: Source) -> dict[str, str]:
-    """Return the environment variables for the build, such as a registry's token.
+    """Return the build arguments to take from the environment, such as a package registry's token.
 
-    Only the stage that installs packages sees them, and the image doesn't contain that stage.
+    Only the stage that installs packages sees them, and that stage isn't part of the final image.
     """
     steps = [step for step in (source.python, source.build) if step is not None]
     names = {name for step in steps for name in step.variables}
@@ -233,7 +236,8 @@ def run(
 ) -> str:
     """Build `dockerfile`, or the `Dockerfile` among `files`, and return the image's id."""
     log = BuildLog()
-    # A source may be larger than the memory. The reconciler has no disk, and no source.
+    # Spool sources to disk, because they may not fit in memory. Builds without a source stay in
+    # memory, because the reconciler runs them and has no writable disk.
     with tempfile.TemporaryFile() if files else io.BytesIO() as archive:
         own = {} if dockerfile is None else {"Dockerfile": dockerfile.encode()}
         write_context(archive, {**(extra or {}), **own}, files)
@@ -265,9 +269,9 @@ def ensure_planned(
     extra: Mapping[str, bytes] | None = None,
     buildargs: dict[str, str] | None = None,
 ) -> str:
-    """Build the planned image unless the engine has it, and return its id.
+    """Build the planned image unless the engine already has it, and return its ID.
 
-    `why` ends the line that announces the build.
+    `detail` is appended to the progress message.
     """
     if image := find_planned(docker, plan):
         return image
@@ -277,7 +281,7 @@ def ensure_planned(
 
 
 def find_planned(docker: DockerClient, plan: Plan) -> str | None:
-    """Return the id of the planned image if the engine has the same content."""
+    """Return the ID of the planned image if the engine has it with matching hashes, else None."""
     found = inspect_image(docker, plan.tag)
     if found is None:
         return None
@@ -293,7 +297,7 @@ def inspect_image(docker: DockerClient, image: str) -> Mapping[str, Any] | None:
 
 
 def _tag(docker: DockerClient, image: str, tag: str) -> None:
-    # The last colon precedes a version, unless it precedes a registry's port.
+    # The last colon starts the tag, unless it belongs to a registry's host:port.
     repository, colon, version = tag.rpartition(":")
     if not colon or "/" in version:
         repository = tag
@@ -329,7 +333,7 @@ def _explain(exc: Exception) -> str:
 def write_context(
     target: IO[bytes], extra: Mapping[str, bytes], files: Iterable[tuple[str, SourceFile]]
 ) -> None:
-    """Write an archive of `extra` and `files`, whose bytes depend on names and contents only."""
+    """Write `extra` and `files` as a reproducible tar archive, without real times or owners."""
     with tarfile.open(fileobj=target, mode="w") as tar:
         for name, data in sorted(extra.items()):
             info = _entry(name, tarfile.REGTYPE, executable=False)

@@ -1,7 +1,7 @@
-"""The controller's image: pulled as it was published with this release, or built.
+"""Provides the controller's image, by pulling the one published for this release or building it.
 
-A built image is named after the hash of its contents, like the images of functions, so the engine
-builds each version once.
+Like function images, a built image is tagged with a hash of its contents, so each version is built
+only once.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ from funker.images.registry import PullError, pull
 from funker.progress_log import announce
 
 NAME = "funker-controller"
-#: The label with the hash.
+#: Image label that stores the content hash.
 LABEL = "funker.controller"
-#: Seconds without a byte from the registry after which the image is built instead.
+#: If a pull makes no progress for this long, the image is built instead.
 SILENCE_S = 10.0
 
-#: Files at the top of the context.
+#: Files at the root of the build context.
 _TOP = (
     "constraints.txt",
     "compose.yaml",
@@ -48,7 +48,7 @@ _TOP = (
 
 
 def provide(*, docker: DockerClient, base: str | None = None) -> Image:
-    """Return the published image, or build one: in a clone, on a given base, without a registry.
+    """Return the published image, or build one in a clone, with `base`, or if the pull fails.
 
     Raises `BaseImageError` or `BuildError`.
     """
@@ -57,7 +57,8 @@ def provide(*, docker: DockerClient, base: str | None = None) -> Image:
         return build(docker=docker, base=base)
     with engine_errors(f"can't pull {published}"):
         found = None
-        # Once built, an image stays in use: a registry that is back needn't restart the controller.
+        # Keep using an image that was built earlier. Switching to the published one when the
+        # registry is reachable again would restart the controller for no reason.
         if not _was_built(docker):
             found = inspect_image(docker, published) or _pulled(docker, published)
     if found is None:
@@ -66,7 +67,7 @@ def provide(*, docker: DockerClient, base: str | None = None) -> Image:
 
 
 def build(*, docker: DockerClient, base: str | None = None) -> Image:
-    """Return the image, built unless the engine has it. Raises `BaseImageError` or `BuildError`."""
+    """Build the image unless the engine already has it. Raises `BaseImageError` or `BuildError`."""
     files = context()
     with engine_errors(f"can't build {NAME}"):
         found = base_image(docker, base or DEFAULT_BASE)
@@ -77,7 +78,7 @@ def build(*, docker: DockerClient, base: str | None = None) -> Image:
 
 
 def plan(dockerfile: str, files: Mapping[str, bytes], *, base_id: str, platform: str) -> Plan:
-    """Name the image by the hash of all that goes into it."""
+    """Plan the image, with a hash of all build inputs as its tag."""
     version = digest([dockerfile, base_id, platform, file_digests(files)])
     return Plan(
         tag=f"{NAME}:{version[:TAG_DIGITS]}",
@@ -107,7 +108,7 @@ def _pulled(docker: DockerClient, reference: str) -> Mapping[str, Any] | None:
 
 
 def context() -> dict[str, bytes]:
-    """What the Dockerfile copies, by path, as in a clone."""
+    """Return the build context: the files that the Dockerfile copies, laid out as in a clone."""
     paths = runtime.code(Path(funker.__file__).parent, "funker")
     paths |= runtime.code(runtime.directory(), "runtime/python/funker_runtime")
     files = {path: file.read_bytes() for path, file in paths.items()}

@@ -6,6 +6,6 @@ from funker.protocol.errors import FunkerError
 
 
 class SourceError(FunkerError):
-    """Raised when a function's author has to change the source."""
+    """Raised for a problem that the function's author must fix in the source."""
 
     exit_code = 2

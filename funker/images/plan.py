@@ -1,7 +1,7 @@
-"""An image before the build: name, Dockerfile and labels.
+"""The plan of an image: its tag, Dockerfile and labels, computed before the build.
 
-The name contains a hash of everything in the image. A patched base image, another runtime, another
-Dockerfile or another source therefore rebuilds the image; nothing else does.
+Tags are content-addressed: they contain a hash of all build inputs. An image is therefore rebuilt
+only when its base image, runtime, Dockerfile or source changes.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ LABEL_BASE = "funker.base"
 LABEL_PLATFORM = "funker.platform"
 LABEL_SOURCE = "funker.source"
 LABEL_HANDLER = "funker.handler"
-#: Hex digits of a hash in a tag. Labels contain the whole hash.
+#: Hex digits of the hash in a tag. Labels contain the full hash.
 TAG_DIGITS = 12
 
 
@@ -32,10 +32,10 @@ class Plan:
     tag: str
     dockerfile: str
     labels: Mapping[str, str]  # hashes of the image and its base
-    alias: str = ""  # the name of a runtime in users' own Dockerfiles: `FROM funker-python`
+    alias: str = ""  # a runtime image's stable name for users' Dockerfiles: `FROM funker-python`
 
     def labelled(self, dockerfile: str) -> str:
-        """Add the labels, which contain hashes, so that no hash can cover them."""
+        """Append the `LABEL` line. It is added after hashing, because it contains the hashes."""
         pairs = " ".join(f"{key}={json.dumps(value)}" for key, value in self.labels.items())
         return f"{dockerfile}LABEL {pairs}\n"
 
@@ -46,12 +46,12 @@ def repository(name: str) -> str:
 
 
 def digest(parts: Iterable[Any]) -> str:
-    # JSON keeps the parts apart: ["ab"] and ["a", "b"] differ.
+    # JSON preserves boundaries, so ["ab"] and ["a", "b"] hash differently.
     return hashlib.sha256(json.dumps(list(parts)).encode()).hexdigest()
 
 
 def file_digests(files: Mapping[str, bytes]) -> list[tuple[str, str]]:
-    """Return each path with the hash of its content, in order."""
+    """Return each path with the SHA-256 of its content, sorted by path."""
     return sorted((path, hashlib.sha256(data).hexdigest()) for path, data in files.items())
 
 

@@ -23,11 +23,11 @@ if TYPE_CHECKING:
 
     from funker.images.builder import Image
 
-#: Every engine's last message of a push. Only the classic image store also sends the digest as
-#: data.
+#: Matches the final status message of a push. The digest is parsed from this text because only the
+#: classic image store also sends it as structured data.
 _PUSHED = re.compile(r": digest: (sha256:[0-9a-f]{64}) ")
 _REGISTRY = re.compile(r"[a-z0-9](?:[a-z0-9._-]*[a-z0-9])?(?::\d+)?(?:/[a-z0-9][a-z0-9._-]*)*")
-#: What the engine says of a layer that the registry still has to send.
+#: Pull statuses of a layer that hasn't been fully downloaded yet.
 _ON_ITS_WAY = ("Pulling fs layer", "Waiting", "Downloading")
 
 
@@ -78,7 +78,7 @@ def pushed_before(name: str, registry: str, version: str, *, docker: DockerClien
 
 
 def pull(reference: str, *, docker: DockerClient, silence_s: float) -> None:
-    """Pull an image. Raises `PullError`, also if the registry is silent for `silence_s` seconds."""
+    """Pull an image. Raises `PullError` on failure, or after `idle_timeout_s` without progress."""
     news: queue.SimpleQueue[Mapping[str, Any] | None] = queue.SimpleQueue()
 
     def follow() -> None:
@@ -86,12 +86,12 @@ def pull(reference: str, *, docker: DockerClient, silence_s: float) -> None:
             news.put(message)
         news.put(None)
 
-    # The engine waits for a silent registry without end, and so does a reader of its answer.
+    # The engine waits forever for an unresponsive registry, so read its stream in a daemon thread.
     threading.Thread(target=follow, daemon=True).start()
     on_their_way = {"manifest"}
     give_up = time.monotonic() + silence_s
     while True:
-        # Unpacking may take longer, but begins when everything has arrived.
+        # No timeout once all layers are downloaded, because extraction may take longer.
         left = max(0.0, give_up - time.monotonic()) if on_their_way else None
         try:
             message = news.get(timeout=left)
@@ -113,7 +113,7 @@ def pull(reference: str, *, docker: DockerClient, silence_s: float) -> None:
 
 
 def _pulling(reference: str, docker: DockerClient) -> Iterator[Mapping[str, Any]]:
-    """What the engine says while it pulls; a failure is its last message."""
+    """Yield the engine's pull messages. An exception is yielded as a final error message."""
     try:
         yield from docker.api.pull(reference, stream=True, decode=True)
     except (DockerException, RequestException, HTTPError) as exc:
@@ -132,11 +132,11 @@ def _target(function: str, registry: str) -> str:
 
 
 def _digest_there(docker: DockerClient, reference: str) -> str:
-    """Return the registry's digest of an image, or "" without an answer.
+    """Return the digest of a tag in the registry, or "" if the tag is missing or the query fails.
 
-    The tag contains a hash of the content, so an image with this tag is the same one.
+    The tag contains a content hash, so an image with the same tag is the same image.
     """
-    api: Any = docker.api  # its types are incomplete
+    api: Any = docker.api  # the library's type stubs are incomplete
     try:
         return str(api.inspect_distribution(reference)["Descriptor"]["digest"])
     except (DockerException, RequestException):

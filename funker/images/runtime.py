@@ -1,6 +1,6 @@
-"""The files of the runtime, which every replica needs, and their version.
+"""The runtime files that every replica needs, and their version.
 
-A version is a hash of code, so any change makes another version.
+The version is a hash of the files, so any change produces a new version.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ VARIABLE = "FUNKER_VERSION"
 #: function `outdated`.
 SHARED_PACKAGES = ("client", "protocol", "rpc", "util")
 _DIGITS = 12
-#: Python, Node.js, and the page with the licences of its libraries.
+#: File types of the Python and Node.js code, and of the dashboard with its libraries' licences.
 _SUFFIXES = frozenset({".LICENSE", ".css", ".html", ".js", ".mjs", ".py", ".svg"})
 
 
@@ -30,13 +30,13 @@ _SUFFIXES = frozenset({".LICENSE", ".css", ".html", ".js", ".mjs", ".py", ".svg"
 def runtime_files() -> Mapping[str, bytes]:
     """Return the runtime's files by their paths under site-packages.
 
-    Cached: all functions of one deploy get the same files.
+    Cached, so that all functions of one deploy get the same files.
     """
     return {name: path.read_bytes() for name, path in runtime_paths().items()}
 
 
 def runtime_paths() -> dict[str, Path]:
-    """Return where this installation has each of the runtime's files."""
+    """Map each runtime file's path under site-packages to its location in this installation."""
     package = Path(funker.__file__).parent
     replica = directory()
     paths = {f"funker/{name}": package / name for name in ("__init__.py", "aio.py")}
@@ -62,12 +62,13 @@ def code(package: Path, prefix: str) -> dict[str, Path]:
 
 
 def runtime_version(files: Mapping[str, bytes]) -> str:
-    """Return the beginning of a hash of all paths and contents."""
+    """Return a truncated hash of all paths and contents."""
     return digest(file_digests(files))[:_DIGITS]
 
 
 @cache
 def program_version() -> str:
+    """Return a hash of all of Funker's code, including what isn't part of the runtime."""
     paths = code(Path(funker.__file__).parent, "funker") | code(directory(), "funker_runtime")
     return runtime_version({name: path.read_bytes() for name, path in paths.items()})
 
@@ -78,14 +79,13 @@ def current_version() -> str:
 
 
 def version_in_image(image: Mapping[str, Any]) -> str:
-    """Return the version of an image's runtime, or nothing. `image` is the engine's description."""
+    """Return the runtime version in an image's inspect result, or "" if there is none."""
     variables = (text.partition("=") for text in (image.get("Config") or {}).get("Env") or [])
     return next((value for name, _, value in variables if name == VARIABLE), "")
 
 
 def is_outdated(replicas: Iterable[ReplicaStatus], image_version: str = "") -> bool:
-    """Return whether a function's image, or any of its replicas, has another runtime than this
-    installation."""
+    """Whether a function's image or any replica has a different runtime than this installation."""
     return _is_another(image_version) or any(
         replica.protocol < PROTOCOL or _is_another(replica.version) for replica in replicas
     )

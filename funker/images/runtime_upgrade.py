@@ -1,7 +1,7 @@
-"""Puts the current runtime into a function's image when the source isn't available.
+"""Upgrades the runtime in a function's image when the source isn't available.
 
-The old image serves as the base image. Renewing an image again starts from the same original, so
-that layers don't pile up.
+The old image is used as the base image. Repeated upgrades start from the same original image, so
+that layers don't accumulate.
 """
 
 from __future__ import annotations
@@ -51,9 +51,9 @@ def renew(reference: str, *, name: str, docker: DockerClient) -> Image | None:
 
 
 def plan_renewed(name: str, image: Mapping[str, Any], files: Mapping[str, bytes]) -> Plan:
-    """Plan the image with `files` as its runtime. `image` is the engine's description.
+    """Plan an image with `files` as its runtime. `image` is the old image's inspect result.
 
-    Raises `BuildError` if the image isn't that of a function, or brings its own Python.
+    Raises `BuildError` if the image isn't a function image, or has the relocatable Python.
     """
     config = image["Config"]
     entrypoint = [*(config.get("Entrypoint") or [])]
@@ -62,7 +62,7 @@ def plan_renewed(name: str, image: Mapping[str, Any], files: Mapping[str, bytes]
             f"the image of {name} contains no runtime to renew",
             hint=f"Deploy the function again: `funker deploy PATH {name}`, or with --image.",
         )
-    # Functions in JavaScript had their own replica program in 0.1.0. Needed until 0.3.
+    # In 0.1.0, JavaScript functions had a separate replica program. Needed until 0.3.
     is_node = entrypoint[2:3] == ["node"] or any(
         variable.startswith("FUNKER_JAVASCRIPT=") for variable in config.get("Env") or []
     )
@@ -88,9 +88,9 @@ def _tag(name: str, labels: Mapping[str, str]) -> str:
 
 
 def _origin(docker: DockerClient, name: str, image: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the original of a renewed image if the engine still has it, or else the image itself.
+    """Return the original of an upgraded image if the engine still has it, else the image itself.
 
-    A user's own image on top has the same labels, but another name.
+    Compares tags, because a user's image built on top of an upgraded one inherits its labels.
     """
     if _tag(name, _labels(image)) not in (image.get("RepoTags") or []):
         return image

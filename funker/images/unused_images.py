@@ -1,7 +1,7 @@
-"""Removes unused images of functions.
+"""Garbage collection of function images.
 
-An unused image is removed when old, or when the engine has many newer images of the same function.
-Images tagged by a person stay.
+An unused image is removed when it is old, or when the engine has many newer images of the same
+function. Images that a user has tagged are never removed.
 
 FUNKER_IMAGES_KEEP  how long to keep an unused image (7d)
 FUNKER_NEEDED       a file with the hashes of the images in use
@@ -30,28 +30,28 @@ log = logging.getLogger(__name__)
 
 Listed = Mapping[str, Any]
 
-#: Unused images per function that stay for the whole time. Further ones go earlier.
+#: Unused images per function that are kept for the full retention period. Older ones expire sooner.
 KEPT = 10
-#: Seconds that every image stays, because a deploy needs the image long after the build.
+#: No image is removed before this age, because a deploy may need it long after the build.
 _UNDER_WAY = 3600.0
-#: A hash in a tag, an ID or a digest.
+#: Matches the start of the hash in a tag, image ID or digest.
 _HASH = re.compile(rf":([0-9a-f]{{{TAG_DIGITS}}})")
 
 
 def hashes(text: str) -> set[str]:
-    """Return all hashes in a text, shortened as in tags."""
+    """Return all hashes in a text, truncated to the length used in tags."""
     return set(_HASH.findall(text))
 
 
 def superfluous(
     images: Iterable[Listed], needed: Set[str], *, keep: float, now: float
 ) -> list[Listed]:
-    """Return the images to remove. `keep` is in seconds, `now` a Unix time."""
+    """Return the images to remove. `keep` is the retention in seconds, and `now` a Unix time."""
     unneeded: dict[str, list[Listed]] = defaultdict(list)
     for image in sorted(images, key=lambda image: -float(image["Created"])):
         names = _names(image)
         is_needed = hashes(" ".join([str(image["Id"]), *names])) & needed
-        # Without a hash, a person has tagged the image.
+        # A tag without a hash was added by a user.
         if not is_needed and all(map(_HASH.search, names)):
             unneeded[_function(names[0])].append(image)
     return [
@@ -67,17 +67,17 @@ def prune(engine: DockerClient, needed: Set[str], *, keep: float) -> int:
     ours = engine.api.images(filters={"label": LABEL_BASE})
     gone = 0
     for image in superfluous(ours, needed, keep=keep, now=time.time()):
-        # The engine keeps images with a container or with other images on top.
+        # The engine refuses to remove an image that has containers or child images.
         with contextlib.suppress(APIError):
             for name in _names(image):
-                with contextlib.suppress(ImageNotFound):  # removed with the previous name
+                with contextlib.suppress(ImageNotFound):  # already removed under another name
                     engine.api.remove_image(name)
             gone += 1
     return gone
 
 
 def keep_of(environ: Mapping[str, str]) -> float:
-    """Return the seconds to keep unused images. Raises `SpecError`."""
+    """Return the retention period of unused images in seconds. Raises `SpecError`."""
     variable = "FUNKER_IMAGES_KEEP"
     return parse_duration(environ.get(variable) or "7d", field=variable)
 

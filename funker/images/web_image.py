@@ -1,8 +1,9 @@
-"""Adds the runtime to images of web servers, which turns them into functions.
+"""Turns the image of a web server into a function by adding the runtime.
 
-Such an image may lack Python and a shell, or have another C library (Alpine). So the runtime brings
-its own Python (see `relocatable_python`). The runtime starts the image's command. Images made for
-OpenFaaS are such images, too: they start `of-watchdog`, an HTTP server.
+Such an image may lack Python and a shell, or use a different C library (Alpine), so the runtime is
+added with a self-contained Python (see `dockerfiles.relocatable_python`). The runtime then starts
+the image's command. OpenFaaS images are handled the same way, because they run `of-watchdog`, an
+HTTP server.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ from funker.spec.web_defaults import is_root
 #: The program that images for OpenFaaS start, and its port.
 WATCHDOG, WATCHDOG_PORT = "fwatchdog", 8080
 
-#: Programs that run in images, by file name.
+#: Modules that are copied into images and run there as scripts, by file name.
 _SCRIPTS = {
     Path(str(module.__file__)).name: module
     for module in (relocatable_python, replica_user, await_ready)
@@ -63,9 +64,9 @@ _SCRIPTS = {
 
 
 def server_lines(config: Mapping[str, Any], port: int | None) -> list[str]:
-    """Return the lines of a Dockerfile with the server's port. Empty: the image gets no runtime.
+    """Return the Dockerfile lines that set the server's port, or [] if no runtime is to be added.
 
-    `config` is the image's configuration, `port` the user's choice.
+    `config` is the image's configuration, and `port` is the value of `--port`.
     """
     if has_runtime(config):
         return []
@@ -74,7 +75,7 @@ def server_lines(config: Mapping[str, Any], port: int | None) -> list[str]:
 
 
 def options(config: Mapping[str, Any], port: int | None) -> tuple[str, ...]:
-    """Return the options to try if the image's replicas don't come up."""
+    """Return the options to suggest if the image's replicas fail to start."""
     if has_runtime(config):
         return ()
     exposed = sorted(map(int, re.findall(r"(\d+)/tcp", " ".join(config.get("ExposedPorts") or {}))))
@@ -97,9 +98,9 @@ def build(
     base: str | None = None,
     command: Sequence[str] = (),
 ) -> Image | None:
-    """Build the function `name` from another image, unless the engine already has it.
+    """Build the image of function `name` from a web server's image, unless it already exists.
 
-    `image` is the engine's description of the original, and `command` replaces its CMD. `base`
+    `image` is the inspect result of the original image, and `command` replaces its CMD. `base`
     provides the runtime's Python. Returns None if the original needs no runtime. Raises
     `BaseImageError` or `BuildError`.
     """
@@ -117,8 +118,8 @@ def build(
 
 
 def renew(image: Mapping[str, Any], name: str, *, docker: DockerClient) -> Image:
-    """Put the current runtime into the function's image from `build`. Raises as `build`."""
-    config = {**image["Config"], "Entrypoint": None}  # the CMD is the server's whole command
+    """Upgrade the runtime in an image made by `build`. Raises `BaseImageError` or `BuildError`."""
+    config = {**image["Config"], "Entrypoint": None}  # CMD already has the server's full command
     base = config["Labels"][LABEL_BASE]
     return _with_runtime(
         {**image, "Config": config},
@@ -164,7 +165,7 @@ def _with_runtime(
 
 
 def plan_directory(runtime: Plan, scripts: Mapping[str, bytes]) -> Plan:
-    """Plan an image with the runtime in a directory that needs nothing else."""
+    """Plan an intermediate image that has the runtime in a self-contained directory."""
     dockerfile = (
         f"FROM {runtime.tag}\n"
         "USER root\n"
@@ -184,7 +185,7 @@ def plan_directory(runtime: Plan, scripts: Mapping[str, bytes]) -> Plan:
 def plan_image(name: str, image: Mapping[str, Any], directory: Plan, added: Sequence[str]) -> Plan:
     """Plan the function's image.
 
-    `image` is the engine's description of the original, and `added` has lines of its Dockerfile.
+    `image` is the inspect result of the original image. `extra_lines` are added to the Dockerfile.
     """
     config = image["Config"]
     user = config.get("User") or ""
@@ -200,7 +201,7 @@ def plan_image(name: str, image: Mapping[str, Any], directory: Plan, added: Sequ
         lines.append(f"RUN {json.dumps([*PYTHON_APART, f'{APART}/replica_user.py', str(UID)])}")
     lines += [
         f"USER {unprivileged_user(user)}",
-        # The runtime takes its leave of the gateways before the server gets its own signal.
+        # The runtime drains on SIGTERM, and only then sends the server its own stop signal.
         "STOPSIGNAL SIGTERM",
         "HEALTHCHECK NONE",
         f"ENTRYPOINT {json.dumps(ENTRYPOINT_APART)}",

@@ -1,6 +1,6 @@
-"""Ends when this container's replica has loaded: a health check for images without a shell.
+"""Health check for images without a shell. Exits once this container's replica is ready.
 
-The socket is that of `funker_runtime.health`. Runs with the relocated Python.
+Waits for the abstract Unix socket of `funker_runtime.health`. Runs with the relocatable Python.
 """
 
 from __future__ import annotations

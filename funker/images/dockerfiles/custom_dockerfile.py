@@ -1,4 +1,4 @@
-"""Functions with their own Dockerfile: completes the image, and finds what is missing."""
+"""Validates and completes the images of functions that have a custom Dockerfile."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _OWN_ENTRYPOINT = (
     "Remove ENTRYPOINT: the runtime calls the handler, or runs the CMD. Only a program that "
     'calls funker.handle(...) needs its own, ENTRYPOINT ["/usr/bin/tini", "--", "python3", "FILE"].'
 )
-#: An instruction with a here-document, and later the document's last line.
+#: Matches an instruction with a here-document (heredoc), through to its closing delimiter.
 _HERE_DOCUMENT = re.compile(
     r"""^[ \t]*(?i:RUN|COPY|ADD)\b(?:.*\\\r?\n)*.*(?<!<)<<-?["']?(\w+)(?s:.*)^\t*\1\r?$""",
     re.MULTILINE,
@@ -26,7 +26,7 @@ _HERE_DOCUMENT = re.compile(
 def here_document_line(dockerfile: str) -> int | None:
     """Return the line of the first instruction with a here-document.
 
-    Without BuildKit, the engine ignores such a document's text, and reports no error.
+    The classic builder, unlike BuildKit, silently ignores the body of a here-document.
     """
     found = _HERE_DOCUMENT.search(dockerfile)
     return dockerfile.count("\n", 0, found.start()) + 1 if found else None
@@ -40,9 +40,9 @@ def finish_dockerfile(
     port: int | None = None,
     runtime: Runtime = "python",
 ) -> str:
-    """Return the lines to turn the image of a user's Dockerfile into a replica.
+    """Return the Dockerfile lines that make the image of a user's Dockerfile ready to deploy.
 
-    They follow a line `FROM`. A Dockerfile that ends as root gets an unprivileged user.
+    The caller prepends the `FROM` line. An image whose `USER` is root gets an unprivileged user.
     """
     return join_lines(
         "USER root",
@@ -58,9 +58,9 @@ def finish_dockerfile(
 def own_image_problem(
     config: Mapping[str, Any], runtime: Plan, source: Source
 ) -> tuple[str, str] | None:
-    """Return why the image of a user's Dockerfile can't serve calls, and the remedy; or None.
+    """Return why the image of a user's Dockerfile can't serve calls, and a hint. None if it can.
 
-    `config` is the image's configuration in the engine.
+    `config` is the `Config` of the image's inspect result.
     """
     version = (config.get("Labels") or {}).get(LABEL_RUNTIME)
     if version != runtime.labels[LABEL_RUNTIME]:
@@ -98,7 +98,7 @@ def handler_lines(handler: str) -> list[str]:
 
 
 def port_lines(port: int | None) -> list[str]:
-    """Return the line for a web server. Services of stack files have no other variables."""
+    """Return the `ENV` line for a web server. Services in stack files rely on these variables."""
     variables = f"FUNKER_SERVER_PORT={port} PORT={port} FUNKER_ISOLATION=none"
     return [] if port is None else [f"ENV {variables}"]
 

@@ -1,8 +1,8 @@
-"""The Dockerfile of a function, and the files for its build.
+"""Generates a function's Dockerfile and build context.
 
-Debian packages come first, then the packages of the function's language, then the source: a change
-to the source alone installs nothing again. Tools that need credentials or build programs run in a
-separate stage, so that neither the tools nor the credentials end up in the image.
+Layers are ordered for caching: Debian packages, language packages, then the source, so that
+changing only the source reinstalls nothing. Steps that need credentials or compilers run in a
+separate build stage, which keeps both out of the final image.
 """
 
 from __future__ import annotations
@@ -37,15 +37,15 @@ from funker.images.plan import (
 from funker.images.source.entrypoint import Runtime
 from funker.images.source.reader import Source
 
-# The image may trust a company's own certificates. pip and apt use them by default, other tools
-# don't.
+# Points a variable at the system CA bundle, which may include a company's private CA. pip and apt
+# use the bundle by default, but other tools don't.
 _CERTIFICATES = "{}=/etc/ssl/certs/ca-certificates.crt"
 _GET_UV = (
     f"export UV_SYSTEM_PYTHON=1 UV_BREAK_SYSTEM_PACKAGES=1 UV_NO_CACHE=1 UV_PYTHON_DOWNLOADS=never "
     f"{_CERTIFICATES.format('SSL_CERT_FILE')} PATH=/tmp/uv/bin:$PATH "
     f"&& python3 -m pip install -q --target /tmp/uv '{UV}' && {{}} && rm -r /tmp/uv"
 )
-#: Where a separate stage installs Python packages, if credentials are needed.
+#: The virtual environment for Python packages that need credentials, built in a separate stage.
 _ENVIRONMENT = "/opt/packages"
 _MAKE_ENVIRONMENT = (
     f"python3 -m venv --without-pip --system-site-packages {_ENVIRONMENT} "
@@ -71,9 +71,9 @@ def base_language(source: Source) -> str:
 
 
 def plan_function(source: Source, runtime: Plan) -> Plan:
-    """Plan a function's image on the runtime.
+    """Plan a function's image on top of the runtime image.
 
-    For a source with its own Dockerfile, the planned Dockerfile has no line FROM yet.
+    For a source with a custom Dockerfile, the planned Dockerfile has no `FROM` line yet.
     """
     if source.own_dockerfile:
         dockerfile = finish_dockerfile(
@@ -91,7 +91,7 @@ def plan_function(source: Source, runtime: Plan) -> Plan:
 
 
 def context(source: Source) -> Iterator[tuple[str, SourceFile]]:
-    """Yield what the build of a source gets: paths as in the Dockerfile, and files."""
+    """Yield the build context of a source: each file with its path in the context."""
     for file in source.files:
         if PurePosixPath(file.path).name not in _SECRET or source.build is None:
             yield f"app/{file.path}", file
@@ -100,7 +100,7 @@ def context(source: Source) -> Iterator[tuple[str, SourceFile]]:
             continue
         for file in step.files(source.files):
             is_secret = place == _TOOL_FILES and PurePosixPath(file.path).name in _SECRET
-            # A step without `reads` finds the other files in the source itself.
+            # A step without `inputs` gets all other files from `app/`.
             if step.reads is not None or is_secret or file in step.instead:
                 yield f"{place}/{file.path}", file
 
@@ -135,7 +135,7 @@ def _dockerfile(source: Source, runtime_tag: str) -> str:
     lines.append(f"COPY app/ {top}/")
     if python is not None and python.reads is None:
         lines += _install_python(source, python)
-    if source.inside:  # a function in a workspace is still found at /app
+    if source.inside:  # link /app to the function's directory in the workspace
         own = shlex.quote(f"{top}/{source.inside}")
         lines += ["WORKDIR /", f"RUN rmdir /app && ln -s {own} /app", "WORKDIR /app"]
     if source.handler_file:
@@ -189,13 +189,13 @@ def _install_missing(programs: Mapping[str, str]) -> str:
 
 
 def _workdir(directory: str) -> str:
-    """Write a line WORKDIR, where Docker would replace variables."""
+    """Return a `WORKDIR` line, escaped so that Docker doesn't expand variables in it."""
     literal = re.sub(r"([$\\])", r"\\\1", directory)
     return f"WORKDIR {literal}".rstrip("/")
 
 
 def _check_handler(runtime: Runtime, path: str) -> str:
-    """Only the handler has to compile. Other files may be templates or fixtures."""
+    """Return a `RUN` line that checks only the handler's syntax. Other files may be templates."""
     if runtime == "node" and path.rstrip("'").endswith("ts"):
         return f"RUN {_CHECK_TYPESCRIPT} {path}"
     if runtime == "node":

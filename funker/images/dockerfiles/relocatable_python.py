@@ -1,11 +1,12 @@
-"""Copies this Python and the replica's runtime into a directory that needs nothing else.
+"""Copies this Python and the replica's runtime into a self-contained directory.
 
-Runs in an image with the runtime: `python3 relocatable.py /opt/funker`. The directory works on any
-image of the same architecture, also with another C library, another Python or none.
+Runs in a runtime image: `python3 relocatable_python.py /opt/funker`. The directory works in any
+image of the same architecture, even one with a different C library, a different Python, or no
+Python.
 
-    ld.so           starts everything: `ld.so --library-path lib bin/python3`
+    ld.so           the dynamic loader, run as `ld.so --library-path lib bin/python3`
     lib/*.so*       shared libraries
-    bin/python3     finds its modules relative to itself
+    bin/python3     the interpreter, which finds its modules relative to itself
     lib/python3.X/  the standard library and the runtime's packages
 """
 
@@ -51,7 +52,7 @@ def main(target: Path) -> None:
 
 
 def libraries(file: Path) -> Iterator[Path]:
-    """Yield the shared libraries that a file is linked to, and their loader."""
+    """Yield the shared libraries that a file links to, including the dynamic loader."""
     output = subprocess.run(["ldd", file], stdout=subprocess.PIPE, text=True, check=True).stdout
     for path in re.findall(r"(/\S+) \(0x", output):
         yield Path(path)

@@ -1,6 +1,6 @@
-"""Gives an image the user that runs functions, and a directory for temporary files.
+"""Adds the function's user and a /tmp directory to an image.
 
-Runs in the image with the relocated Python: `python3 replica_user.py 10001`. The image may have
+Runs in the image with the relocatable Python: `python3 replica_user.py 10001`. The image may have
 neither a shell nor `/etc/passwd`.
 """
 
@@ -11,7 +11,7 @@ from pathlib import Path
 
 
 def main(root: Path, uid: str) -> None:
-    # Programs look up the user's name and home, and some fail without an answer.
+    # Some programs look up the user's name and home directory, and fail if there is no entry.
     add(root / "etc/group", uid, f"funker:x:{uid}:")
     add(root / "etc/passwd", uid, f"funker:x:{uid}:{uid}:funker:/tmp:/usr/sbin/nologin")
     temporary = root / "tmp"
@@ -21,7 +21,7 @@ def main(root: Path, uid: str) -> None:
 
 
 def add(table: Path, number: str, entry: str) -> None:
-    """Add an entry, unless the table has one with this number."""
+    """Append an entry to a passwd or group file, unless one with this numeric ID exists."""
     text = table.read_text(errors="replace") if table.exists() else ""
     if all(line.split(":")[2:3] != [number] for line in text.splitlines()):
         table.parent.mkdir(parents=True, exist_ok=True)

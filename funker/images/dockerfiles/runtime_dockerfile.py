@@ -1,7 +1,7 @@
-"""The Dockerfile of the runtime: the layer for all functions of a language.
+"""Generates the Dockerfile of the runtime image, which all functions of a language share.
 
-On top of the base image it installs tini, Python, pyzmq and the replica's code, and Node.js for
-functions in JavaScript.
+On top of the base image, it installs tini, Python, pyzmq and the replica's code, plus Node.js for
+JavaScript functions.
 """
 
 from __future__ import annotations
@@ -23,22 +23,22 @@ from funker.images.plan import (
 from funker.images.runtime import VARIABLE, runtime_version
 from funker.spec.web_defaults import is_root
 
-#: The user that runs handlers. Secrets refer to this number in `uid=`. Some programs also look up
-#: the user's name.
+#: The user that runs handlers. Secrets refer to this ID in `uid=`. It also gets a passwd entry,
+#: because some programs look up the user's name.
 UID = 10001
 
-#: The program that images start, whatever the language of the handler.
+#: The launcher that every function image starts, regardless of the handler's language.
 REPLICA = "/usr/bin/funker-replica"
 ENTRYPOINT = ["/usr/bin/tini", "--", REPLICA]
 
-#: The runtime with its own Python, in images of others (see `server_image`).
+#: Directory of the runtime with its self-contained Python in web server images (see `web_image`).
 APART = "/opt/funker"
-#: Starts a program without the image's own libraries.
+#: Command prefix that runs a program with the bundled shared libraries instead of the image's.
 _LOADER = [f"{APART}/ld.so", "--library-path", f"{APART}/lib"]
 PYTHON_APART = [*_LOADER, f"{APART}/bin/python3", "-I"]
 TINI_APART = [*_LOADER, f"{APART}/bin/tini"]
 ENTRYPOINT_APART = [*TINI_APART, "--", *PYTHON_APART, "-m", "funker_runtime"]
-#: The health check for such images, which may lack a shell.
+#: The health check for web server images, which may lack a shell.
 AWAIT_READY = [*PYTHON_APART, f"{APART}/await_ready.py"]
 
 APT_INSTALL = (
@@ -57,8 +57,8 @@ _CHECK_PYTHON = (
     "% sys.version_info[:2])'"
 )
 
-# `unchecked-hash` ignores file times: layers and registries needn't preserve them, and a starting
-# replica saves one stat per module.
+# `unchecked-hash` .pyc files don't depend on modification times, so layers and registries needn't
+# preserve those, and a starting replica saves one stat call per module.
 COMPILE = "python3 -m compileall -q --invalidation-mode unchecked-hash"
 
 # Official Python images contain no .pyc files, and the replica's user can't write any.
@@ -67,8 +67,8 @@ _COMPILE_STDLIB = (
     """|turtledemo)/' "$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')" """
 ).strip()
 
-# `find -newer` skips the packages of the shared layer, which are already compiled. Old files may
-# fail to compile, as with pip.
+# `find -newer` skips the runtime image's packages, which are already compiled. Compile errors are
+# ignored, as pip does, because packages may contain files for old Python versions.
 INSTALL_PACKAGES = (
     "touch /tmp/before && "
     "export PIP_NO_CACHE_DIR=1 PIP_COMPILE=0 PIP_DISABLE_PIP_VERSION_CHECK=1 && {} && "
@@ -83,7 +83,7 @@ _INSTALL_RUNTIME = (
     "&& rm -r /opt/funker && python3 -I -c 'import funker.client, funker_runtime'"
 )
 
-# Functions may set PATH and PYTHONPATH, and may contain a `json.py`.
+# The launcher is isolated from the function, which may set PATH or PYTHONPATH, or have a `json.py`.
 _INSTALL_REPLICA = (
     "printf '%s\\n' '#!/bin/sh' 'export FUNKER_PYTHONPATH=\"$PYTHONPATH\"; unset PYTHONPATH' "
     """"exec $(command -v python3) -P -m funker_runtime \\"\\$@\\"" """
@@ -114,7 +114,7 @@ _INSTALL_TINI = (
     '{ test -x /usr/bin/tini || ln -s "$(command -v tini)" /usr/bin/tini; }'
 )
 
-# In passwd instead of ENV: HOME stays root's while the image is built.
+# The home directory is set in passwd rather than with ENV, so that build steps keep root's HOME.
 _ADD_USER = (
     f"grep -q '^[^:]*:[^:]*:{UID}:' /etc/group || echo 'funker:x:{UID}:' >> /etc/group; "
     f"grep -q '^[^:]*:[^:]*:{UID}:' /etc/passwd "
@@ -125,7 +125,7 @@ _ADD_USER = (
 def plan_runtime(
     *, base_id: str, platform: str, runtime: Mapping[str, bytes], language: str = "python"
 ) -> Plan:
-    """Plan the shared layer of a language on a base image. `runtime` maps paths to contents."""
+    """Plan a language's runtime image on a base image. `runtime` maps paths to file contents."""
     current = runtime_version(runtime)
     dockerfile = join_lines(
         f"FROM {base_id}",

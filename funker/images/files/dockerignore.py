@@ -1,6 +1,7 @@
-"""Finds the files that the patterns of a `.dockerignore` leave in a directory, as Docker does.
+"""Applies `.dockerignore` patterns to a directory, with the same semantics as Docker.
 
-The docker library's own search doesn't look into an excluded directory for `!**/*.py`.
+The docker library's implementation isn't used, because it doesn't descend into an excluded
+directory for an exception such as `!**/*.py`.
 """
 
 from __future__ import annotations
@@ -10,9 +11,9 @@ from pathlib import Path
 
 
 def kept(root: Path, always: Sequence[str], own: Sequence[str]) -> Iterator[str]:
-    """Yield the paths below `root` that aren't excluded. The last matching pattern counts.
+    """Yield the paths under `root` that aren't excluded. The last matching pattern wins.
 
-    A directory that matches one of `always` is entered only for an exception that names it.
+    A directory that matches a `builtin` pattern is only entered if an exception names it literally.
     """
     from docker.utils.build import Pattern  # slow to import
     from docker.utils.fnmatch import fnmatch

@@ -1,7 +1,8 @@
-"""Reads what a function's language needs before the function can run.
+"""Determines how to install a function's dependencies and build it, for each language.
 
-step                 a command of a language's tools, and the files that this command reads
+build_step           an install or build command, and the files that it reads
 python_packages      requirements.txt, pyproject.toml, the lock files of uv, Poetry and others
 javascript_packages  package.json, and the lock files of npm, yarn and pnpm
 programs             languages whose functions are programs: PHP, Ruby, Go, Java, Rust and shells
+language_versions    default and minimum versions of Python, Node.js and their tools
 """

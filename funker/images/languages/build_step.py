@@ -1,7 +1,7 @@
-"""A command that installs packages or builds a program before a function can run.
+"""Build steps: commands that install dependencies or compile a program before a function can run.
 
-An image's Dockerfile contains the command, and the local backend runs the same command on this
-machine: both install the same packages.
+The same command runs in an image's Dockerfile and, for the local backend, on this machine, so both
+backends install the same packages.
 """
 
 from __future__ import annotations
@@ -18,23 +18,24 @@ from funker.images.files.selection import SourceFile
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
-    """A command of a language's own tools."""
+    """A command that runs a language's package manager or compiler."""
 
     command: str
-    #: For messages: what a person types to reproduce a failure, and what the failure means.
+    #: The command with which a user can reproduce a failure, for error messages.
     by_hand: str
+    #: Describes a failure of this step, for error messages.
     failure: str
-    #: Where to run the command, in the source's tree.
+    #: The working directory, relative to the root of the source tree.
     directory: str = ""
-    #: None: all files, so every change runs the command again.
+    #: The paths that the command depends on. None for all files, so that any change reruns it.
     reads: frozenset[str] | None = None
-    #: The name of the created directories, like `node_modules`.
+    #: The name of the directories that the command creates, such as `node_modules`.
     makes: str = ""
-    #: The programs to start, each with its Debian packages.
+    #: The executables that the command needs, each with the Debian packages that provide it.
     programs: Mapping[str, str] = field(default_factory=dict)
-    #: Environment variables in the files, like `${NPM_TOKEN}`.
+    #: Environment variables that the input files refer to, such as `${NPM_TOKEN}`.
     variables: tuple[str, ...] = ()
-    #: Changed versions of files, for this command only.
+    #: Modified copies that replace source files for this command only.
     instead: tuple[SourceFile, ...] = ()
 
     def files(self, source: Iterable[SourceFile]) -> list[SourceFile]:
@@ -47,14 +48,14 @@ class Step:
 
 
 class Packages(NamedTuple):
-    """How to install a function's packages, and warnings about files without an effect."""
+    """The step that installs a function's packages, and warnings about ignored files."""
 
     step: Step | None = None
     warnings: tuple[str, ...] = ()
 
 
 class Tree:
-    """The files of a function and its surroundings, by path."""
+    """The files of a function and its workspace, by path."""
 
     def __init__(self, files: Mapping[str, SourceFile], inside: str = "") -> None:
         self.files = files
@@ -89,16 +90,16 @@ class Tree:
         return join(self.inside, name)
 
     def upwards(self) -> list[str]:
-        """Return the function's directory and all directories above, up to the top of the tree."""
+        """Return the function's directory and its ancestors, up to the root of the tree."""
         parts = self.inside.split("/") if self.inside else []
         return ["/".join(parts[:count]) for count in range(len(parts), -1, -1)]
 
 
 def lies_in(path: str, places: Iterable[str]) -> bool:
-    """Return whether a path is one of `places`, or inside of one."""
+    """Return whether a path is one of `roots`, or inside one of them."""
     return any(not place or f"{path}/".startswith(f"{place}/") for place in places)
 
 
 def join(directory: str, name: str) -> str:
-    """Join a directory in the tree and a name. The top directory is ""."""
+    """Join a directory in the tree and a name. The root directory is ""."""
     return f"{directory}/{name}" if directory else name

@@ -1,10 +1,10 @@
-"""Installs the packages of a function in JavaScript with npm, yarn or pnpm.
+"""Installs the dependencies of a JavaScript function with npm, yarn or pnpm.
 
-The lock file decides which of the three runs, and thereby the versions. A workspace has its lock
-file at the top. Packages that only other members need are not installed.
+The lock file determines the package manager and the package versions. In a workspace (monorepo),
+the lock file is at the root, and packages that only other members need aren't installed.
 
-npm downloads yarn or pnpm, in the version that `packageManager` names or that matches the lock
-file.
+yarn and pnpm are downloaded with `npm exec`, in the version that `packageManager` specifies or that
+matches the lock file.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from funker.images.files.selection import SourceFile, generated
 from funker.images.languages.build_step import Packages, Step, Tree, join, lies_in
 
 MODULES = "node_modules"
-#: Which package manager wrote each lock file.
+#: The package manager for each lock file.
 _LOCKS = {
     "package-lock.json": "npm",
     "npm-shrinkwrap.json": "npm",
@@ -34,13 +34,13 @@ MANIFESTS = (
     *(".npmrc", ".yarnrc", ".yarnrc.yml", ".pnpmfile.cjs"),
 )
 DIRECTORIES = (".yarn", "patches")
-#: Scripts that run on installation. `prepare` is for a package's developers, and mostly needs
-#: development packages.
+#: Lifecycle scripts that run during installation.
 _SCRIPTS = ("preinstall", "install", "postinstall")
+#: Lifecycle scripts that are removed before installing, because they usually need dev dependencies.
 _FOR_AUTHORS = ("prepublish", "preprepare", "prepare", "postprepare")
-#: The pnpm for each version of the lock file. Other versions need the newest pnpm.
+#: The pnpm version for each lock file version. Unlisted versions use the latest pnpm.
 _PNPM = {"5": "7", "6": "8", "9": "10"}
-#: The newest Yarn that doesn't rewrite a lock file of this version.
+#: For each lock file version, the newest Yarn that doesn't rewrite the lock file.
 _YARN = {"4": "2", "5": "3", "6": "3", "8": "4.13", "9": "4.14"}
 #: The first Yarn that installs a single member without a plugin, and the Yarn for older lock files.
 _FIRST_WITH_FOCUS, _FOCUS_FOR_OLDER = "4", "4.13"
@@ -83,7 +83,7 @@ def packages(tree: Tree, local: Sequence[str]) -> Packages:
 
 class _Manager(NamedTuple):
     name: str
-    #: Like `10` or `4.5.0`. Empty: the installed or newest version.
+    #: Such as `10` or `4.5.0`. Empty for the installed or latest version.
     version: str = ""
 
 
@@ -95,8 +95,8 @@ def _package(tree: Tree, directory: str) -> dict[str, Any]:
 def _lock(tree: Tree) -> tuple[str, str]:
     """Return the directory to install in, and its lock file, or "".
 
-    The nearest lock file wins. Without one, packages are installed at the top of the workspace,
-    where members find each other.
+    The nearest lock file wins. Without one, packages are installed at the root of the workspace, so
+    that members can resolve each other.
     """
     for directory in tree.upwards():
         found = [name for name in _LOCKS if join(directory, name) in tree]
@@ -159,7 +159,7 @@ def _command(manager: _Manager, *, lock: str, member: str) -> str:
         frozen = "--frozen-lockfile" if lock else "--no-lockfile"
         run = f"yarn install {frozen} --production --non-interactive --silent"
         return _run_with("yarn", version, run)
-    # Only a full installation checks the lock file.
+    # `workspaces focus` doesn't verify the lock file, so run a full install first.
     unbuilt = "--skip-builds" if major == 2 else "--mode=skip-build"
     check = f"yarn install {'--immutable' if lock else '--no-immutable'} {unbuilt}"
     there = f"cd {shlex.quote(member)} && " if member else ""
@@ -175,7 +175,7 @@ def _command(manager: _Manager, *, lock: str, member: str) -> str:
 
 
 def _run_with(package: str, version: str, run: str) -> str:
-    """Run a command with a package's programs, which npm downloads."""
+    """Return a command that runs `run` with a package's executables, which `npm exec` downloads."""
     requirement = shlex.quote(f"{package}@{version}")
     return f"npm exec --yes --loglevel=error --package={requirement} -- {run}"
 
@@ -189,9 +189,9 @@ def _files_read(tree: Tree, local: Sequence[str]) -> Iterator[str]:
 
 
 def _manifests_for_users(tree: Tree, manager: str) -> Iterator[SourceFile]:
-    """Yield the manifests without the parts for developers.
+    """Yield copies of package.json files without `devEngines` and development scripts.
 
-    npm refuses to run if `devEngines` asks for another package manager or Node.js.
+    npm refuses to run if `devEngines` requires a different package manager or Node.js.
     """
     for path, file in tree.files.items():
         if PurePosixPath(path).name != "package.json":
@@ -211,7 +211,7 @@ def _manifests_for_users(tree: Tree, manager: str) -> Iterator[SourceFile]:
 
 
 def _variables(tree: Tree) -> Iterator[str]:
-    """Yield the environment variables in settings: `//registry.example/:_authToken=${TOKEN}`."""
+    """Yield the variables that config files use, as in `//registry.example/:_authToken=${TOKEN}`."""
     for path in tree.files:
         if PurePosixPath(path).name in (".npmrc", ".yarnrc.yml"):
             yield from re.findall(r"\$\{(\w+)", tree.text(path))

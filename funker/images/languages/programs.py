@@ -1,11 +1,11 @@
-"""Functions that are programs: they read the call from stdin and print the answer.
+"""Functions that are programs, which read the request from stdin and write the result to stdout.
 
     handler.php  .rb  .sh  .pl      run by an interpreter
     go.mod  main.go  Cargo.toml     built into a program, unless the source contains one
     pom.xml  Handler.java           built into a jar, unless the source contains one
 
-The packages in their manifests are installed, too. Images install missing tools from Debian. The
-local backend uses the tools of this machine.
+Dependencies in their manifests are installed too. Image builds install missing toolchains from
+Debian, and the local backend uses those on this machine.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ class Language(NamedTuple):
     """A language whose functions are programs."""
 
     name: str
-    #: Identifies the language, and comes with the command that runs the function.
+    #: The file whose presence identifies the language.
     file: str
     command: tuple[str, ...]
     suffix: str
 
 
-#: The executable to run if nothing else is found or named.
+#: Name of the executable to run if no other entry point is found or configured.
 PROGRAM = "handler"
 #: These are built from the source if missing.
 _BUILT, _JAR = (f"./{PROGRAM}",), ("java", "-jar", f"{PROGRAM}.jar")
@@ -46,10 +46,10 @@ LANGUAGES = (
     Language("Java", "Handler.java", _JAR, ".java"),
 )
 
-#: The commands that start a program in JavaScript.
+#: Commands that start a JavaScript program.
 JAVASCRIPT = ("node", "npm", "npx")
-#: The program of each interpreter, and its Debian package. `perl` may exist without half of its
-#: modules, `corelist` doesn't.
+#: For each interpreter, an executable to check for, and the Debian package to install without it.
+#: Perl is detected by `corelist`, because `perl` may be installed without most of its core modules.
 INTERPRETERS: Mapping[str, Mapping[str, str]] = {
     "bash": {"bash": "bash"},
     "java": {"java": "default-jre-headless"},
@@ -57,27 +57,29 @@ INTERPRETERS: Mapping[str, Mapping[str, str]] = {
     "php": {"php": "php-cli"},
     "ruby": {"ruby": "ruby"},
 }
-#: Without the variable, Composer leaves its plugins out for root, except in containers.
+#: Without COMPOSER_ALLOW_SUPERUSER, Composer disables plugins for root outside of containers.
 _COMPOSER = (
     "COMPOSER_ALLOW_SUPERUSER=1 "
     "composer install --no-dev --no-interaction --no-progress --quiet --optimize-autoloader"
 )
-#: Creates a file that finds the gems without Bundler, which would take longer than most calls.
+#: `--standalone` generates a file that loads the gems without Bundler, whose startup would take
+#: longer than most calls.
 _BUNDLE = (
     "BUNDLE_PATH=vendor/bundle BUNDLE_WITHOUT=development:test BUNDLE_FROZEN={} "
     "bundle install --quiet --standalone"
 )
 _BUNDLED = "vendor/bundle"
 _GEMS = f"./{_BUNDLED}/bundler/setup.rb"
-#: Stack traces name the function's files from its directory on. `go build -trimpath` would do the
-#: same, but compile the standard library again, which takes 14 s.
+#: The `-gcflags` make paths in stack traces relative to the function's directory. `go build
+#: -trimpath` would do the same, but recompiles the standard library, which takes 14 s.
 _GO = """go build -buildvcs=false -gcflags="./...='-trimpath=$PWD'" -o {} {}"""
-#: All functions share this directory, because crates take minutes to compile.
+#: All functions share one target directory as a build cache, because crates take minutes to
+#: compile.
 _CARGO = (
     'export CARGO_TARGET_DIR="${{XDG_CACHE_HOME:-$HOME/.cache}}/funker/cargo" && '
     'cargo build --quiet --release{} --bin {} && cp "$CARGO_TARGET_DIR/release/{}" {}'
 )
-#: The largest jar also contains the libraries.
+#: Picks the largest jar, which is the one that includes the dependencies.
 _MAVEN = (
     "mvn --quiet --batch-mode -Dmaven.test.skip=true package && "
     'cp "$(ls -S target/*.jar | head -1)" {}'
@@ -87,25 +89,25 @@ _JAVAC = (
     "printf 'Main-Class: {}\\nClass-Path: %s\\n' \"$(echo lib/*.jar)\" > classes/manifest "
     "&& jar --create --file {} --manifest classes/manifest -C classes . && rm -r classes"
 )
-#: Manifests without support, by interpreter, and what to do instead.
+#: Unsupported manifests by interpreter, each with advice on what to do instead.
 _UNSUPPORTED: Mapping[str, Mapping[str, str]] = {
     "java": dict.fromkeys(("build.gradle", "build.gradle.kts"), "put jars into lib"),
     "perl": {"cpanfile": "name Debian packages in packages.txt"},
 }
-#: How each interpreter checks the syntax of a script.
+#: The syntax check command of each interpreter.
 _CHECKS = {"bash": "bash -n {}", "php": "php -l {}", "ruby": "ruby -c {}"}
 
 
 class Program(NamedTuple):
     command: tuple[str, ...]
     build: Step | None = None
-    #: Finds syntax errors.
+    #: A shell command that checks the script's syntax. Empty if there is none.
     check: str = ""
     warnings: tuple[str, ...] = ()
 
 
 def interpreter_of(command: Sequence[str]) -> str:
-    """Return the program that a command starts, also from a shell: `sh -c 'exec node app.js'`."""
+    """Return the program that a command starts, looking inside `sh -c 'exec node app.js'` too."""
     if [*command[:2]] not in (["sh", "-c"], ["bash", "-c"]):
         return "".join(command[:1])
     started = re.findall(
@@ -211,7 +213,7 @@ def _build(tree: Tree, target: str) -> Step | None:
 
 
 def _package(tree: Tree) -> str:
-    """Return the Go package with the program, or "".
+    """Return the Go `main` package to build, or "" if there is none.
 
     Raises `SourceError` if the source contains several programs.
     """
@@ -268,7 +270,7 @@ def _wants_composer(tree: Tree) -> bool:
     if path not in tree or tree.own("vendor/autoload.php") in tree:
         return False
     found = tree.json(path)
-    # `php` and `ext-json` can't be installed by Composer.
+    # Platform requirements such as `php` and `ext-json` have no slash, and aren't installed.
     return any("/" in name for name in found.get("require") or ()) or "autoload" in found
 
 
@@ -281,7 +283,7 @@ def _is_gems(path: str, local: Sequence[str]) -> bool:
 
 
 def _crate(tree: Tree) -> str:
-    """Return the program's name, as `cargo run` would choose. Raises `SourceError`."""
+    """Return the name of the binary that `cargo run` would choose. Raises `SourceError`."""
     path = tree.own("Cargo.toml")
     found = tree.toml(path)
     package = found.get("package", {})

@@ -1,17 +1,17 @@
-"""Installs the packages of a function in Python.
+"""Installs the dependencies of a Python function.
 
-The handler's file can name packages in the comment block of PEP 723:
+The handler's file can declare them as inline script metadata (PEP 723):
 
     # /// script
     # dependencies = ["pillow==11.0"]
     # ///
 
-These `dependencies` are added to the requirements.txt. `requires-python` is ignored, since the base
-image contains the Python.
+These `dependencies` are added to requirements.txt. `requires-python` is ignored, because the base
+image determines the Python version.
 
-A requirements.txt takes precedence, then a lock file, then a pyproject.toml. pip installs the
-first, uv the others. The project itself isn't installed: its handler finds modules in its directory
-and in `src`.
+The order of precedence is requirements.txt, a lock file, then pyproject.toml. pip installs the
+first, and uv the others. The project itself isn't installed: the handler imports modules from its
+directory and from `src`.
 """
 
 from __future__ import annotations
@@ -26,28 +26,28 @@ from typing import Any
 from funker.images.errors import SourceError
 from funker.images.languages.build_step import Packages, Step, Tree, join, lies_in
 
-#: Lines of a requirements.txt that refer to other files: options, addresses, and what pip takes for
-#: a path because of a slash or the ending of an archive.
+#: Matches lines of a requirements.txt that refer to other files: options, `file:` URLs, and
+#: anything that pip treats as a path because it has a slash or an archive extension.
 _REFER_TO_FILES = re.compile(
     r"(?m)^\s*(?:-[cefr]|--(?:constraint|editable|find-links|requirement)\b"
     r"|\.\s*$|\.\[|file:|[^#\n]*@\s*file:"
     r"|[^-#\s:@;][^\s:@;]*\.(?:whl|zip|tar|tgz|tbz|txz|tlz)\b|[^-#\s:@;]?[^\s:@;]*/)"
 )
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
-#: PEP 723's own pattern, for blocks of this type.
+#: The reference pattern from PEP 723, restricted to `script` blocks.
 _BLOCK = re.compile(r"(?m)^# /// script$\n(?P<content>(?:^#(?:| .*)$\n)+)^# ///$")
 
 REQUIREMENTS = "requirements.txt"
 _EXPORTED = "pylock.funker.toml"
 _PROJECT = "pyproject.toml"
 _UV_SETTINGS = "uv.toml"
-# Two commands, because a pipe would hide the failure of the first. The list lacks the index of each
-# package, so uv has to search all indexes.
+# Installs the requirements that a command exports. Two commands, because a pipe would hide a failed
+# export. The export doesn't record each package's index, so uv has to search all indexes.
 _LISTED = (
     'listed="$({})" && echo "$listed" '
     "| uv pip install --index-strategy unsafe-best-match --requirements -"
 )
-#: Gives uv the indexes of pip's variables and files, such as a company's, unless uv has its own.
+#: Passes pip's index settings, such as a company mirror, to uv, unless uv's variables are set.
 _LIKE_PIP = 'eval "$(PIP_QUIET=0 python3 -m pip config list | sed -n {})"'.format(
     " ".join(
         rf"-e 's/\\n/ /g; s/^[a-z:]*\.{name}=\(.*\)/: ${{{variable}:=\1}}; export {variable}/p'"
@@ -75,7 +75,7 @@ _LOCKS: Mapping[str, str] = {
     "pylock.toml": "uv pip install --requirements pylock.toml",
 }
 _UNSUPPORTED_LOCK = "pdm.lock"
-#: Manifests without support, and the text that asks for packages.
+#: Unsupported manifests, each with a pattern that matches if the file declares dependencies.
 _UNSUPPORTED = {
     "Pipfile": r"\[packages\]\s+\w",
     "environment.yml": "dependencies:",
@@ -122,7 +122,7 @@ def packages(tree: Tree, local: Sequence[str], *, is_alone: bool = False) -> Pac
 def _step(
     command: str, directory: str, reads: frozenset[str] | None, variables: Iterable[str]
 ) -> Step:
-    # A lock file of uv names each package's index, and counts as outdated with another.
+    # uv.lock records each package's index, and uv considers it outdated if the index differs.
     searches = "uv " in command and "pylock" not in command
     return Step(
         command=f"{_LIKE_PIP} && {command}" if searches else command,
@@ -136,7 +136,7 @@ def _step(
 
 
 def _credentials(tree: Tree) -> Iterator[str]:
-    """Yield the variables with credentials for the indexes that a project's manifests name."""
+    """Yield the names of the credential variables for the indexes in a project's manifests."""
     for top in tree.upwards():
         yield from _VARIABLE.findall(tree.text(join(top, "Pipfile")))
         tools = tree.toml(join(top, _PROJECT)).get("tool", {})
@@ -199,13 +199,13 @@ def need_files(text: str) -> bool:
 
 
 def merged(text: str, more: Sequence[str]) -> str:
-    """Add requirements to a requirements.txt, each only once."""
+    """Append requirements to the text of a requirements.txt, skipping those already listed."""
     lines = [line for line in text.split("\n") if line]
     return "".join(f"{line}\n" for line in [*lines, *(each for each in more if each not in lines)])
 
 
 def dependencies(code: str) -> tuple[str, ...]:
-    """Return the requirements in a file's comment block. Raises `ValueError` if invalid."""
+    """Return the requirements in a file's PEP 723 block. Raises `ValueError` if it is invalid."""
     blocks = _BLOCK.findall(code.replace("\r\n", "\n"))
     if not blocks:
         return ()
@@ -219,7 +219,7 @@ def dependencies(code: str) -> tuple[str, ...]:
     if not isinstance(found, list) or not all(isinstance(item, str) for item in found):
         raise ValueError("dependencies in `# /// script` has to be a list of strings")
     for item in found:
-        # pip would take a leading dash for an option.
+        # pip would treat a leading dash as an option.
         if not re.fullmatch(r"\s*[A-Za-z0-9][^\n\r]*", item):
             raise ValueError(f"{item!r} in the dependencies of `# /// script` is no requirement")
     return tuple(item.strip() for item in found)

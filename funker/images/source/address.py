@@ -1,4 +1,4 @@
-"""Parses the address of a function's source. Pure: nothing is looked up.
+"""Parses the address of a function's source. Pure.
 
     add/  ./jobs/add                           a directory
     add.py                                     one file
@@ -6,8 +6,8 @@
     git@HOST:PATH//SUBDIR@REF                  a repository over ssh
     github.com/OWNER/REPO//SUBDIR@REF          a repository over https, on any HOST.TLD
 
-`//` precedes a directory or file in the repository, `@` a branch, tag or commit. The result is safe
-to pass to git: no part can act as an option, as a command, or as a path out of the repository.
+`//` precedes a directory or file in the repository, and `@` a branch, tag or commit. The result is
+safe to pass to git: it is validated against option injection, command injection and path traversal.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from dataclasses import dataclass
 
 from funker.protocol.errors import FunkerError
 
-#: The protocols for git. `ext::` would run a command, and `git://` authenticates nobody.
+#: Allowed git protocols. `ext::` would run a command, and `git://` is unauthenticated.
 PROTOCOLS = ("https", "http", "ssh", "file")
 
 _EXAMPLE = "github.com/owner/repo//sub/dir@v1"
@@ -32,11 +32,11 @@ _SHORT = re.compile(r"((?!-)(?:[A-Za-z0-9\-]+\.)+[A-Za-z]{2,})/[^/\s:]+/[^/\s:][
 _AUTHORITY = re.compile(
     rf"(?:[^\s/@\-][^\s/@]*@)?(?:{_HOSTNAME}|\[[0-9A-Fa-f:.]+\])(?::\d+)?", re.A
 )
-#: Hosts of images, whose addresses look like repositories.
+#: Hosts of container registries, whose image references look like short git addresses.
 _REGISTRY = re.compile(r"(?:registry(?:-\d)?\..+|(?:.+\.)?(?:docker|ghcr|gcr|quay)\.io)", re.I)
-#: Hosts where a repository is always OWNER/REPO. The rest of a path must be a directory.
+#: Hosts on which a repository is always OWNER/REPO, so a longer path must be a missing `//`.
 _TWO_PARTS = ("github.com", "bitbucket.org")
-#: The `@` before a ref. An `@` at the start of a name belongs to the name: `packages/@scope/add`.
+#: The `@` before a ref. An `@` that starts a path segment is literal: `packages/@scope/add`.
 _REF_SIGN = re.compile(r"(?<=[^/@])@")
 _BAD_IN_REF = re.compile(
     r"[\x00-\x20\x7f~^:?*\[\\]|\.\.|@\{|//|/\.|\.lock(?:/|$)|[/.]$|^[/.\-]|^@$"
@@ -54,7 +54,7 @@ class AddressError(FunkerError):
 class Git:
     """A directory or file in a git repository.
 
-    `url` may contain a password. `str()` returns an address to show.
+    `url` may contain credentials. `str()` returns a redacted address that is safe to display.
     """
 
     url: str
@@ -80,7 +80,7 @@ class Git:
 
 
 def is_git(text: str) -> bool:
-    """Return whether the user means a git address, valid or not."""
+    """Return whether the text is meant as a git address, even if it is invalid."""
     if _SCHEME.match(text) or _HELPER.match(text) or _SCP.fullmatch(text):
         return True
     short = _SHORT.fullmatch(text)
@@ -88,10 +88,10 @@ def is_git(text: str) -> bool:
 
 
 def parse_source_address(text: str) -> str | Git:
-    """Parse the address of a source. A path stays as it is. Raises `AddressError`.
+    """Parse the address of a source. A local path is returned unchanged. Raises `AddressError`.
 
-    A path needn't exist. Callers look for an existing path first, since `github.com/owner/repo`
-    could be either.
+    The path needn't exist. Callers should check for an existing path first, because
+    `github.com/owner/repo` could be either.
     """
     if not text or "\0" in text:
         raise AddressError("a source can't be empty", hint=f"Give a directory or {_EXAMPLE}.")
@@ -111,7 +111,7 @@ def parse_source_address(text: str) -> str | Git:
 
 
 def _split_scheme(text: str, scheme: str, rest: str) -> tuple[str, str]:
-    """Return the URL up to its path, and the path with the rest."""
+    """Split a URL into `scheme://authority/` and everything after it."""
     shown = _redacted(text)
     if scheme not in PROTOCOLS:
         raise AddressError(
@@ -197,6 +197,6 @@ def _check_ref(shown: str, ref: str | None) -> str:
 
 
 def _redacted(address: str) -> str:
-    """Remove the password. In an HTTP URL the user name may be a token, too."""
+    """Remove the password from a URL. For HTTP, also remove the user name, which may be a token."""
     address = re.sub(r"(?i)^(https?://)[^/@]*@", r"\1", address)
     return re.sub(r"(?i)^(ssh://[^/@:]*):[^/@]*@", r"\1@", address)

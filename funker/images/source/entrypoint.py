@@ -1,12 +1,12 @@
-"""Finds what a replica runs: a callable in Python or JavaScript, or a program.
+"""Detects what a replica runs: a callable in Python or JavaScript, or a program.
 
     handler.py                      python: the callable `handle` in this module
     handler.mjs  .js  .cjs  .ts     node: the exported function `handle`
     handler, an executable file     exec: the program, with the body on stdin
     handler.php, go.mod, ...        exec: the usual program of this language
 
-`--handler`, `--runtime` and `--command` choose something else. A source with its own Dockerfile
-needs no such file: the image runs its CMD, or contains a handler.
+`--handler`, `--runtime` and `--command` override the detection. A source with a custom Dockerfile
+needs none of these files, because its image has a CMD or contains a handler.
 """
 
 from __future__ import annotations
@@ -32,13 +32,14 @@ Runtime = Literal["python", "exec", "node"]
 RUNTIMES: tuple[Runtime, ...] = ("python", "exec", "node")
 
 SUFFIXES: Mapping[Runtime, tuple[str, ...]] = {
-    "python": (".py", "/__init__.py"),  # also below `src`, the usual place in projects
-    # JavaScript compiled from TypeScript comes before its source.
+    "python": (".py", "/__init__.py"),  # also searched under `src`, for the src layout
+    # JavaScript compiled from TypeScript takes precedence over its source.
     "node": (".mjs", ".js", ".cjs", ".ts", ".mts", ".cts"),
 }
 
 
-#: Modules contain dots in Python, and slashes in JavaScript.
+#: The `:CALLABLE` part of a handler. The module before it has dots in Python, slashes in
+#: JavaScript.
 _CALLABLE = r":[A-Za-z_$][\w$]*(?:\.[A-Za-z_$][\w$]*)*"
 _HANDLERS: Mapping[Runtime, re.Pattern[str]] = {
     "python": re.compile(rf"([A-Za-z_]\w*(?:\.[A-Za-z_]\w*)*){_CALLABLE}"),
@@ -46,7 +47,7 @@ _HANDLERS: Mapping[Runtime, re.Pattern[str]] = {
 }
 
 
-#: Calls in the code of web servers.
+#: Matches calls that suggest a script is a web server. Only used for a hint.
 _SERVERS = re.compile(r"\b(FastAPI|Flask|Starlette|createServer|express|fastify)\(")
 
 
@@ -68,9 +69,9 @@ def find_entry(
     runtime: str | None,
     command: str | None,
 ) -> Entry:
-    """Find what to run among `files`: paths, and whether each is executable.
+    """Detect the entry point. `files` maps each path to whether it is executable.
 
-    The other arguments are the user's choices. Raises `SourceError`.
+    The keyword arguments are the user's options. Raises `SourceError`.
     """
     handler = handler or DEFAULT_HANDLER
     chosen_runtime = check_runtime(runtime, command)
@@ -123,7 +124,7 @@ def parse_command(text: str) -> tuple[str, ...]:
 
 
 def subscriptions(text: bytes) -> list[str]:
-    """Return a Python module's subscriptions to events, if written as literals."""
+    """Return the literal event patterns in a Python module's `subscriber` decorators."""
     try:
         tree = parse_module(text)
     except (SyntaxError, ValueError):  # the build reports errors
@@ -175,7 +176,7 @@ def _no_handler(
         )
     endings = tuple({Path(path).suffix for path in candidates})
     scripts = sorted(path for path in files if path.endswith(endings) and "/" not in path)
-    # Suggest a name in the language of most files.
+    # Suggest a file name in the language that most of the files use.
     most = Counter(Path(script).suffix for script in scripts).most_common(1)
     expected = next(
         (path for path in candidates if most and path.endswith(most[0][0])), candidates[0]

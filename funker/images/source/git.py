@@ -3,10 +3,10 @@
     address ── in the cache? ──► cached files ──► check links ──► Source
                     └─ no, or -u ── fetch one commit ──┘
 
-A fetched repository is used again until `-u` asks for a newer commit.
+A fetched repository is reused from the cache until `-u` requests an update.
 
-A repository's author must not reach this machine's files. Its hooks and submodules are ignored, and
-a link that leads out of the repository is an error.
+Repositories are untrusted, and must not get access to files on this machine. Hooks and submodules
+are ignored, and a symlink that points outside the repository is an error.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class NoSuchRef(SourceError):
 
 
 def default_name(src: str) -> str:
-    """Return the last part of the address. Raises `AddressError`."""
+    """Return the default function name, the last part of the address. Raises `AddressError`."""
     address = _parse_local_first(src)
     return address.name if isinstance(address, Git) else name_of(Path(address))
 
@@ -53,11 +53,10 @@ def open_source(
     runtime: str | None = None,
     command: str | None = None,
 ) -> Source:
-    """Return the source at an address (see `source_address`). Fetched files stay at least a day.
+    """Return the source at an address (see `address`). Fetched files are cached for at least a day.
 
-    `update` fetches a newer commit of a cached repository, if the remote answers. Raises
-    `AddressError` or `FetchError`, and `SourceError` or `SpecError` if the author has to change the
-    source.
+    With `update`, a cached repository is updated if the remote is reachable. Raises `AddressError`
+    or `FetchError`, and `SourceError` or `SpecError` for an invalid source.
     """
     address = _parse_local_first(src)
     read = partial(read_source, handler=handler, runtime=runtime, command=command)
@@ -109,7 +108,7 @@ def _parse_local_first(src: str | Path) -> str | Git:
 
 
 def _fetch(address: Git, cache: RepositoryCache, known: Copy | None) -> Copy:
-    """Fetch the ref's newest commit into the cache, unless already `known`."""
+    """Fetch the ref's newest commit into the cache, unless it is the `cached` one."""
     name, commit = _resolve(address)
     if known is None or commit != known.commit:
         announce(f"fetching {address}")
@@ -166,7 +165,7 @@ def _fetch_files(address: Git, name: str, cache: RepositoryCache) -> str:
             where = (f"--git-dir={database}", f"--work-tree={files}")
             return run_git(address, *where, *words, timeout=FETCH_TIMEOUT)
 
-        # No template: the user's template may contain hooks for their own repositories.
+        # Disable the template, because the user's template may install hooks.
         init = ("init", "--quiet", "--bare", "--template=", str(database))
         run_git(address, *init, timeout=FETCH_TIMEOUT)
         alone = ("--depth=1", "--no-tags", "--no-recurse-submodules", "--no-auto-gc")
@@ -194,17 +193,17 @@ def _no_such_ref(address: Git, names: list[str]) -> NoSuchRef:
     return NoSuchRef(f"{where} has no branch, tag or commit {address.ref}", hint=hint)
 
 
-# Reading what was fetched
+# Reading the checkout
 
 
 def _read(address: Git, root: Path, *, name: str, read: Callable[..., Source]) -> Source:
     path = root / address.subdir
-    if not os.path.lexists(path):  # `_check_links` judges a broken link
+    if not os.path.lexists(path):  # a broken symlink is left to `_check_links`
         raise _no_such_path(address, root)
     _check_links(address, root, path)
     try:
         source = read(path, name=name, within=root)
-    except SourceError as exc:  # users don't know the cache, so errors name the address
+    except SourceError as exc:  # replace cache paths, which mean nothing to users, with the address
         message, hint = (
             text.replace(str(path), str(address)).replace(str(root), address.repository)
             for text in (exc.message, exc.hint)
@@ -226,9 +225,9 @@ def _check_links(address: Git, root: Path, path: Path) -> None:
 
 
 def _check_inside(address: Git, root: Path, places: Mapping[str, Path]) -> None:
-    """Raise `SourceError` for a path outside of the repository.
+    """Raise `SourceError` if a path resolves to a location outside the repository.
 
-    Otherwise a repository's author could choose files of the user to read.
+    Otherwise a malicious repository could use symlinks to read the user's files.
     """
     inside = os.path.realpath(root)
     for where, entry in places.items():

@@ -1,12 +1,12 @@
-"""Keeps fetched repositories: one directory in the user's cache for each repository and ref.
+"""The cache of fetched repositories, with one directory per repository and ref.
 
     $XDG_CACHE_HOME/funker/sources/HASH/
         lock           held by the command that fetches, while others wait
-        current.json   the newest commit here, always replaced as a whole
+        current.json   the newest cached commit; replaced atomically
         COMMIT/        the commit's files, without `.git`
 
-The files of a commit never change. An update adds a directory, so that running builds keep their
-files. Older commits are removed a day after their last use.
+A commit's directory is immutable. An update adds a directory, so that running builds aren't
+affected. Older commits are evicted a day after their last use.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from typing import NamedTuple
 #: A full commit hash: SHA-1, or SHA-256 in newer repositories.
 COMMIT = re.compile(r"[0-9a-f]{40}(?:[0-9a-f]{24})?")
 
-#: Seconds from the last use of an older commit to its removal.
+#: Time from the last use of an older commit to its eviction.
 KEEP_S = 86400.0
 
 _FETCHING = "fetching-"
@@ -35,7 +35,7 @@ _FETCHING = "fetching-"
 
 class Copy(NamedTuple):
     commit: str
-    fetched: float  # when this was the remote's newest commit; a Unix time
+    fetched: float  # Unix time at which this was last confirmed as the remote's newest commit
 
 
 class RepositoryCache:
@@ -74,7 +74,7 @@ class RepositoryCache:
         return copy if COMMIT.fullmatch(copy.commit) and self.path(copy.commit).is_dir() else None
 
     def note(self, copy: Copy, *, repository: str, ref: str) -> None:
-        """Record the newest copy. `repository` and `ref` only inform people."""
+        """Record the newest checkout. `repository` and `ref` are stored only as information."""
         text = json.dumps({"repository": repository, "ref": ref, **copy._asdict()})
         new = self.directory / "current.json.new"
         new.write_text(text)
@@ -90,7 +90,7 @@ class RepositoryCache:
             files.rename(self.path(commit))
 
     def use(self, commit: str) -> None:
-        """Record the use of a commit. Remove old commits, and what killed commands left behind."""
+        """Mark a commit as used. Evict old commits, and leftovers of interrupted fetches."""
         os.utime(self.path(commit))
         for entry in self.directory.iterdir():
             is_old = COMMIT.fullmatch(entry.name) and time.time() - entry.stat().st_mtime > KEEP_S

@@ -1,7 +1,7 @@
-"""Runs the git command, and explains errors.
+"""Runs git and translates its errors.
 
-Git uses the user's own configuration and credentials (ssh agent, credential helpers). Questions are
-disabled, because the command would wait for an answer to an invisible question.
+Git uses the user's configuration and credentials (ssh agent, credential helpers). Interactive
+prompts are disabled, because the user wouldn't see them and the command would hang.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from pathlib import Path
 from funker.images.source.address import PROTOCOLS, Git
 from funker.protocol.errors import FunkerError
 
-#: Seconds for a remote to list its branches.
+#: Timeout for `git ls-remote`.
 LIST_TIMEOUT = 60
-#: Seconds to fetch one commit, however large the repository.
+#: Timeout for fetching one commit, regardless of the repository's size.
 FETCH_TIMEOUT = 900
-#: Seconds below 1 kB/s before an HTTP transfer fails.
+#: An HTTP transfer is aborted after staying below 1 kB/s for this long.
 STALL = 30
-#: Seconds for `git describe` to compare all files.
+#: Timeout for `git describe --dirty`, which checks every file in the working tree.
 _DESCRIBE_S = 5.0
 
-# Git sets these variables for hooks, and they would redirect our git to the hook's repository.
+# Git sets these for hooks. If Funker runs in a hook, they would point git at the hook's repository.
 _HOOK_VARIABLES = (
     "GIT_DIR",
     "GIT_WORK_TREE",
@@ -51,7 +51,7 @@ _NO_ACCESS = re.compile(
     re.IGNORECASE,
 )
 _HOST_KEY = re.compile(r"host key verification failed", re.IGNORECASE)
-#: Lines that git prints after every error.
+#: Boilerplate lines in git's error output, which don't describe the cause.
 _CHATTER = re.compile(
     r"fatal: Could not read from remote repository|Please make sure you have|and the repository "
     r"exists|^$|^warning: "
@@ -67,7 +67,7 @@ class Unreachable(FetchError):
 
 
 def run_git(address: Git, *arguments: str, timeout: float) -> str:
-    """Return git's output. Raises `FetchError` with git's own words."""
+    """Run git and return its output. Raises `FetchError` with git's error message."""
     command = ["git", *_settings(), *arguments]
     try:
         process = subprocess.Popen(
@@ -79,7 +79,7 @@ def run_git(address: Git, *arguments: str, timeout: float) -> str:
             errors="replace",
             cwd="/",  # the current directory may be in another repository
             env=_environment(),
-            start_new_session=True,  # without a terminal ssh can't ask questions either
+            start_new_session=True,  # without a controlling terminal, ssh can't prompt either
         )
     except FileNotFoundError as exc:
         raise FetchError(
@@ -91,7 +91,7 @@ def run_git(address: Git, *arguments: str, timeout: float) -> str:
             output, errors = process.communicate(timeout=timeout)
         except BaseException as exc:
             with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)  # also ends git's children: ssh, git-remote
+                os.killpg(process.pid, signal.SIGKILL)  # also kills git's children: ssh, git-remote
             if isinstance(exc, subprocess.TimeoutExpired):
                 raise Unreachable(
                     f"can't fetch {address}: no answer within {timeout:g} s",
@@ -124,7 +124,7 @@ def _environment() -> dict[str, str]:
         "SSH_ASKPASS_REQUIRE": "never",
         "GCM_INTERACTIVE": "never",
         "GIT_LFS_SKIP_SMUDGE": "1",
-        "LC_ALL": "C",  # `_failure` reads the messages
+        "LC_ALL": "C",  # `_failure` matches the English messages
         "LANGUAGE": "C",
     }
     if "GIT_SSH_COMMAND" not in environ and "GIT_SSH" not in environ:
@@ -133,7 +133,7 @@ def _environment() -> dict[str, str]:
 
 
 def _own_ssh(environ: Mapping[str, str]) -> str:
-    """Return the user's ssh command, which GIT_SSH_COMMAND overrides."""
+    """Return the user's `core.sshCommand`, which setting GIT_SSH_COMMAND would override."""
     done = subprocess.run(
         ["git", "config", "--get", "core.sshCommand"],
         capture_output=True,
@@ -151,7 +151,7 @@ def _failure(address: Git, errors: str) -> FetchError:
     words = (telling or lines or ["git says nothing"])[-1]
     words = re.sub(r"^(?:fatal|error|remote|ERROR): (?:fatal: |ERROR: )?", "", words)
     words = words.replace(address.url, address.repository)
-    # A remote could send control codes to the terminal.
+    # Strip control characters, so that a remote can't inject terminal escape sequences.
     words = re.sub(r"[\x00-\x1f\x7f]+", " ", words)
     if "couldn't find remote ref HEAD" in words:
         return FetchError(
@@ -176,7 +176,7 @@ def _failure(address: Git, errors: str) -> FetchError:
 def commit_of(place: Path) -> str:
     """Return the commit of a directory, like `9f3c2a1`, or "" outside of a repository.
 
-    `+` means that files differ from the commit.
+    A trailing `+` marks uncommitted changes.
     """
     directory = place if place.is_dir() else place.parent
     command = ["git", "describe", "--always", "--abbrev=7", "--dirty=+", "--exclude=*"]

@@ -17,13 +17,13 @@ if TYPE_CHECKING:
 
 
 def arguments_of(source: Source) -> ast.arguments | None:
-    """Return the handler's parameters, or None if this Python can't find a function."""
+    """Return the handler's parameters, or None if its definition can't be found or parsed."""
     function = _handler(source)
     return function.args if function else None
 
 
 def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
-    """Return what a person or a model needs to know to call the function. Raises `SpecError`."""
+    """Return the function's signature, for call forms and MCP tools. Raises `SpecError`."""
     found = Signature(tool=config.tool)
     if source is not None and source.runtime == "python" and (function := _handler(source)):
         found = _with_parameters(
@@ -62,7 +62,7 @@ def _with_parameters(signature: Signature, given: ast.arguments) -> Signature:
 
 
 def takes_body(arguments: ast.arguments) -> bool:
-    """Whether the handler takes the whole body instead of named arguments."""
+    """Whether the handler takes the entire body instead of named arguments."""
     positional = arguments.posonlyargs + arguments.args
     if len(positional) != 1 or arguments.kwonlyargs:
         return False
@@ -80,7 +80,10 @@ def required(arguments: ast.arguments) -> list[str]:
 
 
 def missing_without_a_body(source: Source) -> list[str]:
-    """Return the parameters that a call without a body lacks. A file would just be empty."""
+    """Return the required parameters that a call without a body lacks. A file parameter is exempt.
+
+    It would receive an empty file.
+    """
     if source.runtime != "python" or (arguments := arguments_of(source)) is None:
         return []
     files = {
@@ -109,7 +112,7 @@ def _module(source: Source) -> ast.Module:
     file = next((each for each in source.files if each.path == source.handler_file), None)
     try:
         return parse_module(file.location.read_bytes() if file else "")
-    except (SyntaxError, ValueError):  # another Python's syntax: the build reports real errors
+    except (SyntaxError, ValueError):  # may be newer syntax; the build reports real errors
         return parse_module("")
 
 

@@ -27,7 +27,7 @@ from funker.images.source.entrypoint import (
 from funker.images.source.workspaces import find_surroundings
 from funker.spec.parse.values import check_name
 
-#: Longest first line `#!` that Linux reads, in bytes.
+#: The maximum length of a shebang (`#!`) line on Linux.
 _LONGEST_LINE = 256
 _ENCODING = "Save the file as UTF-8."
 _PACKAGE = re.compile(r"[a-z0-9][a-z0-9+.\-]+(?::[a-z0-9]+)?(?:[=/][A-Za-z0-9.+:~\-]+)?")
@@ -35,27 +35,27 @@ _PACKAGE = re.compile(r"[a-z0-9][a-z0-9+.\-]+(?::[a-z0-9]+)?(?:[=/][A-Za-z0-9.+:
 
 @dataclass(frozen=True)
 class Source:
-    """A function as its author wrote it. Paths are relative to the file tree."""
+    """A function's source files and build steps. Paths are relative to the root of the tree."""
 
     location: Path  # as the user wrote it, for messages
     name: str
     handler: str  # `module:callable`
     handler_file: str | None  # None for a program, or if the image provides the handler
     files: tuple[SourceFile, ...]  # sorted by path
-    inside: str = ""  # its directory in the tree; empty if it is the whole tree
+    inside: str = ""  # the function's directory in the tree; empty if it is the root
     packages: tuple[str, ...] = ()  # Debian packages
     python: Step | None = None  # installs Python packages
     build: Step | None = None  # installs other packages or builds a program, in the tree itself
-    warnings: tuple[str, ...] = ()  # about files that have no effect
+    warnings: tuple[str, ...] = ()  # about files that are ignored
     check: str = ""  # a shell command that finds syntax errors in the program
     own_dockerfile: bool = False
     runtime: Runtime = "python"
-    command: tuple[str, ...] = ()  # of an `exec` source; empty if the Dockerfile sets it
-    port: int | None = None  # of a web server
-    commit: str = ""  # of a source from a git address
+    command: tuple[str, ...] = ()  # for the `exec` runtime; empty if the Dockerfile sets it
+    port: int | None = None  # set for a web server
+    commit: str = ""  # set if the source was fetched from git
 
     def subscriptions(self) -> list[str]:
-        """Return the patterns of events to which the handler's file subscribes."""
+        """Return the event patterns that the handler's module subscribes to with decorators."""
         if self.runtime != "python":
             return []
         return [
@@ -77,9 +77,9 @@ def read_source(
 ) -> Source:
     """Read a directory with a handler or a Dockerfile, or a single file.
 
-    The files determine what runs (see `entrypoint`), unless `handler`, `runtime` or `command` do.
-    The source includes what a directory needs from its surroundings (see `workspaces`), but nothing
-    outside of `within`. Raises `SourceError`, or `SpecError` for an invalid name.
+    The entry point is detected from the files (see `entrypoint`), unless `handler`, `runtime` or
+    `command` sets it. Workspace files and local packages are included (see `workspaces`), but
+    nothing outside of `within`. Raises `SourceError`, or `SpecError` for an invalid name.
     """
     location = Path(path)
     if location.is_file():
@@ -95,7 +95,7 @@ def read_source(
         if "Dockerfile" in paths:
             tree = Tree({file.path: file for file in files})
             return replace(_source(location, name, entry, tree), own_dockerfile=True, build=None)
-        # Only the engine needs .dockerignore, to build the user's own Dockerfile.
+        # Only a build of a custom Dockerfile needs .dockerignore itself.
         files = tuple(file for file in files if file.path != ".dockerignore")
         if entry.runtime == "python":
             files = _with_inline_requirements(files, entry.file)
@@ -108,7 +108,7 @@ def read_source(
 def _source(
     location: Path, name: str | None, entry: Entry, tree: Tree, local: Sequence[str] = ()
 ) -> Source:
-    """Add what the manifests of its languages ask for. `local` are the paths of local packages."""
+    """Create a `Source` with the build steps for its manifests. `local` has local package paths."""
     command = entry.command
     build = None
     check = ""
@@ -147,7 +147,7 @@ def _has_modules(tree: Tree) -> bool:
 
 
 def _is_made(file: SourceFile, step: Step) -> bool:
-    """Return whether a step creates this file anew."""
+    """Return whether a file is in a directory that the step regenerates."""
     return bool(step.makes) and f"/{step.makes}/" in f"/{file.path}/"
 
 
@@ -179,7 +179,7 @@ def check_syntax(source: Source) -> None:
     handler = next((file for file in source.files if file.path == source.handler_file), None)
     if handler is None:
         return
-    # Editors open this name.
+    # Report the path that the user knows, so that an editor can open it.
     shown = source.location if source.location.is_file() else source.location / handler.path
     try:
         with warnings.catch_warnings():
@@ -229,7 +229,7 @@ def _with_inline_requirements(
 
 
 def _dependencies(file: SourceFile, shown: Path) -> tuple[str, ...]:
-    """Return the requirements in a Python file's comment block. Raises `SourceError`."""
+    """Return the requirements in a Python file's PEP 723 block. Raises `SourceError`."""
     text = file.read().decode("utf-8-sig", errors="replace")  # the compiler reports wrong encodings
     try:
         return python_packages.dependencies(text)
@@ -266,7 +266,8 @@ def _read_module(
 ) -> tuple[Entry, tuple[SourceFile, ...]]:
     """Use a single file as the module `handler`.
 
-    Its own name may hide a library (`json.py`), or not be an identifier (`my-job.py`).
+    The file is renamed because its name may shadow a library (`json.py`), or not be an identifier
+    (`my-job.py`).
     """
     module, _, callable_name = (handler or DEFAULT_HANDLER).rpartition(":")
     if language == "python" and handler is not None and module not in ("", location.stem):

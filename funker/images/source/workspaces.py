@@ -1,11 +1,11 @@
-"""Finds what a function needs from the directories above: workspace and local packages.
+"""Finds the files that a function needs from a workspace (monorepo) and from local packages.
 
-    shop/package.json, package-lock.json      the workspace, with the versions of everything
+    shop/package.json, package-lock.json      the workspace root, with the lock file
     shop/packages/api/handler.mjs             the function
     shop/packages/money/                      a package that the function uses
 
-The source is then a tree with the function's directory inside, so that relative paths in manifests
-stay valid.
+The source is then a tree that contains the function's directory, so that relative paths in
+manifests stay valid.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from funker.images.files.selection import SourceFile, describe, select_files, te
 from funker.images.languages import javascript_packages
 from funker.images.languages.build_step import Tree, join
 
-#: How each manifest names local packages.
+#: For each manifest, a pattern that matches its references to local packages.
 _LOCAL_PACKAGES: Mapping[str, re.Pattern[str]] = {
     "package.json": re.compile(r'"(?:file|link|portal):([^"]+)"'),
     "requirements.txt": re.compile(
@@ -35,7 +35,7 @@ _LOCAL_PACKAGES: Mapping[str, re.Pattern[str]] = {
     "composer.json": re.compile(r'"url"\s*:\s*"(\.\.?\\?/[^"*]+)"'),
     "Gemfile": re.compile(r"""\bpath:?\s*(?:=>)?\s*["']([^"']+)["']"""),
 }
-#: Packed local packages. Any other file that a manifest names is a list of requirements.
+#: Extensions of package archives. Any other file that a manifest refers to is a requirements file.
 _ARCHIVES = (".whl", ".zip", ".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tar.xz")
 #: Files at the top of a workspace, for the package managers.
 _WORKSPACE_FILES = (
@@ -45,18 +45,18 @@ _WORKSPACE_FILES = (
 
 
 class Surroundings(NamedTuple):
-    """The files around a function that belong to the source, by path from `root`."""
+    """The workspace files and local packages of a function's source, relative to `root`."""
 
     root: Path
     #: The function's directory; empty if the same as `root`.
     inside: str = ""
     #: Directories and files of local packages.
     packages: tuple[str, ...] = ()
-    #: Single files for the workspace.
+    #: Manifests, lock files and patches of the workspace and its members.
     others: tuple[str, ...] = ()
 
     def tree(self, own: Iterable[SourceFile]) -> Tree:
-        """Add the files of the function's own directory."""
+        """Return a tree of these files and those in the function's directory."""
         found = {join(self.inside, file.path): file for file in own}
         for place in self.packages:
             if place not in found:
@@ -75,7 +75,7 @@ class _Workspace(NamedTuple):
 
 
 def find_surroundings(location: Path, *, within: Path | None = None) -> Surroundings:
-    """Find the files for a function, but none outside of `within`.
+    """Find a function's workspace files and local packages, but none outside of `within`.
 
     Raises `SourceError` for a manifest that isn't text.
     """
@@ -125,14 +125,14 @@ def _files_at(root: Path, path: str) -> Iterator[tuple[str, SourceFile]]:
         if (file := describe(place, path)) is not None:
             yield path, file
         return
-    # Tools mark their caches, such as Cargo's `target` with its gigabytes.
+    # Skip cache directories, such as Cargo's `target`, which can hold gigabytes.
     caches = [tag.parent.name for tag in place.glob("*/CACHEDIR.TAG")]
     for file in select_files(place, ignored=caches):
         yield join(path, file.path), file
 
 
 def _outermost_directory(location: Path) -> Path:
-    """Return the top of the function's repository, or else the user's home directory."""
+    """Return the root of the function's repository, or else the home directory, or else `/`."""
     for place in (location, *location.parents):
         if (place / ".git").exists():
             return place
@@ -141,7 +141,7 @@ def _outermost_directory(location: Path) -> Path:
 
 
 def _named_packages(place: Path, workspace: _Workspace | None) -> Iterator[Path]:
-    """Yield the local packages and requirement lists in a package's manifests."""
+    """Yield the local packages and requirements files that a package's manifests refer to."""
     if place.name.endswith(_ARCHIVES):
         return
     directory = place if place.is_dir() else place.parent
