@@ -257,7 +257,7 @@ def run(
     if log.error:
         raise BuildError(log.failure(), hint=log.hint())
     if not log.image:
-        raise BuildError("the engine ended the build without an image")
+        raise BuildError("the build finished without producing an image")
     return log.image
 
 

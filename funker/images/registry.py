@@ -66,7 +66,7 @@ def push(
     except (DockerException, RequestException) as exc:
         raise _push_error(target, str(getattr(exc, "explanation", "") or exc)) from exc
     if problem or not digest:
-        raise _push_error(target, problem or "the registry named no digest")
+        raise _push_error(target, problem or "the registry returned no digest")
     return f"{target}@{digest}"
 
 
@@ -96,7 +96,7 @@ def pull(reference: str, *, docker: DockerClient, silence_s: float) -> None:
         try:
             message = news.get(timeout=left)
         except queue.Empty:
-            raise PullError(f"can't pull {reference}: no answer for {silence_s:g} s") from None
+            raise PullError(f"can't pull {reference}: no response for {silence_s:g} s") from None
         if message is None:
             return
         if problem := error_of(message):

@@ -109,7 +109,7 @@ def build(
         return None
     if not command_of(config):
         raise BuildError(
-            f"the image of {name} starts no program",
+            f"the image of {name} has no CMD or ENTRYPOINT",
             hint="Its Dockerfile needs a CMD that starts the server.",
         )
     image = {**image, "Config": config}

@@ -70,7 +70,7 @@ def packages(tree: Tree, local: Sequence[str]) -> Packages:
             member="" if top == tree.inside else tree.inside.removeprefix(join(top, "")),
         ),
         by_hand=f"{manager.name} {'ci' if manager.name == 'npm' and lock else 'install'}",
-        failure="what package.json asks for can't be installed",
+        failure="the dependencies in package.json can't be installed",
         directory=top,
         reads=reads,
         makes=MODULES,

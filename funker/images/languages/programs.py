@@ -130,10 +130,10 @@ def in_other_language(files: Iterable[str]) -> tuple[Language, str] | None:
             if file.endswith(language.suffix) and "/" not in file:
                 name = "Handler.java" if language.name == "Java" else language.file
                 run = shlex.join(program_of(file))
-                hint = f"Name the program {name}, or say how it is run: --command {run!r}."
+                hint = f"Name the program {name}, or set its command: --command {run!r}."
                 if language.command == _BUILT:
                     start = "cargo init" if language.name == "Rust" else "go mod init NAME"
-                    hint = f"A function in {language.name} is a program of its own: `{start}`."
+                    hint = f"A function in {language.name} is a standalone program: `{start}`."
                 return language, hint
     return None
 

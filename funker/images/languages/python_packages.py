@@ -214,12 +214,12 @@ def dependencies(code: str) -> tuple[str, ...]:
     try:
         table = tomllib.loads("\n".join(line[2:] for line in blocks[0].splitlines()))
     except tomllib.TOMLDecodeError as exc:
-        raise ValueError(f"the block `# /// script` is no TOML: {exc}") from exc
+        raise ValueError(f"the block `# /// script` isn't valid TOML: {exc}") from exc
     found = table.get("dependencies", [])
     if not isinstance(found, list) or not all(isinstance(item, str) for item in found):
         raise ValueError("dependencies in `# /// script` has to be a list of strings")
     for item in found:
         # pip would treat a leading dash as an option.
         if not re.fullmatch(r"\s*[A-Za-z0-9][^\n\r]*", item):
-            raise ValueError(f"{item!r} in the dependencies of `# /// script` is no requirement")
+            raise ValueError(f"{item!r} in the dependencies of `# /// script` isn't a requirement")
     return tuple(item.strip() for item in found)

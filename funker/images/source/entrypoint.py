@@ -104,7 +104,7 @@ def check_runtime(runtime: str | None, command: str | None) -> Runtime | None:
     """Return the user's choice of a runtime, or None. Raises `SourceError`."""
     if runtime is not None and runtime not in RUNTIMES:
         raise SourceError(
-            f"--runtime: there is no runtime {runtime!r}", hint=f"It is {', '.join(RUNTIMES)}."
+            f"--runtime: there is no runtime {runtime!r}", hint=f"Use one of {', '.join(RUNTIMES)}."
         )
     if command is not None and runtime not in (None, "exec"):
         raise SourceError(f"--runtime {runtime} and --command exclude each other")
@@ -189,7 +189,7 @@ def _no_handler(
     elif server := next((script for script in scripts if _is_server(location / script)), None):
         run = "node" if server.endswith(SUFFIXES["node"]) else "python3"
         hint = (
-            f"If {server} is a web server, say so: --command '{run} {server}' --port 8000. Have it "
+            f"If {server} is a web server, add --command '{run} {server}' --port 8000. Have it "
             "listen on the port in the variable PORT."
         )
     elif scripts:

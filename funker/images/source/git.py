@@ -282,5 +282,5 @@ def _cache_errors(address: Git, cache: RepositoryCache) -> Iterator[None]:
     except OSError as exc:
         raise FetchError(
             f"can't keep {address} in the cache: {exc.filename or cache.directory}: {exc.strerror}",
-            hint="XDG_CACHE_HOME says where the cache is.",
+            hint="Set XDG_CACHE_HOME to move the cache.",
         ) from exc

@@ -94,7 +94,7 @@ def run_git(address: Git, *arguments: str, timeout: float) -> str:
                 os.killpg(process.pid, signal.SIGKILL)  # also kills git's children: ssh, git-remote
             if isinstance(exc, subprocess.TimeoutExpired):
                 raise Unreachable(
-                    f"can't fetch {address}: no answer within {timeout:g} s",
+                    f"can't fetch {address}: no response within {timeout:g} s",
                     hint="Check the network and the address.",
                 ) from exc
             raise
