@@ -67,8 +67,8 @@ class BuildLog:
     def failure(self) -> str:
         output = self.tail()
         # The engine's error repeats the full command, so show only its exit code.
-        why = f"exit code {self.exit_code}" if self.exit_code is not None else self.error
-        head = f"step {self.step} of the build failed: {why}" if self.step else why
+        reason = f"exit code {self.exit_code}" if self.exit_code is not None else self.error
+        head = f"step {self.step} of the build failed: {reason}" if self.step else reason
         parts = [head, f"  {self.command}"] if self.command else [head]
         return "\n".join([*parts, *(f"  | {line}" for line in output.splitlines())])
 

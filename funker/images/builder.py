@@ -83,13 +83,13 @@ def planned(source: Source, *, docker: DockerClient, base: str | None = None) ->
     """
     base = base or DEFAULT_BASE
     with engine_errors(f"can't build {source.name}"):
-        found = base_image(docker, base)
-        if not has_newer_python(found["Config"].get("Env") or []):
+        base_attrs = base_image(docker, base)
+        if not has_newer_python(base_attrs["Config"].get("Env") or []):
             check_syntax(source)
-        platform = platform_of(found)
+        platform = platform_of(base_attrs)
         files = runtime_files()
         runtime = plan_runtime(
-            base_id=found["Id"],
+            base_id=base_attrs["Id"],
             platform=platform,
             runtime=files,
             language=base_language(source),
@@ -114,9 +114,9 @@ def build(
     """
     if not isinstance(source, Source):
         source = read_source(source, name=name, handler=handler)
-    image = planned(source, docker=docker, base=base)
-    made = build_planned(image, docker=docker)
-    return made if tag is None else tagged(made, tag, docker=docker)
+    build_plan = planned(source, docker=docker, base=base)
+    built = build_planned(build_plan, docker=docker)
+    return built if tag is None else tagged(built, tag, docker=docker)
 
 
 def build_planned(planned: Planned, *, docker: DockerClient) -> Image:
@@ -149,9 +149,9 @@ def tagged(image: Image, tag: str, *, docker: DockerClient) -> Image:
 
 def base_image(docker: DockerClient, base: str) -> Mapping[str, Any]:
     """Inspect the base image, pulling it if it is missing. An existing image is never updated."""
-    found = inspect_image(docker, base)
-    if found is not None:
-        return found
+    attrs = inspect_image(docker, base)
+    if attrs is not None:
+        return attrs
     announce(f"pulling {base}")
     try:
         docker.images.pull(base)
@@ -161,10 +161,10 @@ def base_image(docker: DockerClient, base: str) -> Mapping[str, Any]:
             hint="Check the name, and whether the engine reaches the registry (`docker pull "
             f"{base}`), or choose another with --base or FUNKER_BASE.",
         ) from exc
-    found = inspect_image(docker, base)
-    if found is None:
+    attrs = inspect_image(docker, base)
+    if attrs is None:
         raise BaseImageError(f"the base image {base} was removed again", hint="Try again.")
-    return found
+    return attrs
 
 
 def ensure_runtime(
@@ -173,10 +173,10 @@ def ensure_runtime(
     files: Mapping[str, bytes],
     base: str,
 ) -> None:
-    sent = {f"runtime/{path}": data for path, data in files.items()}
+    context_files = {f"runtime/{path}": data for path, data in files.items()}
     with _RUNTIME:
-        why = f", the runtime for all functions on {base}"
-        image = ensure_planned(docker, plan, why=why, extra=sent)
+        detail = f", the runtime for all functions on {base}"
+        image = ensure_planned(docker, plan, why=detail, extra=context_files)
     _tag(docker, image, plan.alias)
 
 
@@ -207,9 +207,9 @@ def _build_own(planned: Planned, docker: DockerClient) -> str:
     plan = planned.plan
     runtime = planned.runtime
     image = build_dockerfile(planned, docker=docker)
-    found = inspect_image(docker, image)
-    assert found is not None
-    config = found["Config"]
+    attrs = inspect_image(docker, image)
+    assert attrs is not None
+    config = attrs["Config"]
     problem = own_image_problem(config, runtime, source)
     if problem is not None:
         raise BuildError(f"{source.location / 'Dockerfile'}: {problem[0]}", hint=problem[1])
@@ -239,8 +239,8 @@ def run(
     # Spool sources to disk, because they may not fit in memory. Builds without a source stay in
     # memory, because the reconciler runs them and has no writable disk.
     with tempfile.TemporaryFile() if files else io.BytesIO() as archive:
-        own = {} if dockerfile is None else {"Dockerfile": dockerfile.encode()}
-        write_context(archive, {**(extra or {}), **own}, files)
+        generated = {} if dockerfile is None else {"Dockerfile": dockerfile.encode()}
+        write_context(archive, {**(extra or {}), **generated}, files)
         archive.seek(0)
         messages = docker.api.build(
             fileobj=archive,
@@ -282,11 +282,11 @@ def ensure_planned(
 
 def find_planned(docker: DockerClient, plan: Plan) -> str | None:
     """Return the ID of the planned image if the engine has it with matching hashes, else None."""
-    found = inspect_image(docker, plan.tag)
-    if found is None:
+    attrs = inspect_image(docker, plan.tag)
+    if attrs is None:
         return None
-    labels = found["Config"].get("Labels") or {}
-    return str(found["Id"]) if plan.labels.items() <= labels.items() else None
+    labels = attrs["Config"].get("Labels") or {}
+    return str(attrs["Id"]) if plan.labels.items() <= labels.items() else None
 
 
 def inspect_image(docker: DockerClient, image: str) -> Mapping[str, Any] | None:
@@ -311,18 +311,18 @@ def platform_of(image: Mapping[str, Any]) -> str:
 
 
 @contextmanager
-def engine_errors(doing: str) -> Iterator[None]:
+def engine_errors(prefix: str) -> Iterator[None]:
     try:
         yield
     except APIError as exc:
-        raise BuildError(f"{doing}: {_explain(exc)}") from exc
+        raise BuildError(f"{prefix}: {_explain(exc)}") from exc
     except (DockerException, RequestException) as exc:
         raise BuildError(
-            f"{doing}: the engine doesn't answer: {_explain(exc)}",
-            hint="Check with `docker info`; DOCKER_HOST and the docker context say which engine.",
+            f"{prefix}: the engine doesn't respond: {_explain(exc)}",
+            hint="Check with `docker info`; DOCKER_HOST and the docker context select the engine.",
         ) from exc
     except OSError as exc:
-        raise BuildError(f"{doing}: {exc}") from exc
+        raise BuildError(f"{prefix}: {exc}") from exc
 
 
 def _explain(exc: Exception) -> str:

@@ -56,25 +56,25 @@ def provide(*, docker: DockerClient, base: str | None = None) -> Image:
     if not published or base:
         return build(docker=docker, base=base)
     with engine_errors(f"can't pull {published}"):
-        found = None
+        attrs = None
         # Keep using an image that was built earlier. Switching to the published one when the
         # registry is reachable again would restart the controller for no reason.
         if not _was_built(docker):
-            found = inspect_image(docker, published) or _pulled(docker, published)
-    if found is None:
+            attrs = inspect_image(docker, published) or _pulled(docker, published)
+    if attrs is None:
         return build(docker=docker)
-    return Image(str(found["Id"]), published, NAME, platform_of(found))
+    return Image(str(attrs["Id"]), published, NAME, platform_of(attrs))
 
 
 def build(*, docker: DockerClient, base: str | None = None) -> Image:
     """Build the image unless the engine already has it. Raises `BaseImageError` or `BuildError`."""
     files = context()
     with engine_errors(f"can't build {NAME}"):
-        found = base_image(docker, base or DEFAULT_BASE)
-        planned = _plan_on(found, files)
-        argument = {"BASE": str(found["Id"])}
-        image = ensure_planned(docker, planned, extra=files, buildargs=argument)
-    return Image(image, planned.tag, NAME, platform_of(found))
+        base_attrs = base_image(docker, base or DEFAULT_BASE)
+        planned = _plan_on(base_attrs, files)
+        buildargs = {"BASE": str(base_attrs["Id"])}
+        image = ensure_planned(docker, planned, extra=files, buildargs=buildargs)
+    return Image(image, planned.tag, NAME, platform_of(base_attrs))
 
 
 def plan(dockerfile: str, files: Mapping[str, bytes], *, base_id: str, platform: str) -> Plan:

@@ -53,8 +53,8 @@ def push(
     """
     target = _target(image.name, registry)
     version = version or image.id.removeprefix("sha256:")[:TAG_DIGITS]
-    if there := pushed_before(image.name, registry, version, docker=docker):
-        return there
+    if existing := pushed_before(image.name, registry, version, docker=docker):
+        return existing
     announce(f"pushing {target}:{version}")
     problem = digest = ""
     try:
@@ -79,22 +79,22 @@ def pushed_before(name: str, registry: str, version: str, *, docker: DockerClien
 
 def pull(reference: str, *, docker: DockerClient, silence_s: float) -> None:
     """Pull an image. Raises `PullError` on failure, or after `idle_timeout_s` without progress."""
-    news: queue.SimpleQueue[Mapping[str, Any] | None] = queue.SimpleQueue()
+    messages: queue.SimpleQueue[Mapping[str, Any] | None] = queue.SimpleQueue()
 
-    def follow() -> None:
+    def read_messages() -> None:
         for message in _pulling(reference, docker):
-            news.put(message)
-        news.put(None)
+            messages.put(message)
+        messages.put(None)
 
     # The engine waits forever for an unresponsive registry, so read its stream in a daemon thread.
-    threading.Thread(target=follow, daemon=True).start()
-    on_their_way = {"manifest"}
-    give_up = time.monotonic() + silence_s
+    threading.Thread(target=read_messages, daemon=True).start()
+    pending = {"manifest"}
+    deadline = time.monotonic() + silence_s
     while True:
         # No timeout once all layers are downloaded, because extraction may take longer.
-        left = max(0.0, give_up - time.monotonic()) if on_their_way else None
+        remaining_s = max(0.0, deadline - time.monotonic()) if pending else None
         try:
-            message = news.get(timeout=left)
+            message = messages.get(timeout=remaining_s)
         except queue.Empty:
             raise PullError(f"can't pull {reference}: no response for {silence_s:g} s") from None
         if message is None:
@@ -104,12 +104,12 @@ def pull(reference: str, *, docker: DockerClient, silence_s: float) -> None:
         status = str(message.get("status"))
         layer = str(message.get("id"))
         if status in _ON_ITS_WAY:
-            on_their_way.add(layer)
-            on_their_way.discard("manifest")
+            pending.add(layer)
+            pending.discard("manifest")
         elif not status.startswith("Retrying"):
-            on_their_way.discard(layer)
+            pending.discard(layer)
         if not status.startswith("Retrying"):
-            give_up = time.monotonic() + silence_s
+            deadline = time.monotonic() + silence_s
 
 
 def _pulling(reference: str, docker: DockerClient) -> Iterator[Mapping[str, Any]]:

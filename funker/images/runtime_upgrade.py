@@ -37,17 +37,17 @@ def renew(reference: str, *, name: str, docker: DockerClient) -> Image | None:
     Raises `BaseImageError` if the image is missing, or `BuildError`.
     """
     with engine_errors(f"can't renew the image of {name}"):
-        found = _present(docker, reference, name)
+        attrs = _present(docker, reference, name)
         files = runtime_files()
-        if version_in_image(found) == runtime_version(files):
+        if version_in_image(attrs) == runtime_version(files):
             return None
-        if (found["Config"].get("Entrypoint") or [""])[0].startswith(f"{APART}/"):
-            return web_image.renew(found, name, docker=docker)
-        plan = plan_renewed(name, _origin(docker, name, found), files)
-        sent = {f"runtime/{path}": data for path, data in files.items()}
-        why = f": {name} with the current runtime"
-        image = ensure_planned(docker, plan, why=why, extra=sent)
-    return Image(image, plan.tag, name, platform_of(found))
+        if (attrs["Config"].get("Entrypoint") or [""])[0].startswith(f"{APART}/"):
+            return web_image.renew(attrs, name, docker=docker)
+        plan = plan_renewed(name, _origin(docker, name, attrs), files)
+        context_files = {f"runtime/{path}": data for path, data in files.items()}
+        detail = f": {name} with the current runtime"
+        image = ensure_planned(docker, plan, why=detail, extra=context_files)
+    return Image(image, plan.tag, name, platform_of(attrs))
 
 
 def plan_renewed(name: str, image: Mapping[str, Any], files: Mapping[str, bytes]) -> Plan:
@@ -77,8 +77,11 @@ def plan_renewed(name: str, image: Mapping[str, Any], files: Mapping[str, bytes]
         command=config.get("Cmd") or (),
         runtime="node" if is_node else "python",
     )
-    is_own = entrypoint[2:3] == ["python3"] and entrypoint[3:] != ["-m", "funker_runtime"]
-    if is_own:  # a program that calls funker.handle
+    has_custom_entrypoint = entrypoint[2:3] == ["python3"] and entrypoint[3:] != [
+        "-m",
+        "funker_runtime",
+    ]
+    if has_custom_entrypoint:  # a program that calls funker.handle
         dockerfile += f"ENTRYPOINT {json.dumps(entrypoint)}\n"
     return Plan(tag=_tag(name, runtime.labels), dockerfile=dockerfile, labels=runtime.labels)
 
@@ -98,21 +101,21 @@ def _origin(docker: DockerClient, name: str, image: Mapping[str, Any]) -> Mappin
 
 
 def _present(docker: DockerClient, reference: str, name: str) -> Mapping[str, Any]:
-    found = inspect_image(docker, reference)
-    why = "another node may have it"
-    if found is None and "@" in reference:
+    attrs = inspect_image(docker, reference)
+    reason = "another node may have it"
+    if attrs is None and "@" in reference:
         announce(f"pulling {reference}")
         try:
             docker.images.pull(reference)
         except (DockerException, RequestException) as error:
-            why = str(getattr(error, "explanation", "") or error)
-        found = inspect_image(docker, reference)
-    if found is None:
+            reason = str(getattr(error, "explanation", "") or error)
+        attrs = inspect_image(docker, reference)
+    if attrs is None:
         raise BaseImageError(
-            f"the engine doesn't have the image of {name}, {reference}: {why}",
+            f"the engine doesn't have the image of {name}, {reference}: {reason}",
             hint=f"Run this command where the image is, or deploy {name} from its source.",
         )
-    return found
+    return attrs
 
 
 def _labels(image: Mapping[str, Any]) -> Mapping[str, str]:

@@ -56,24 +56,24 @@ def superfluous(
             unneeded[_function(names[0])].append(image)
     return [
         image
-        for of_one in unneeded.values()
-        for newer, image in enumerate(of_one)
-        if now - float(image["Created"]) > (keep if newer < KEPT else _UNDER_WAY)
+        for function_images in unneeded.values()
+        for newer_count, image in enumerate(function_images)
+        if now - float(image["Created"]) > (keep if newer_count < KEPT else _UNDER_WAY)
     ]
 
 
 def prune(engine: DockerClient, needed: Set[str], *, keep: float) -> int:
     """Remove unused images from an engine, and return how many."""
-    ours = engine.api.images(filters={"label": LABEL_BASE})
-    gone = 0
-    for image in superfluous(ours, needed, keep=keep, now=time.time()):
+    images = engine.api.images(filters={"label": LABEL_BASE})
+    removed = 0
+    for image in superfluous(images, needed, keep=keep, now=time.time()):
         # The engine refuses to remove an image that has containers or child images.
         with contextlib.suppress(APIError):
             for name in _names(image):
                 with contextlib.suppress(ImageNotFound):  # already removed under another name
                     engine.api.remove_image(name)
-            gone += 1
-    return gone
+            removed += 1
+    return removed
 
 
 def keep_of(environ: Mapping[str, str]) -> float:

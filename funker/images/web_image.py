@@ -53,8 +53,10 @@ from funker.images.plan import (
 from funker.images.runtime import VARIABLE, runtime_files, runtime_version
 from funker.spec.web_defaults import is_root
 
-#: The program that images for OpenFaaS start, and its port.
-WATCHDOG, WATCHDOG_PORT = "fwatchdog", 8080
+#: The executable that identifies an OpenFaaS image.
+WATCHDOG = "fwatchdog"
+#: The port on which the OpenFaaS watchdog listens.
+WATCHDOG_PORT = 8080
 
 #: Modules that are copied into images and run there as scripts, by file name.
 _SCRIPTS = {
@@ -80,9 +82,9 @@ def options(config: Mapping[str, Any], port: int | None) -> tuple[str, ...]:
         return ()
     exposed = sorted(map(int, re.findall(r"(\d+)/tcp", " ".join(config.get("ExposedPorts") or {}))))
     if port is None:
-        return tuple(f"--port {each}" for each in exposed) or ("--port PORT",)
-    others = [] if port in exposed else [f"--port {each}" for each in exposed]
-    return (*(["--user root"] if is_root(config.get("User") or "") else []), *others)
+        return tuple(f"--port {exposed_port}" for exposed_port in exposed) or ("--port PORT",)
+    port_options = [] if port in exposed else [f"--port {exposed_port}" for exposed_port in exposed]
+    return (*(["--user root"] if is_root(config.get("User") or "") else []), *port_options)
 
 
 def command_of(config: Mapping[str, Any]) -> list[str]:
@@ -113,8 +115,8 @@ def build(
             hint="Its Dockerfile needs a CMD that starts the server.",
         )
     image = {**image, "Config": config}
-    made = _with_runtime(image, name, lines, docker=docker, base=base)
-    return replace(made, remedies=options(config, port))
+    built = _with_runtime(image, name, lines, docker=docker, base=base)
+    return replace(built, remedies=options(config, port))
 
 
 def renew(image: Mapping[str, Any], name: str, *, docker: DockerClient) -> Image:
@@ -140,17 +142,22 @@ def _with_runtime(
 ) -> Image:
     base = base or DEFAULT_BASE
     with engine_errors(f"can't add the runtime to the image of {name}"):
-        ours = base_image(docker, base)
-        if image["Architecture"] != ours["Architecture"]:
+        base_attrs = base_image(docker, base)
+        if image["Architecture"] != base_attrs["Architecture"]:
             raise BuildError(
                 f"the image of {name} is for {image['Architecture']}, and {base} for "
-                f"{ours['Architecture']}",
+                f"{base_attrs['Architecture']}",
                 hint="Give another --base.",
             )
         files = runtime_files()
-        scripts = {name: Path(str(each.__file__)).read_bytes() for name, each in _SCRIPTS.items()}
+        scripts = {
+            name: Path(str(module.__file__)).read_bytes() for name, module in _SCRIPTS.items()
+        }
         runtime = plan_runtime(
-            base_id=str(ours["Id"]), platform=platform_of(ours), runtime=files, language="python"
+            base_id=str(base_attrs["Id"]),
+            platform=platform_of(base_attrs),
+            runtime=files,
+            language="python",
         )
         directory = plan_directory(runtime, scripts)
         plan = plan_image(
@@ -158,10 +165,10 @@ def _with_runtime(
         )
         if not (find_planned(docker, plan) or find_planned(docker, directory)):
             ensure_runtime(docker, runtime, files, base)
-            why = ", the runtime for images of others"
-            ensure_planned(docker, directory, why=why, extra=scripts)
-        made = ensure_planned(docker, plan)
-    return Image(made, plan.tag, name, platform_of(image))
+            detail = ", the runtime for web server images"
+            ensure_planned(docker, directory, why=detail, extra=scripts)
+        image_id = ensure_planned(docker, plan)
+    return Image(image_id, plan.tag, name, platform_of(image))
 
 
 def plan_directory(runtime: Plan, scripts: Mapping[str, bytes]) -> Plan:
@@ -182,7 +189,9 @@ def plan_directory(runtime: Plan, scripts: Mapping[str, bytes]) -> Plan:
     )
 
 
-def plan_image(name: str, image: Mapping[str, Any], directory: Plan, added: Sequence[str]) -> Plan:
+def plan_image(
+    name: str, image: Mapping[str, Any], directory: Plan, extra_lines: Sequence[str]
+) -> Plan:
     """Plan the function's image.
 
     `image` is the inspect result of the original image. `extra_lines` are added to the Dockerfile.
@@ -193,7 +202,7 @@ def plan_image(name: str, image: Mapping[str, Any], directory: Plan, added: Sequ
     lines = [
         f"FROM {image['Id']}",
         f"COPY --from={directory.tag} {APART} {APART}",
-        *added,
+        *extra_lines,
     ]
     if signal != "SIGTERM":
         lines.append(f"ENV FUNKER_STOP_SIGNAL={signal}")

@@ -28,8 +28,8 @@ def here_document_line(dockerfile: str) -> int | None:
 
     The classic builder, unlike BuildKit, silently ignores the body of a here-document.
     """
-    found = _HERE_DOCUMENT.search(dockerfile)
-    return dockerfile.count("\n", 0, found.start()) + 1 if found else None
+    match = _HERE_DOCUMENT.search(dockerfile)
+    return dockerfile.count("\n", 0, match.start()) + 1 if match else None
 
 
 def finish_dockerfile(

@@ -51,9 +51,11 @@ _MAKE_ENVIRONMENT = (
     f"python3 -m venv --without-pip --system-site-packages {_ENVIRONMENT} "
     f"&& export UV_PYTHON={_ENVIRONMENT}/bin/python3 PATH={_ENVIRONMENT}/bin:$PATH"
 )
-#: The directories in the build's context for the files of these tools.
-_PYTHON_FILES, _TOOL_FILES = "python", "tools"
-#: Settings of package managers, which may contain tokens. Never part of an image.
+#: Name of the build stage for Python packages, and of its directory in the build context.
+_PYTHON_FILES = "python"
+#: Name of the build stage for all other languages, and of its directory in the build context.
+_TOOL_FILES = "tools"
+#: Package manager config files, which may contain tokens and are kept out of the image.
 _SECRET = (".npmrc", ".yarnrc.yml")
 
 # `node --check` would read the file as JavaScript.
@@ -81,7 +83,7 @@ def plan_function(source: Source, runtime: Plan) -> Plan:
         )
     else:
         dockerfile = _dockerfile(source, runtime.tag)
-    files = sorted([each.path, each.kind, each.executable, each.digest] for each in source.files)
+    files = sorted([file.path, file.kind, file.executable, file.digest] for file in source.files)
     version = digest([dockerfile, runtime.labels[LABEL_RUNTIME], source.handler, files])
     return Plan(
         tag=f"{repository(source.name)}:{version[:TAG_DIGITS]}",
@@ -95,14 +97,14 @@ def context(source: Source) -> Iterator[tuple[str, SourceFile]]:
     for file in source.files:
         if PurePosixPath(file.path).name not in _SECRET or source.build is None:
             yield f"app/{file.path}", file
-    for place, step in ((_PYTHON_FILES, source.python), (_TOOL_FILES, source.build)):
+    for stage, step in ((_PYTHON_FILES, source.python), (_TOOL_FILES, source.build)):
         if step is None:
             continue
         for file in step.files(source.files):
-            is_secret = place == _TOOL_FILES and PurePosixPath(file.path).name in _SECRET
+            is_secret = stage == _TOOL_FILES and PurePosixPath(file.path).name in _SECRET
             # A step without `inputs` gets all other files from `app/`.
             if step.reads is not None or is_secret or file in step.instead:
-                yield f"{place}/{file.path}", file
+                yield f"{stage}/{file.path}", file
 
 
 def _dockerfile(source: Source, runtime_tag: str) -> str:
@@ -114,14 +116,14 @@ def _dockerfile(source: Source, runtime_tag: str) -> str:
         lines.append(f"RUN {_install_missing(needed)}")
     build = source.build
     python = source.python
-    top = _source_directory(source)
+    source_dir = _source_directory(source)
     if build is not None:
         stage = _separate_stage(source, build, _TOOL_FILES)
         lines = [f"FROM {runtime_tag} AS {_TOOL_FILES}", *packages, *stage, *lines]
     if python is not None and python.variables:
         install = f"{_MAKE_ENVIRONMENT} && {_python_command(python)}"
-        apart = replace(python, command=install, programs={})
-        stage = _separate_stage(source, apart, _PYTHON_FILES)
+        venv_step = replace(python, command=install, programs={})
+        stage = _separate_stage(source, venv_step, _PYTHON_FILES)
         lines = [
             *(f"FROM {runtime_tag} AS {_PYTHON_FILES}", *packages, *stage, *lines),
             f"COPY --from={_PYTHON_FILES} {_ENVIRONMENT}/ {_ENVIRONMENT}/",
@@ -129,17 +131,17 @@ def _dockerfile(source: Source, runtime_tag: str) -> str:
         ]
         python = None
     if python is not None and python.reads is not None:
-        lines += [f"COPY {_PYTHON_FILES}/ {top}/", *_install_python(source, python)]
+        lines += [f"COPY {_PYTHON_FILES}/ {source_dir}/", *_install_python(source, python)]
     if build is not None:
-        lines.append(f"COPY --from={_TOOL_FILES} {top}/ {top}/")
-    lines.append(f"COPY app/ {top}/")
+        lines.append(f"COPY --from={_TOOL_FILES} {source_dir}/ {source_dir}/")
+    lines.append(f"COPY app/ {source_dir}/")
     if python is not None and python.reads is None:
         lines += _install_python(source, python)
     if source.inside:  # link /app to the function's directory in the workspace
-        own = shlex.quote(f"{top}/{source.inside}")
-        lines += ["WORKDIR /", f"RUN rmdir /app && ln -s {own} /app", "WORKDIR /app"]
+        function_dir = shlex.quote(f"{source_dir}/{source.inside}")
+        lines += ["WORKDIR /", f"RUN rmdir /app && ln -s {function_dir} /app", "WORKDIR /app"]
     if source.handler_file:
-        path = shlex.quote(f"{top}/{source.handler_file}")
+        path = shlex.quote(f"{source_dir}/{source.handler_file}")
         lines.append(_check_handler(source.runtime, path))
     if source.check:
         lines.append(f"RUN cd /app && {source.check}")
@@ -155,24 +157,24 @@ def _source_directory(source: Source) -> str:
     return "/workspace" if source.inside else "/app"
 
 
-def _separate_stage(source: Source, step: Step, place: str) -> Iterator[str]:
-    top = _source_directory(source)
-    if ensured := _install_missing(step.programs):
-        yield f"RUN {ensured}"
+def _separate_stage(source: Source, step: Step, stage: str) -> Iterator[str]:
+    source_dir = _source_directory(source)
+    if install := _install_missing(step.programs):
+        yield f"RUN {install}"
     yield from (f"ARG {name}" for name in step.variables)
     if step.reads is None:
-        yield f"COPY app/ {top}/"
-    if any(path.startswith(f"{place}/") for path, _ in context(source)):
-        yield f"COPY {place}/ {top}/"
-    yield _workdir(f"{top}/{step.directory}")
+        yield f"COPY app/ {source_dir}/"
+    if any(path.startswith(f"{stage}/") for path, _ in context(source)):
+        yield f"COPY {stage}/ {source_dir}/"
+    yield _workdir(f"{source_dir}/{step.directory}")
     yield f"RUN export {_CERTIFICATES.format('NODE_EXTRA_CA_CERTS')} && {step.command}"
-    if place == _TOOL_FILES:  # the image copies this whole directory
-        yield f"RUN find {top} {' -o '.join(f'-name {name} -delete' for name in _SECRET)}"
+    if stage == _TOOL_FILES:  # the final image copies this entire directory
+        yield f"RUN find {source_dir} {' -o '.join(f'-name {name} -delete' for name in _SECRET)}"
 
 
 def _install_python(source: Source, step: Step) -> list[str]:
-    where = _workdir(f"{_source_directory(source)}/{step.directory}")
-    return [where, f"RUN {_python_command(step)}", "WORKDIR /app"]
+    workdir = _workdir(f"{_source_directory(source)}/{step.directory}")
+    return [workdir, f"RUN {_python_command(step)}", "WORKDIR /app"]
 
 
 def _python_command(step: Step) -> str:

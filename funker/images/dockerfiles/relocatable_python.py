@@ -23,24 +23,24 @@ from collections.abc import Iterator
 from pathlib import Path
 
 PACKAGES = ("zmq", "funker", "funker_runtime")
-#: Unneeded parts of the standard library. Most would bring further shared libraries.
+#: Unneeded parts of the standard library. Most would pull in more shared libraries.
 LEFT_OUT = (
-    *("site-packages", "dist-packages", "config-*", "test", "tests", "ensurepip", "idlelib"),
-    *("lib2to3", "pydoc_data", "tkinter", "turtledemo", "_curses*", "_dbm*", "_gdbm*", "_sqlite3*"),
-    *("_ssl*", "_hashlib*", "_test*", "_tkinter*", "nis*", "readline*"),
-)
+    "site-packages", "dist-packages", "config-*", "test", "tests", "ensurepip", "idlelib",
+    "lib2to3", "pydoc_data", "tkinter", "turtledemo", "_curses*", "_dbm*", "_gdbm*", "_sqlite3*",
+    "_ssl*", "_hashlib*", "_test*", "_tkinter*", "nis*", "readline*",
+)  # fmt: skip
 
 
 def main(target: Path) -> None:
-    standard = Path(sysconfig.get_path("stdlib"))
-    modules = target / "lib" / standard.name
-    shutil.copytree(standard, modules, ignore=shutil.ignore_patterns(*LEFT_OUT))
+    stdlib = Path(sysconfig.get_path("stdlib"))
+    modules = target / "lib" / stdlib.name
+    shutil.copytree(stdlib, modules, ignore=shutil.ignore_patterns(*LEFT_OUT))
     for package in PACKAGES:
         spec = importlib.util.find_spec(package)
         assert spec is not None
         assert spec.submodule_search_locations
-        found = Path(spec.submodule_search_locations[0])
-        for directory in (found, found.with_name(f"py{package}.libs")):  # the libraries of a wheel
+        source = Path(spec.submodule_search_locations[0])
+        for directory in (source, source.with_name(f"py{package}.libs")):  # a wheel's bundled libs
             if directory.exists():
                 shutil.copytree(directory, modules / directory.name)
     python = target / "bin" / "python3"

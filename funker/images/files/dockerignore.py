@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 
-def kept(root: Path, always: Sequence[str], own: Sequence[str]) -> Iterator[str]:
+def kept(root: Path, builtin: Sequence[str], user_patterns: Sequence[str]) -> Iterator[str]:
     """Yield the paths under `root` that aren't excluded. The last matching pattern wins.
 
     A directory that matches a `builtin` pattern is only entered if an exception names it literally.
@@ -18,28 +18,31 @@ def kept(root: Path, always: Sequence[str], own: Sequence[str]) -> Iterator[str]
     from docker.utils.build import Pattern  # slow to import
     from docker.utils.fnmatch import fnmatch
 
-    texts = (*always, *own, "!Dockerfile", "!.dockerignore")
+    texts = (*builtin, *user_patterns, "!Dockerfile", "!.dockerignore")
     patterns = [pattern for text in texts if (pattern := Pattern(text)).dirs]
 
-    def may_keep_more(path: str, matching: set[int]) -> bool:
+    def may_contain_exception(path: str, matching: set[int]) -> bool:
         parts = path.split("/")
-        exceptions = [each.dirs for each in patterns[max(matching) :] if each.exclusion]
-        if min(matching) < len(always):
-            return any(each[: len(parts)] == parts for each in exceptions)
+        exceptions = [pattern.dirs for pattern in patterns[max(matching) :] if pattern.exclusion]
+        if min(matching) < len(builtin):
+            return any(exception[: len(parts)] == parts for exception in exceptions)
         return any(
-            "**" in "".join(each[: len(parts)]) or fnmatch(path, "/".join(each[: len(parts)]))
-            for each in exceptions
+            "**" in "".join(exception[: len(parts)])
+            or fnmatch(path, "/".join(exception[: len(parts)]))
+            for exception in exceptions
         )
 
-    def walk(directory: Path, prefix: str, of_parents: set[int]) -> Iterator[str]:
+    def walk(directory: Path, prefix: str, parent_matches: set[int]) -> Iterator[str]:
         for entry in directory.iterdir():
             path = prefix + entry.name
-            matching = of_parents | {at for at, each in enumerate(patterns) if each.match(path)}
+            matching = parent_matches | {
+                index for index, pattern in enumerate(patterns) if pattern.match(path)
+            }
             is_kept = not matching or patterns[max(matching)].exclusion
             if is_kept:
                 yield path
             is_directory = entry.is_dir() and not entry.is_symlink()
-            if is_directory and (is_kept or may_keep_more(path, matching)):
+            if is_directory and (is_kept or may_contain_exception(path, matching)):
                 yield from walk(entry, f"{path}/", matching)
 
     return walk(root, "", set())

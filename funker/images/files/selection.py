@@ -74,10 +74,12 @@ def select_files(root: Path, *, ignored: Iterable[str] = ()) -> tuple[SourceFile
 
     A symlink that points outside the directory is replaced with its target.
     """
-    own = _ignore_patterns(root / ".dockerignore")
-    selected = sorted(dockerignore.kept(root, [*ALWAYS_IGNORED, *ignored], own))
+    user_patterns = _ignore_patterns(root / ".dockerignore")
+    selected = sorted(dockerignore.kept(root, [*ALWAYS_IGNORED, *ignored], user_patterns))
     described = (describe(root / path, path) for path in selected)
-    files = [each for file in described if file is not None for each in _followed(file, root)]
+    files = [
+        resolved for file in described if file is not None for resolved in _followed(file, root)
+    ]
     return tuple(sorted(files, key=lambda file: file.path))
 
 
@@ -117,15 +119,15 @@ def _readable(read: Callable[[Path], T], path: Path) -> T:
 def _followed(file: SourceFile, root: Path) -> Iterator[SourceFile]:
     if file.kind == "link":
         # `Path.resolve` would raise an error for a symlink loop.
-        target, own = (Path(os.path.realpath(path)) for path in (file.location, root))
+        target, real_root = (Path(os.path.realpath(path)) for path in (file.location, root))
         is_system = file.digest.startswith("/") and target.parts[1:2] and target.parts[1] in _SYSTEM
-        is_outside = not target.is_relative_to(own) and not own.is_relative_to(target)
+        is_outside = not target.is_relative_to(real_root) and not real_root.is_relative_to(target)
         if is_outside and not is_system and target.exists():
-            if (found := describe(target, file.path)) is not None:
-                yield found
+            if (resolved := describe(target, file.path)) is not None:
+                yield resolved
             if target.is_dir():
-                for each in select_files(target):
-                    yield replace(each, path=f"{file.path}/{each.path}")
+                for child in select_files(target):
+                    yield replace(child, path=f"{file.path}/{child.path}")
             return
     yield file
 

@@ -39,9 +39,9 @@ class Step:
     instead: tuple[SourceFile, ...] = ()
 
     def files(self, source: Iterable[SourceFile]) -> list[SourceFile]:
-        instead = {file.path: file for file in self.instead}
+        overrides = {file.path: file for file in self.instead}
         return [
-            instead.get(file.path, file)
+            overrides.get(file.path, file)
             for file in source
             if self.reads is None or file.path in self.reads
         ]
@@ -71,13 +71,13 @@ class Tree:
 
     def json(self, path: str) -> dict[str, Any]:
         """Return the fields of a JSON manifest, which must exist. Raises `SourceError`."""
-        found = self._parsed(path, json.loads)
-        return found if isinstance(found, dict) else {}
+        manifest = self._parsed(path, json.loads)
+        return manifest if isinstance(manifest, dict) else {}
 
     def toml(self, path: str) -> dict[str, Any]:
         """Return the tables of a TOML manifest, or {} without a file. Raises `SourceError`."""
-        found: dict[str, Any] = self._parsed(path, tomllib.loads)
-        return found
+        manifest: dict[str, Any] = self._parsed(path, tomllib.loads)
+        return manifest
 
     def _parsed(self, path: str, parse: Callable[[str], Any]) -> Any:
         text = self.text(path)
@@ -95,9 +95,9 @@ class Tree:
         return ["/".join(parts[:count]) for count in range(len(parts), -1, -1)]
 
 
-def lies_in(path: str, places: Iterable[str]) -> bool:
+def lies_in(path: str, roots: Iterable[str]) -> bool:
     """Return whether a path is one of `roots`, or inside one of them."""
-    return any(not place or f"{path}/".startswith(f"{place}/") for place in places)
+    return any(not root or f"{path}/".startswith(f"{root}/") for root in roots)
 
 
 def join(directory: str, name: str) -> str:

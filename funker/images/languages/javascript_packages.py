@@ -28,11 +28,17 @@ _LOCKS = {
     "yarn.lock": "yarn",
 }
 _UNSUPPORTED_LOCKS = ("bun.lock", "bun.lockb", "deno.lock")
-#: Manifests, settings and patches, which package managers read.
+#: Manifests and config files that package managers read.
 MANIFESTS = (
-    *(*_LOCKS, "package.json", "pnpm-workspace.yaml"),
-    *(".npmrc", ".yarnrc", ".yarnrc.yml", ".pnpmfile.cjs"),
+    *_LOCKS,
+    "package.json",
+    "pnpm-workspace.yaml",
+    ".npmrc",
+    ".yarnrc",
+    ".yarnrc.yml",
+    ".pnpmfile.cjs",
 )
+#: Directories with plugins and patches that package managers read.
 DIRECTORIES = (".yarn", "patches")
 #: Lifecycle scripts that run during installation.
 _SCRIPTS = ("preinstall", "install", "postinstall")
@@ -42,8 +48,10 @@ _FOR_AUTHORS = ("prepublish", "preprepare", "prepare", "postprepare")
 _PNPM = {"5": "7", "6": "8", "9": "10"}
 #: For each lock file version, the newest Yarn that doesn't rewrite the lock file.
 _YARN = {"4": "2", "5": "3", "6": "3", "8": "4.13", "9": "4.14"}
-#: The first Yarn that installs a single member without a plugin, and the Yarn for older lock files.
-_FIRST_WITH_FOCUS, _FOCUS_FOR_OLDER = "4", "4.13"
+#: The first major version of Yarn that has `yarn workspaces focus` without a plugin.
+_FIRST_WITH_FOCUS = "4"
+#: The Yarn that runs `yarn workspaces focus` for projects on Yarn 2 or 3.
+_FOCUS_FOR_OLDER = "4.13"
 
 
 def packages(tree: Tree, local: Sequence[str]) -> Packages:
@@ -51,17 +59,17 @@ def packages(tree: Tree, local: Sequence[str]) -> Packages:
 
     Raises `SourceError`.
     """
-    own = _package(tree, tree.inside)
-    if not any(own.get(kind) for kind in ("dependencies", "optionalDependencies")):
+    package = _package(tree, tree.inside)
+    if not any(package.get(kind) for kind in ("dependencies", "optionalDependencies")):
         return Packages()
     top, lock = _lock(tree)
     manager = _manager(tree, top, lock)
-    others = [
+    ignored_locks = [
         name
         for name in (*_LOCKS, *_UNSUPPORTED_LOCKS)
         if join(top, name) in tree and name != lock and _LOCKS.get(name) != manager.name
     ]
-    scripts = {*own.get("scripts", {}), *_package(tree, top).get("scripts", {})}
+    scripts = {*package.get("scripts", {}), *_package(tree, top).get("scripts", {})}
     reads = None if scripts & {*_SCRIPTS} else frozenset(_files_read(tree, local))
     step = Step(
         command=_command(
@@ -77,8 +85,10 @@ def packages(tree: Tree, local: Sequence[str]) -> Packages:
         variables=tuple(sorted(_variables(tree))),
         instead=tuple(_manifests_for_users(tree, manager.name)),
     )
-    instead = f"{lock} takes precedence" if lock else "the newest versions are installed"
-    return Packages(step, tuple(f"{join(top, name)} is ignored: {instead}" for name in others))
+    reason = f"{lock} takes precedence" if lock else "the newest versions are installed"
+    return Packages(
+        step, tuple(f"{join(top, name)} is ignored: {reason}" for name in ignored_locks)
+    )
 
 
 class _Manager(NamedTuple):
@@ -99,11 +109,11 @@ def _lock(tree: Tree) -> tuple[str, str]:
     that members can resolve each other.
     """
     for directory in tree.upwards():
-        found = [name for name in _LOCKS if join(directory, name) in tree]
-        if found:
+        locks = [name for name in _LOCKS if join(directory, name) in tree]
+        if locks:
             requested = _requested_manager(_package(tree, directory)) or _Manager("")
             return directory, next(
-                (name for name in found if _LOCKS[name] == requested.name), found[0]
+                (name for name in locks if _LOCKS[name] == requested.name), locks[0]
             )
     for directory in tree.upwards():
         is_top = join(directory, "pnpm-workspace.yaml") in tree
@@ -122,11 +132,11 @@ def _manager(tree: Tree, top: str, lock: str) -> _Manager:
     text = tree.text(join(top, lock)) if lock else ""
     match _LOCKS.get(lock, "npm"):
         case "pnpm":
-            form = re.search(r"lockfileVersion: '?(\d+)", text)
-            return _Manager("pnpm", _PNPM.get(form[1] if form else "", "latest"))
+            lock_version = re.search(r"lockfileVersion: '?(\d+)", text)
+            return _Manager("pnpm", _PNPM.get(lock_version[1] if lock_version else "", "latest"))
         case "yarn":
-            form = re.search(r"(?m)^__metadata:\n\s+version: (\d+)", text)
-            return _Manager("yarn", _YARN.get(form[1], "4") if form else "1.22.22")
+            lock_version = re.search(r"(?m)^__metadata:\n\s+version: (\d+)", text)
+            return _Manager("yarn", _YARN.get(lock_version[1], "4") if lock_version else "1.22.22")
     return _Manager("npm")
 
 
@@ -136,9 +146,9 @@ def _requested_manager(package: Mapping[str, Any]) -> _Manager | None:
         return _Manager(name, version)
     engines = package.get("devEngines")
     requested = engines.get("packageManager") if isinstance(engines, dict) else None
-    for each in requested if isinstance(requested, list) else [requested]:
-        if isinstance(each, dict) and each.get("name") in _LOCKS.values():
-            return _Manager(each["name"], str(each.get("version") or ""))
+    for entry in requested if isinstance(requested, list) else [requested]:
+        if isinstance(entry, dict) and entry.get("name") in _LOCKS.values():
+            return _Manager(entry["name"], str(entry.get("version") or ""))
     return None
 
 
@@ -146,12 +156,12 @@ def _command(manager: _Manager, *, lock: str, member: str) -> str:
     """Return the command that installs all packages, or those of a workspace member."""
     if manager.name == "npm":
         quiet = "--omit=dev --no-audit --no-fund --no-update-notifier --loglevel=error"
-        one = f" --workspace={shlex.quote(member)}" if member else ""
-        return f"npm {'ci' if lock else 'install --no-package-lock'} {quiet}{one}"
+        member_filter = f" --workspace={shlex.quote(member)}" if member else ""
+        return f"npm {'ci' if lock else 'install --no-package-lock'} {quiet}{member_filter}"
     if manager.name == "pnpm":
         frozen = "--frozen-lockfile" if lock else "--no-lockfile"
-        one = f" --filter {shlex.quote(f'{{{member}}}...')}" if member else ""
-        run = f"pnpm install {frozen} --prod --config.package-import-method=copy{one}"
+        member_filter = f" --filter {shlex.quote(f'{{{member}}}...')}" if member else ""
+        run = f"pnpm install {frozen} --prod --config.package-import-method=copy{member_filter}"
         return _run_with("pnpm", manager.version or "latest", run)
     version = manager.version or _FIRST_WITH_FOCUS
     major = int("".join(re.findall(r"\d+", version)[:1]) or _FIRST_WITH_FOCUS)
@@ -160,10 +170,10 @@ def _command(manager: _Manager, *, lock: str, member: str) -> str:
         run = f"yarn install {frozen} --production --non-interactive --silent"
         return _run_with("yarn", version, run)
     # `workspaces focus` doesn't verify the lock file, so run a full install first.
-    unbuilt = "--skip-builds" if major == 2 else "--mode=skip-build"
-    check = f"yarn install {'--immutable' if lock else '--no-immutable'} {unbuilt}"
-    there = f"cd {shlex.quote(member)} && " if member else ""
-    focus = f"{there}yarn workspaces focus --production"
+    skip_builds = "--skip-builds" if major == 2 else "--mode=skip-build"
+    check = f"yarn install {'--immutable' if lock else '--no-immutable'} {skip_builds}"
+    enter_member = f"cd {shlex.quote(member)} && " if member else ""
+    focus = f"{enter_member}yarn workspaces focus --production"
     settings = "export YARN_NODE_LINKER=node-modules"
     berry = "@yarnpkg/cli-dist"
     if major >= int(_FIRST_WITH_FOCUS):
@@ -197,17 +207,17 @@ def _manifests_for_users(tree: Tree, manager: str) -> Iterator[SourceFile]:
         if PurePosixPath(path).name != "package.json":
             continue
         fields = _package(tree, path.removesuffix("package.json").rstrip("/"))
-        kept = {name: value for name, value in fields.items() if name != "devEngines"}
+        stripped = {name: value for name, value in fields.items() if name != "devEngines"}
         if isinstance(scripts := fields.get("scripts"), dict):
-            kept["scripts"] = {
+            stripped["scripts"] = {
                 name: run for name, run in scripts.items() if name not in _FOR_AUTHORS
             }
         engines = fields.get("devEngines")
         if manager == "pnpm" and isinstance(engines, dict) and "runtime" in engines:
             # pnpm's lock file includes the runtime.
-            kept["devEngines"] = {"runtime": engines["runtime"]}
-        if kept != fields:
-            yield generated(path, json.dumps(kept), file)
+            stripped["devEngines"] = {"runtime": engines["runtime"]}
+        if stripped != fields:
+            yield generated(path, json.dumps(stripped), file)
 
 
 def _variables(tree: Tree) -> Iterator[str]:

@@ -32,8 +32,10 @@ class Language(NamedTuple):
 
 #: Name of the executable to run if no other entry point is found or configured.
 PROGRAM = "handler"
-#: These are built from the source if missing.
-_BUILT, _JAR = (f"./{PROGRAM}",), ("java", "-jar", f"{PROGRAM}.jar")
+#: Runs a compiled program, which is built from the source if it is missing.
+_BUILT = (f"./{PROGRAM}",)
+#: Runs a jar, which is built from the source if it is missing.
+_JAR = ("java", "-jar", f"{PROGRAM}.jar")
 LANGUAGES = (
     Language("PHP", "handler.php", ("php", "handler.php"), ".php"),
     Language("Ruby", "handler.rb", ("ruby", "handler.rb"), ".rb"),
@@ -118,7 +120,7 @@ def interpreter_of(command: Sequence[str]) -> str:
 
 def program_of(file: str) -> tuple[str, ...]:
     """Return the command that runs a single file, or () if unknown."""
-    language = next((known for known in LANGUAGES if file.endswith(known.suffix)), None)
+    language = next((candidate for candidate in LANGUAGES if file.endswith(candidate.suffix)), None)
     if language is None or language.command == _BUILT:
         return language.command if language else ()
     return (language.command[0], file)  # java compiles a single file itself
@@ -151,10 +153,10 @@ def program(tree: Tree, command: Sequence[str], local: Sequence[str]) -> Program
         return Program((*command,), step, check)
     if first == "ruby" and _wants_gems(tree) and _GEMS not in command:
         frozen = str(tree.own("Gemfile.lock") in tree).lower()
-        own = " --local" if any(path.endswith(".gem") for path in tree.files) else ""
+        local_flag = " --local" if any(path.endswith(".gem") for path in tree.files) else ""
         needs = {"bundle": "ruby-bundler ruby-dev build-essential"}
         reads = [path for path in tree.files if _is_gems(path, local)]
-        install = _BUNDLE.format(frozen) + own
+        install = _BUNDLE.format(frozen) + local_flag
         step = _step(tree, install, needs, by_hand="bundle install", reads=reads, makes=_BUNDLED)
         return Program((first, "-r", _GEMS, *rest), step, check)
     for word in command:
@@ -184,30 +186,30 @@ def _build(tree: Tree, target: str) -> Step | None:
 
     Raises `SourceError` if the source contains several programs.
     """
-    to = shlex.quote(target)
+    output = shlex.quote(target)
     if target.endswith(".jar"):
         needs = "default-jdk-headless"
         if tree.own("pom.xml") in tree:
             maven = {"mvn": f"maven {needs}"}
-            return _step(tree, _MAVEN.format(to), maven, by_hand="mvn package")
+            return _step(tree, _MAVEN.format(output), maven, by_hand="mvn package")
         if tree.own("Handler.java") in tree:
             text = tree.text(tree.own("Handler.java"))
             package = re.search(r"(?m)^\s*package\s+([\w.]+)\s*;", text)
             name = f"{package[1]}.Handler" if package else "Handler"
             by_hand = "javac -d /tmp/classes Handler.java"
-            return _step(tree, _JAVAC.format(name, to), {"javac": needs}, by_hand=by_hand)
+            return _step(tree, _JAVAC.format(name, output), {"javac": needs}, by_hand=by_hand)
         return None
     if tree.own("Cargo.toml") in tree:
         name = shlex.quote(_crate(tree))
         lock = any(join(top, "Cargo.lock") in tree for top in tree.upwards())
-        command = _CARGO.format(" --locked" if lock else "", name, name, to)
+        command = _CARGO.format(" --locked" if lock else "", name, name, output)
         return _step(tree, command, {"cargo": "cargo"}, by_hand="cargo build")
     if (single := next(iter(tree.files), "")).endswith(".rs") and len(tree.files) == 1:
-        command = f"rustc -O -o {to} {shlex.quote(single)}"
+        command = f"rustc -O -o {output} {shlex.quote(single)}"
         return _step(tree, command, {"rustc": "rustc"}, by_hand="rustc")
-    if what := _package(tree):
-        command = _GO.format(to, what)
-        by_hand = f"go build -o /dev/null {what}"
+    if go_package := _package(tree):
+        command = _GO.format(output, go_package)
+        by_hand = f"go build -o /dev/null {go_package}"
         return _step(tree, command, {"go": "golang-go ca-certificates"}, by_hand=by_hand)
     return None
 
@@ -237,8 +239,8 @@ def _package(tree: Tree) -> str:
             f"the source contains several programs: {', '.join(programs)}",
             hint="Deploy the directory of one program.",
         )
-    below = str(PurePosixPath(programs[0]).relative_to(tree.inside)) if programs else ""
-    return shlex.quote(f"./{below}") if below else ""
+    subdirectory = str(PurePosixPath(programs[0]).relative_to(tree.inside)) if programs else ""
+    return shlex.quote(f"./{subdirectory}") if subdirectory else ""
 
 
 def _step(
@@ -269,9 +271,9 @@ def _wants_composer(tree: Tree) -> bool:
     path = tree.own("composer.json")
     if path not in tree or tree.own("vendor/autoload.php") in tree:
         return False
-    found = tree.json(path)
+    manifest = tree.json(path)
     # Platform requirements such as `php` and `ext-json` have no slash, and aren't installed.
-    return any("/" in name for name in found.get("require") or ()) or "autoload" in found
+    return any("/" in name for name in manifest.get("require") or ()) or "autoload" in manifest
 
 
 def _is_gems(path: str, local: Sequence[str]) -> bool:
@@ -285,12 +287,15 @@ def _is_gems(path: str, local: Sequence[str]) -> bool:
 def _crate(tree: Tree) -> str:
     """Return the name of the binary that `cargo run` would choose. Raises `SourceError`."""
     path = tree.own("Cargo.toml")
-    found = tree.toml(path)
-    package = found.get("package", {})
-    programs = [package.get("default-run"), *(each.get("name") for each in found.get("bin", []))]
+    manifest = tree.toml(path)
+    package = manifest.get("package", {})
+    programs = [
+        package.get("default-run"),
+        *(binary.get("name") for binary in manifest.get("bin", [])),
+    ]
     if not any(programs) and tree.own("src/main.rs") not in tree:
-        own = re.compile(re.escape(tree.own("src/bin/")) + r"([^/]+)(?:\.rs|/main\.rs)")
-        programs = [match[1] for file in tree.files if (match := own.fullmatch(file))]
+        binary_pattern = re.compile(re.escape(tree.own("src/bin/")) + r"([^/]+)(?:\.rs|/main\.rs)")
+        programs = [match[1] for file in tree.files if (match := binary_pattern.fullmatch(file))]
         if len(programs) > 1:
             raise SourceError(
                 f"{tree.files[path].location} has several programs: {', '.join(programs)}",
@@ -298,7 +303,7 @@ def _crate(tree: Tree) -> str:
             )
     name = next(filter(None, [*programs, package.get("name")]), None)
     if name is None:
-        members = ", ".join(found.get("workspace", {}).get("members", []))
+        members = ", ".join(manifest.get("workspace", {}).get("members", []))
         raise SourceError(
             f"{tree.files[path].location} has no program",
             hint=f"Deploy the directory of a member: {members}." if members else "",

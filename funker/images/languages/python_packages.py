@@ -91,27 +91,29 @@ def packages(tree: Tree, local: Sequence[str], *, is_alone: bool = False) -> Pac
     Functions in other languages can only have a requirements.txt, for programs that they start.
     Raises `SourceError`.
     """
-    places = [join(top, name) for top in tree.upwards() for name in (*_LOCKS, _UNSUPPORTED_LOCK)]
-    locks = [path for path in places if path in tree]
-    listed = tree.text(tree.own(REQUIREMENTS))
-    if listed.strip():
+    lock_paths = [
+        join(top, name) for top in tree.upwards() for name in (*_LOCKS, _UNSUPPORTED_LOCK)
+    ]
+    locks = [path for path in lock_paths if path in tree]
+    requirements = tree.text(tree.own(REQUIREMENTS))
+    if requirements.strip():
         # Only pip knows which files a requirements.txt refers to.
-        reads = None if need_files(listed) else frozenset([tree.own(REQUIREMENTS)])
-        warnings = () if is_alone or reads is None else _missing_requirements(listed, tree)
+        reads = None if need_files(requirements) else frozenset([tree.own(REQUIREMENTS)])
+        warnings = () if is_alone or reads is None else _missing_requirements(requirements, tree)
         command = "python3 -m pip install -r requirements.txt"
-        step = _step(command, tree.inside, reads, _VARIABLE.findall(listed))
+        step = _step(command, tree.inside, reads, _VARIABLE.findall(requirements))
         return Packages(step, (*_ignored(locks, REQUIREMENTS), *warnings))
     if is_alone:
         return Packages()
     project = tree.toml(tree.own(_PROJECT))
     manifests = frozenset(_files_read(tree, local))
-    known = next((path for path in locks if not path.endswith(_UNSUPPORTED_LOCK)), None)
-    if known is not None:
-        top, _, name = known.rpartition("/")
+    lock = next((path for path in locks if not path.endswith(_UNSUPPORTED_LOCK)), None)
+    if lock is not None:
+        top, _, name = lock.rpartition("/")
         member = "" if top == tree.inside else f" --package {shlex.quote(_name(tree, project))}"
         command = _LOCKS[name].replace("{member}", member)
         step = _step(command, top, manifests, _credentials(tree))
-        return Packages(step, _ignored([path for path in locks if path != known], name))
+        return Packages(step, _ignored([path for path in locks if path != lock], name))
     if project.get("project", {}).get("dependencies"):
         command = f"uv pip install --requirements {_PROJECT}"
         step = _step(command, tree.inside, manifests, _credentials(tree))
@@ -123,9 +125,9 @@ def _step(
     command: str, directory: str, reads: frozenset[str] | None, variables: Iterable[str]
 ) -> Step:
     # uv.lock records each package's index, and uv considers it outdated if the index differs.
-    searches = "uv " in command and "pylock" not in command
+    uses_pip_indexes = "uv " in command and "pylock" not in command
     return Step(
-        command=f"{_LIKE_PIP} && {command}" if searches else command,
+        command=f"{_LIKE_PIP} && {command}" if uses_pip_indexes else command,
         by_hand=command.removeprefix("python3 -m "),
         failure="the requirements can't be installed",
         directory=directory,
@@ -147,23 +149,29 @@ def _credentials(tree: Tree) -> Iterator[str]:
         ):
             for name in (index.get("name") for index in indexes if isinstance(index, dict)):
                 if name:
-                    its = re.sub(r"\W", "_", str(name)).upper()
-                    yield from (f"{prefix}_{its}_{end}" for end in ("USERNAME", "PASSWORD"))
+                    index_name = re.sub(r"\W", "_", str(name)).upper()
+                    yield from (
+                        f"{prefix}_{index_name}_{field}" for field in ("USERNAME", "PASSWORD")
+                    )
 
 
-def _ignored(locks: Sequence[str], instead: str) -> tuple[str, ...]:
-    return tuple(f"{lock} is ignored: {instead} takes precedence" for lock in locks)
+def _ignored(locks: Sequence[str], winner: str) -> tuple[str, ...]:
+    return tuple(f"{lock} is ignored: {winner} takes precedence" for lock in locks)
 
 
-def _missing_requirements(listed: str, tree: Tree) -> tuple[str, ...]:
+def _missing_requirements(requirements: str, tree: Tree) -> tuple[str, ...]:
     try:
-        named = tree.toml(tree.own(_PROJECT)).get("project", {}).get("dependencies", [])
+        declared = tree.toml(tree.own(_PROJECT)).get("project", {}).get("dependencies", [])
     except SourceError:  # an invalid pyproject.toml doesn't matter here
         return ()
-    names = [_normalised(name) for each in named for name in re.findall(r"^\s*([\w.-]+)", each)]
-    lacking = sorted(name for name in names if name not in _normalised(listed))
+    names = [
+        _normalised(name)
+        for requirement in declared
+        for name in re.findall(r"^\s*([\w.-]+)", requirement)
+    ]
+    missing = sorted(name for name in names if name not in _normalised(requirements))
     message = f"{tree.own(_PROJECT)} is ignored: {REQUIREMENTS} takes precedence, and lacks "
-    return (message + ", ".join(lacking),) if lacking else ()
+    return (message + ", ".join(missing),) if missing else ()
 
 
 def _normalised(text: str) -> str:
@@ -171,16 +179,16 @@ def _normalised(text: str) -> str:
 
 
 def _not_installed(tree: Tree, project: dict[str, Any]) -> Iterator[str]:
-    instead = f"name its packages in {REQUIREMENTS}"
-    own = tree.own(_PROJECT)
+    advice = f"name its packages in {REQUIREMENTS}"
+    pyproject = tree.own(_PROJECT)
     dependencies = project.get("tool", {}).get("poetry", {}).get("dependencies", {})
     if dependencies.keys() - {"python"}:
-        yield f"{own}: Poetry needs a lock file; run `poetry lock`"
+        yield f"{pyproject}: Poetry needs a lock file; run `poetry lock`"
     elif "dependencies" in project.get("project", {}).get("dynamic", []):
-        yield f"{own}: dynamic dependencies aren't installed: {instead}"
-    for name, sign in _UNSUPPORTED.items():
-        if re.search(sign, tree.text(tree.own(name))):
-            yield f"{tree.own(name)} isn't supported: {instead}"
+        yield f"{pyproject}: dynamic dependencies aren't installed: {advice}"
+    for name, pattern in _UNSUPPORTED.items():
+        if re.search(pattern, tree.text(tree.own(name))):
+            yield f"{tree.own(name)} isn't supported: {advice}"
 
 
 def _name(tree: Tree, project: dict[str, Any]) -> str:
@@ -198,10 +206,10 @@ def need_files(text: str) -> bool:
     return _REFER_TO_FILES.search(text) is not None
 
 
-def merged(text: str, more: Sequence[str]) -> str:
+def merged(text: str, extra: Sequence[str]) -> str:
     """Append requirements to the text of a requirements.txt, skipping those already listed."""
     lines = [line for line in text.split("\n") if line]
-    return "".join(f"{line}\n" for line in [*lines, *(each for each in more if each not in lines)])
+    return "".join(f"{line}\n" for line in [*lines, *(item for item in extra if item not in lines)])
 
 
 def dependencies(code: str) -> tuple[str, ...]:
@@ -215,11 +223,13 @@ def dependencies(code: str) -> tuple[str, ...]:
         table = tomllib.loads("\n".join(line[2:] for line in blocks[0].splitlines()))
     except tomllib.TOMLDecodeError as exc:
         raise ValueError(f"the block `# /// script` isn't valid TOML: {exc}") from exc
-    found = table.get("dependencies", [])
-    if not isinstance(found, list) or not all(isinstance(item, str) for item in found):
+    requirements = table.get("dependencies", [])
+    if not isinstance(requirements, list) or not all(
+        isinstance(item, str) for item in requirements
+    ):
         raise ValueError("dependencies in `# /// script` has to be a list of strings")
-    for item in found:
+    for item in requirements:
         # pip would treat a leading dash as an option.
         if not re.fullmatch(r"\s*[A-Za-z0-9][^\n\r]*", item):
             raise ValueError(f"{item!r} in the dependencies of `# /// script` isn't a requirement")
-    return tuple(item.strip() for item in found)
+    return tuple(item.strip() for item in requirements)

@@ -116,7 +116,7 @@ def _split_scheme(text: str, scheme: str, rest: str) -> tuple[str, str]:
     if scheme not in PROTOCOLS:
         raise AddressError(
             f"{shown}: {scheme}:// addresses are not supported",
-            hint=f"Use one of {', '.join(f'{known}://' for known in PROTOCOLS)}.",
+            hint=f"Use one of {', '.join(f'{protocol}://' for protocol in PROTOCOLS)}.",
         )
     authority, _, path = rest.partition("/")
     if scheme == "file":
@@ -134,15 +134,15 @@ def _split_scheme(text: str, scheme: str, rest: str) -> tuple[str, str]:
 
 def _parse_git(shown: str, head: str, rest: str) -> Git:
     # No ref contains `//`, so the first `//` ends the repository's path.
-    path, parted, subdir = rest.partition("//")
+    path, separator, subdir = rest.partition("//")
     path, ref = _split_ref(path)
-    if parted and ref is not None:
-        where = subdir.partition("@")[0]
+    if separator and ref is not None:
+        directory = subdir.partition("@")[0]
         raise AddressError(
             f"{shown}: the ref comes last",
-            hint=f"Write {_redacted(head)}{path}//{where}@{ref}.",
+            hint=f"Write {_redacted(head)}{path}//{directory}@{ref}.",
         )
-    if parted:
+    if separator:
         subdir, ref = _split_ref(subdir)
     path = _check_path(shown, head, path.rstrip("/"))
     return Git(head + path, _check_subdir(shown, subdir), _check_ref(shown, ref))
@@ -177,7 +177,11 @@ def _check_path(shown: str, head: str, path: str) -> str:
 
 def _check_subdir(shown: str, subdir: str) -> str:
     parts = [part for part in subdir.split("/") if part not in ("", ".")]
-    if ".." in parts or _BAD_IN_PATH.search(subdir) or any(p.lower() == ".git" for p in parts):
+    if (
+        ".." in parts
+        or _BAD_IN_PATH.search(subdir)
+        or any(segment.lower() == ".git" for segment in parts)
+    ):
         raise AddressError(
             f"{shown}: {subdir} is not a directory in a repository",
             hint="Write its path from the top of the repository, like //sub/dir.",

@@ -78,10 +78,12 @@ def find_entry(
     if command is not None:
         return Entry("exec", handler, command=parse_command(command))
     own_dockerfile = "Dockerfile" in files
-    usual = next((known.command for known in LANGUAGES if known.file in files), None)
+    default_command = next(
+        (candidate.command for candidate in LANGUAGES if candidate.file in files), None
+    )
     if files.get(PROGRAM):
-        usual = (f"./{PROGRAM}",)
-    program = Entry("exec", handler, command=usual) if usual else None
+        default_command = (f"./{PROGRAM}",)
+    program = Entry("exec", handler, command=default_command) if default_command else None
     if chosen_runtime == "exec":
         if program is None and not own_dockerfile:
             raise SourceError(
@@ -108,7 +110,7 @@ def check_runtime(runtime: str | None, command: str | None) -> Runtime | None:
         )
     if command is not None and runtime not in (None, "exec"):
         raise SourceError(f"--runtime {runtime} and --command exclude each other")
-    return next((known for known in RUNTIMES if known == runtime), None)
+    return next((name for name in RUNTIMES if name == runtime), None)
 
 
 def parse_command(text: str) -> tuple[str, ...]:
@@ -151,14 +153,16 @@ def check_handler(handler: str) -> None:
 
 def _candidates(handler: str, chosen_runtime: Runtime | None) -> Iterator[tuple[Runtime, str]]:
     """Yield the files where a handler may be, each with its runtime."""
-    found = False
+    is_valid = False
     for language in ("python", "node") if chosen_runtime is None else (chosen_runtime,):
         if match := _HANDLERS[language].fullmatch(handler):
-            found = True
+            is_valid = True
             module = match[1].replace(".", "/") if language == "python" else match[1]
-            for place in ("", "src/") if language == "python" else ("",):
-                yield from ((language, f"{place}{module}{end}") for end in SUFFIXES[language])
-    if not found:
+            for prefix in ("", "src/") if language == "python" else ("",):
+                yield from (
+                    (language, f"{prefix}{module}{suffix}") for suffix in SUFFIXES[language]
+                )
+    if not is_valid:
         raise SourceError(
             f'handler: "{handler}" names no callable',
             hint="Write MODULE:CALLABLE, like `handler:handle` or `app.images:thumbnail`.",
@@ -169,17 +173,18 @@ def _no_handler(
     location: Path, candidates: Sequence[str], files: Mapping[str, bool]
 ) -> SourceError:
     if any((location / candidate).exists() for candidate in candidates):
-        left_out = next(path for path in candidates if (location / path).exists())
+        excluded = next(path for path in candidates if (location / path).exists())
         return SourceError(
-            f"{location}: .dockerignore leaves {left_out} out",
-            hint=f"Remove the pattern, or add the line `!{left_out}`.",
+            f"{location}: .dockerignore excludes {excluded}",
+            hint=f"Remove the pattern, or add the line `!{excluded}`.",
         )
     endings = tuple({Path(path).suffix for path in candidates})
     scripts = sorted(path for path in files if path.endswith(endings) and "/" not in path)
     # Suggest a file name in the language that most of the files use.
-    most = Counter(Path(script).suffix for script in scripts).most_common(1)
+    top_suffix = Counter(Path(script).suffix for script in scripts).most_common(1)
     expected = next(
-        (path for path in candidates if most and path.endswith(most[0][0])), candidates[0]
+        (path for path in candidates if top_suffix and path.endswith(top_suffix[0][0])),
+        candidates[0],
     )
     close = [script for script in scripts if script.lower() == expected.lower()]
     close = close or difflib.get_close_matches(expected, scripts, n=1)

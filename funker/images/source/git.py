@@ -35,7 +35,7 @@ from funker.progress_log import announce
 
 
 class NoSuchRef(SourceError):
-    pass
+    """Raised when the repository has no such branch, tag or commit."""
 
 
 def default_name(src: str) -> str:
@@ -107,13 +107,13 @@ def _parse_local_first(src: str | Path) -> str | Git:
 # Fetching
 
 
-def _fetch(address: Git, cache: RepositoryCache, known: Copy | None) -> Copy:
+def _fetch(address: Git, cache: RepositoryCache, cached: Copy | None) -> Copy:
     """Fetch the ref's newest commit into the cache, unless it is the `cached` one."""
     name, commit = _resolve(address)
-    if known is None or commit != known.commit:
+    if cached is None or commit != cached.commit:
         announce(f"fetching {address}")
         commit = _fetch_files(address, name, cache)
-    if known is not None and commit == known.commit:
+    if cached is not None and commit == cached.commit:
         announce(f"{address} is up to date (commit {commit[:10]})")
     elif (cache.path(commit) / ".gitmodules").exists():
         announce(f"warning: the submodules of {address.repository} are not fetched")
@@ -144,9 +144,9 @@ def _list_refs(address: Git) -> dict[str, str]:
     Only an address with a full ref, like that of a pull request, lists all refs. Raises
     `FetchError`.
     """
-    which = () if address.ref.startswith("refs/") else ("--heads", "--tags")
+    filters = () if address.ref.startswith("refs/") else ("--heads", "--tags")
     lines = run_git(
-        address, "ls-remote", "--quiet", *which, "--", address.url, timeout=LIST_TIMEOUT
+        address, "ls-remote", "--quiet", *filters, "--", address.url, timeout=LIST_TIMEOUT
     )
     refs: dict[str, str] = {}
     for line in lines.splitlines():  # `NAME^{}` follows an annotated tag, with the tagged commit
@@ -162,15 +162,15 @@ def _fetch_files(address: Git, name: str, cache: RepositoryCache) -> str:
         files.mkdir()
 
         def git(*words: str) -> str:
-            where = (f"--git-dir={database}", f"--work-tree={files}")
-            return run_git(address, *where, *words, timeout=FETCH_TIMEOUT)
+            git_dirs = (f"--git-dir={database}", f"--work-tree={files}")
+            return run_git(address, *git_dirs, *words, timeout=FETCH_TIMEOUT)
 
         # Disable the template, because the user's template may install hooks.
         init = ("init", "--quiet", "--bare", "--template=", str(database))
         run_git(address, *init, timeout=FETCH_TIMEOUT)
-        alone = ("--depth=1", "--no-tags", "--no-recurse-submodules", "--no-auto-gc")
+        shallow = ("--depth=1", "--no-tags", "--no-recurse-submodules", "--no-auto-gc")
         try:
-            git("fetch", "--quiet", *alone, "--", address.url, name)
+            git("fetch", "--quiet", *shallow, "--", address.url, name)
         except FetchError as exc:
             if "not our ref" in exc.message:
                 raise _no_such_ref(address, []) from exc
@@ -186,11 +186,12 @@ def _no_such_ref(address: Git, names: list[str]) -> NoSuchRef:
     if close:
         hint = f"Did you mean {Git(address.url, address.subdir, close[0])}?"
     elif names:
-        hint = f"There are: {', '.join(sorted(set(names))[:8])}{', ...' * (len(names) > 8)}."
+        refs = ", ".join(sorted(set(names))[:8])
+        hint = f"There are: {refs}, ...." if len(names) > 8 else f"There are: {refs}."
     else:
         hint = "Use a branch, a tag, or a full commit hash."
-    where = address.repository
-    return NoSuchRef(f"{where} has no branch, tag or commit {address.ref}", hint=hint)
+    repository = address.repository
+    return NoSuchRef(f"{repository} has no branch, tag or commit {address.ref}", hint=hint)
 
 
 # Reading the checkout
@@ -210,7 +211,7 @@ def _read(address: Git, root: Path, *, name: str, read: Callable[..., Source]) -
         )
         functions = _functions(address, root) if path.is_dir() and "handler" in message else []
         if functions:
-            hint = f"Functions in it: {', '.join(functions[:5])}{', ...' * (len(functions) > 5)}."
+            hint = _functions_hint(functions)
         raise SourceError(message, hint=hint) from exc
     # Packages in other directories of the repository may also contain links.
     _check_inside(address, root, {file.path: file.location for file in source.files})
@@ -218,22 +219,22 @@ def _read(address: Git, root: Path, *, name: str, read: Callable[..., Source]) -
 
 
 def _check_links(address: Git, root: Path, path: Path) -> None:
-    found = [path]  # a link may be on the way to `path` itself
+    paths = [path]  # `path` itself may lead through a symlink
     for directory, directories, files in os.walk(path):
-        found += [Path(directory) / entry for entry in (*directories, *files)]
-    _check_inside(address, root, {path.relative_to(root).as_posix(): path for path in found})
+        paths += [Path(directory) / entry for entry in (*directories, *files)]
+    _check_inside(address, root, {path.relative_to(root).as_posix(): path for path in paths})
 
 
-def _check_inside(address: Git, root: Path, places: Mapping[str, Path]) -> None:
+def _check_inside(address: Git, root: Path, paths: Mapping[str, Path]) -> None:
     """Raise `SourceError` if a path resolves to a location outside the repository.
 
     Otherwise a malicious repository could use symlinks to read the user's files.
     """
-    inside = os.path.realpath(root)
-    for where, entry in places.items():
-        if os.path.commonpath([inside, os.path.realpath(entry)]) != inside:
+    real_root = os.path.realpath(root)
+    for name, entry in paths.items():
+        if os.path.commonpath([real_root, os.path.realpath(entry)]) != real_root:
             raise SourceError(
-                f"{address}: the link {where} leads out of the repository",
+                f"{address}: the link {name} leads out of the repository",
                 hint="The author has to replace the link with the file.",
             )
 
@@ -248,16 +249,23 @@ def _no_such_path(address: Git, root: Path) -> SourceError:
     if close:
         hint = f"Did you mean {Git(address.url, close[0], address.ref)}?"
     elif functions:
-        hint = f"Functions in it: {', '.join(functions[:5])}{', ...' * (len(functions) > 5)}."
+        hint = _functions_hint(functions)
     else:
         hint = "Write a path from the top of the repository after //."
     return SourceError(f"{address}: no {address.subdir} in the repository", hint=hint)
 
 
+def _functions_hint(functions: list[str]) -> str:
+    ellipsis = ", ..." if len(functions) > 5 else ""
+    return f"Functions in it: {', '.join(functions[:5])}{ellipsis}."
+
+
 def _functions(address: Git, root: Path) -> list[str]:
     """Return the addresses of directories with a `handler.py`."""
-    found = sorted(path.parent.relative_to(root).as_posix() for path in root.rglob("handler.py"))
-    return [str(Git(address.url, path, address.ref)) for path in found if path != "."]
+    directories = sorted(
+        path.parent.relative_to(root).as_posix() for path in root.rglob("handler.py")
+    )
+    return [str(Git(address.url, path, address.ref)) for path in directories if path != "."]
 
 
 def _described(address: Git, copy: Copy) -> str:
@@ -268,8 +276,8 @@ def _described(address: Git, copy: Copy) -> str:
 
 
 def _age(seconds: float) -> str:
-    for unit, length in (("day", 86400), ("hour", 3600), ("minute", 60)):
-        count = int(seconds // length)
+    for unit, unit_s in (("day", 86400), ("hour", 3600), ("minute", 60)):
+        count = int(seconds // unit_s)
         if count >= 1:
             return f"{count} {unit}{'' if count == 1 else 's'} ago"
     return "just now"

@@ -67,8 +67,8 @@ class RepositoryCache:
     def current(self) -> Copy | None:
         """Return the newest usable copy, or None."""
         try:
-            noted = json.loads((self.directory / "current.json").read_bytes())
-            copy = Copy(str(noted["commit"]), float(noted["fetched"]))
+            record = json.loads((self.directory / "current.json").read_bytes())
+            copy = Copy(str(record["commit"]), float(record["fetched"]))
         except (FileNotFoundError, ValueError, KeyError, TypeError):
             return None
         return copy if COMMIT.fullmatch(copy.commit) and self.path(copy.commit).is_dir() else None
@@ -76,9 +76,9 @@ class RepositoryCache:
     def note(self, copy: Copy, *, repository: str, ref: str) -> None:
         """Record the newest checkout. `repository` and `ref` are stored only as information."""
         text = json.dumps({"repository": repository, "ref": ref, **copy._asdict()})
-        new = self.directory / "current.json.new"
-        new.write_text(text)
-        new.replace(self.directory / "current.json")
+        temporary = self.directory / "current.json.new"
+        temporary.write_text(text)
+        temporary.replace(self.directory / "current.json")
 
     @contextlib.contextmanager
     def scratch(self) -> Iterator[Path]:
@@ -99,5 +99,5 @@ class RepositoryCache:
 
 
 def _user_cache() -> Path:
-    chosen = Path(os.environ.get("XDG_CACHE_HOME") or "")
-    return chosen if chosen.is_absolute() else Path.home() / ".cache"
+    configured = Path(os.environ.get("XDG_CACHE_HOME") or "")
+    return configured if configured.is_absolute() else Path.home() / ".cache"

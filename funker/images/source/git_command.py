@@ -63,7 +63,7 @@ class FetchError(FunkerError):
 
 
 class Unreachable(FetchError):
-    pass
+    """Raised for a network error or timeout, after which a cached checkout can be used instead."""
 
 
 def run_git(address: Git, *arguments: str, timeout: float) -> str:
@@ -134,7 +134,7 @@ def _environment() -> dict[str, str]:
 
 def _own_ssh(environ: Mapping[str, str]) -> str:
     """Return the user's `core.sshCommand`, which setting GIT_SSH_COMMAND would override."""
-    done = subprocess.run(
+    process = subprocess.run(
         ["git", "config", "--get", "core.sshCommand"],
         capture_output=True,
         text=True,
@@ -142,23 +142,23 @@ def _own_ssh(environ: Mapping[str, str]) -> str:
         env=dict(environ),
         check=False,
     )
-    return done.stdout.strip()
+    return process.stdout.strip()
 
 
 def _failure(address: Git, errors: str) -> FetchError:
     lines = [line.strip() for line in errors.splitlines()]
-    telling = [line for line in lines if not _CHATTER.search(line)]
-    words = (telling or lines or ["git says nothing"])[-1]
-    words = re.sub(r"^(?:fatal|error|remote|ERROR): (?:fatal: |ERROR: )?", "", words)
-    words = words.replace(address.url, address.repository)
+    relevant = [line for line in lines if not _CHATTER.search(line)]
+    reason = (relevant or lines or ["git gave no error message"])[-1]
+    reason = re.sub(r"^(?:fatal|error|remote|ERROR): (?:fatal: |ERROR: )?", "", reason)
+    reason = reason.replace(address.url, address.repository)
     # Strip control characters, so that a remote can't inject terminal escape sequences.
-    words = re.sub(r"[\x00-\x1f\x7f]+", " ", words)
-    if "couldn't find remote ref HEAD" in words:
+    reason = re.sub(r"[\x00-\x1f\x7f]+", " ", reason)
+    if "couldn't find remote ref HEAD" in reason:
         return FetchError(
             f"{address} has no commit on its default branch",
             hint=f"Commit something, or name a branch: {address}@BRANCH.",
         )
-    message = f"can't fetch {address}: {words}"
+    message = f"can't fetch {address}: {reason}"
     if _UNREACHABLE.search(errors):
         return Unreachable(message, hint="Check the network and the host's name.")
     if _HOST_KEY.search(errors):
@@ -173,17 +173,17 @@ def _failure(address: Git, errors: str) -> FetchError:
     return FetchError(message)
 
 
-def commit_of(place: Path) -> str:
+def commit_of(path: Path) -> str:
     """Return the commit of a directory, like `9f3c2a1`, or "" outside of a repository.
 
     A trailing `+` marks uncommitted changes.
     """
-    directory = place if place.is_dir() else place.parent
+    directory = path if path.is_dir() else path.parent
     command = ["git", "describe", "--always", "--abbrev=7", "--dirty=+", "--exclude=*"]
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             command, cwd=directory, capture_output=True, text=True, timeout=_DESCRIBE_S, check=False
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    return done.stdout.strip() if done.returncode == 0 else ""
+    return process.stdout.strip() if process.returncode == 0 else ""

@@ -24,13 +24,13 @@ def arguments_of(source: Source) -> ast.arguments | None:
 
 def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
     """Return the function's signature, for call forms and MCP tools. Raises `SpecError`."""
-    found = Signature(tool=config.tool)
+    signature = Signature(tool=config.tool)
     if source is not None and source.runtime == "python" and (function := _handler(source)):
-        found = _with_parameters(
-            found._replace(doc=ast.get_docstring(function) or ""), function.args
+        signature = _with_parameters(
+            signature._replace(doc=ast.get_docstring(function) or ""), function.args
         )
-        written = [each.type for each in found.parameters or ()]
-        found = found._replace(types=own_types(_module(source), written))
+        annotation_texts = [parameter.type for parameter in signature.parameters or ()]
+        signature = signature._replace(types=own_types(_module(source), annotation_texts))
     if config.parameters:
         try:
             (stub,) = parse_module(f"def handle(*, {', '.join(config.parameters)}): ...").body
@@ -38,26 +38,28 @@ def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
             hint = "Write each as in Python: `city: str`, `days: int = 3`."
             raise SpecError("parameter", f"can't read {[*config.parameters]}", hint=hint) from None
         assert isinstance(stub, ast.FunctionDef)
-        found = _with_parameters(found, stub.args)
-    return found._replace(doc=config.description or found.doc)
+        signature = _with_parameters(signature, stub.args)
+    return signature._replace(doc=config.description or signature.doc)
 
 
-def _with_parameters(signature: Signature, given: ast.arguments) -> Signature:
-    positional = given.posonlyargs + given.args
-    missing = [None] * (len(positional) - len(given.defaults))
-    defaults = [*missing, *given.defaults, *given.kw_defaults]
+def _with_parameters(signature: Signature, arguments: ast.arguments) -> Signature:
+    positional = arguments.posonlyargs + arguments.args
+    missing = [None] * (len(positional) - len(arguments.defaults))
+    defaults = [*missing, *arguments.defaults, *arguments.kw_defaults]
     parameters = [
         Parameter(
-            each.arg,
-            ast.unparse(each.annotation).strip("'\"") if each.annotation else "",
+            argument.arg,
+            ast.unparse(argument.annotation).strip("'\"") if argument.annotation else "",
             _value(default),
             default is None,
         )
-        for each, default in zip([*positional, *given.kwonlyargs], defaults, strict=True)
-        if each.arg != "request"  # the runtime passes `request`
+        for argument, default in zip([*positional, *arguments.kwonlyargs], defaults, strict=True)
+        if argument.arg != "request"  # the runtime passes `request`
     ]
     return signature._replace(
-        parameters=tuple(parameters), takes_body=takes_body(given), takes_more=bool(given.kwarg)
+        parameters=tuple(parameters),
+        takes_body=takes_body(arguments),
+        takes_more=bool(arguments.kwarg),
     )
 
 
@@ -87,9 +89,9 @@ def missing_without_a_body(source: Source) -> list[str]:
     if source.runtime != "python" or (arguments := arguments_of(source)) is None:
         return []
     files = {
-        each.arg
-        for each in [*arguments.posonlyargs, *arguments.args][:1]
-        if is_annotated(each, FILES)
+        argument.arg
+        for argument in [*arguments.posonlyargs, *arguments.args][:1]
+        if is_annotated(argument, FILES)
     }
     return [name for name in required(arguments) if name not in files]
 
@@ -109,7 +111,9 @@ def _handler(source: Source) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
 
 
 def _module(source: Source) -> ast.Module:
-    file = next((each for each in source.files if each.path == source.handler_file), None)
+    file = next(
+        (candidate for candidate in source.files if candidate.path == source.handler_file), None
+    )
     try:
         return parse_module(file.location.read_bytes() if file else "")
     except (SyntaxError, ValueError):  # may be newer syntax; the build reports real errors

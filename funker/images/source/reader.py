@@ -99,8 +99,8 @@ def read_source(
         files = tuple(file for file in files if file.path != ".dockerignore")
         if entry.runtime == "python":
             files = _with_inline_requirements(files, entry.file)
-        around = find_surroundings(location, within=within)
-        return _source(location, name, entry, around.tree(files), around.packages)
+        external = find_surroundings(location, within=within)
+        return _source(location, name, entry, external.tree(files), external.packages)
     except OSError as exc:
         raise SourceError(f"can't read {exc.filename}: {exc.strerror}") from exc
 
@@ -121,10 +121,10 @@ def _source(
         notices = (*notices, *javascript.warnings)
     elif command:
         notices = (*notices, *programs.unsupported_manifests(tree, command))
-        command, build, check, more = programs.program(tree, command, local)
-        notices = (*notices, *more)
+        command, build, check, program_warnings = programs.program(tree, command, local)
+        notices = (*notices, *program_warnings)
     files = (file for file in tree.files.values() if build is None or not _is_made(file, build))
-    listed = tree.own("packages.txt")
+    packages_file = tree.own("packages.txt")
     return Source(
         location=location,
         name=check_name(name or name_of(location)),
@@ -132,7 +132,7 @@ def _source(
         handler_file=entry.file and tree.own(entry.file),
         files=tuple(files),
         inside=tree.inside,
-        packages=parse_packages(tree.text(listed), where=str(location / "packages.txt")),
+        packages=parse_packages(tree.text(packages_file), where=str(location / "packages.txt")),
         python=python.step,
         build=build,
         warnings=notices,
@@ -180,37 +180,37 @@ def check_syntax(source: Source) -> None:
     if handler is None:
         return
     # Report the path that the user knows, so that an editor can open it.
-    shown = source.location if source.location.is_file() else source.location / handler.path
+    display_path = source.location if source.location.is_file() else source.location / handler.path
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # an invalid escape in a string is only a warning
-            compile(handler.read(), str(shown), "exec", dont_inherit=True)
+            compile(handler.read(), str(display_path), "exec", dont_inherit=True)
     except SyntaxError as exc:
-        place = f"{shown}:{exc.lineno}:{exc.offset}" if exc.lineno else str(shown)
+        position = f"{display_path}:{exc.lineno}:{exc.offset}" if exc.lineno else str(display_path)
         line = f"\n    {exc.text.strip()}" if exc.text else ""
         is_encoding = "'utf-8' codec" in exc.msg or "null bytes" in exc.msg
         hint = _ENCODING if is_encoding else ""
-        raise SourceError(f"{place}: {exc.msg}{line}", hint=hint) from exc
+        raise SourceError(f"{position}: {exc.msg}{line}", hint=hint) from exc
     except ValueError as exc:  # a NUL byte, before Python 3.12
-        raise SourceError(f"{shown}: {exc}", hint=_ENCODING) from exc
+        raise SourceError(f"{display_path}: {exc}", hint=_ENCODING) from exc
 
 
 def _check_line_ends(source: Source) -> None:
     """Raise `SourceError` for a script that Windows line endings break."""
-    named = {join(source.inside, word.removeprefix("./")) for word in source.command}
+    command_paths = {join(source.inside, word.removeprefix("./")) for word in source.command}
     for file in source.files:
-        if file.path not in named or file.kind != "file":
+        if file.path not in command_paths or file.kind != "file":
             continue
         with file.open() as content:  # a program may be large
-            first = content.readline(_LONGEST_LINE).removesuffix(b"\n")
-        is_broken = first.startswith(b"#!") and first.endswith(b"\r")
+            first_line = content.readline(_LONGEST_LINE).removesuffix(b"\n")
+        is_broken = first_line.startswith(b"#!") and first_line.endswith(b"\r")
         if is_broken or (file.path.endswith(".sh") and b"\r\n" in file.read()):
-            why = "shells can't read it"
+            reason = "shells can't read it"
             if is_broken:
-                program = first[2:].strip().decode(errors="replace")
-                why = f"no system has a program {program}\\r"
+                program = first_line[2:].strip().decode(errors="replace")
+                reason = f"the system would look for the interpreter {program}\\r"
             raise SourceError(
-                f"{file.location}:1: the line has a Windows line ending, and {why}",
+                f"{file.location}:1: the line has a Windows line ending, and {reason}",
                 hint="Save the file with Unix line endings (LF).",
             )
 
@@ -222,20 +222,22 @@ def _with_inline_requirements(
     requirements = () if file is None else _dependencies(file, file.location)
     if file is None or not requirements:
         return files
-    listed = next((each for each in files if each.path == python_packages.REQUIREMENTS), None)
-    text = python_packages.merged(listed.text() if listed else "", requirements)
-    made = generated(python_packages.REQUIREMENTS, text, file)
-    return tuple(sorted([*(set(files) - {listed}), made], key=lambda each: each.path))
+    existing = next(
+        (candidate for candidate in files if candidate.path == python_packages.REQUIREMENTS), None
+    )
+    text = python_packages.merged(existing.text() if existing else "", requirements)
+    merged = generated(python_packages.REQUIREMENTS, text, file)
+    return tuple(sorted([*(set(files) - {existing}), merged], key=lambda entry: entry.path))
 
 
-def _dependencies(file: SourceFile, shown: Path) -> tuple[str, ...]:
+def _dependencies(file: SourceFile, display_path: Path) -> tuple[str, ...]:
     """Return the requirements in a Python file's PEP 723 block. Raises `SourceError`."""
     text = file.read().decode("utf-8-sig", errors="replace")  # the compiler reports wrong encodings
     try:
         return python_packages.dependencies(text)
     except ValueError as exc:
         raise SourceError(
-            f"{shown}: {exc}",
+            f"{display_path}: {exc}",
             hint='Write `# dependencies = ["pillow==11.0"]` between `# /// script` and `# ///`.',
         ) from exc
 
@@ -298,10 +300,10 @@ def _missing(location: Path) -> SourceError:
             f"(chmod +x {location}).",
         )
     parent = location.parent
-    beside = [entry.name for entry in parent.iterdir()] if parent.is_dir() else []
-    close = difflib.get_close_matches(location.name, beside, n=1)
+    siblings = [entry.name for entry in parent.iterdir()] if parent.is_dir() else []
+    close = difflib.get_close_matches(location.name, siblings, n=1)
     hint = "Give a directory, a file or a git address."
     if close:
         hint = f"Did you mean {parent / close[0]}?"
-    what = "file" if location.suffix else "directory"
-    return SourceError(f"no such {what}: {location}", hint=hint)
+    kind = "file" if location.suffix else "directory"
+    return SourceError(f"no such {kind}: {location}", hint=hint)

@@ -37,10 +37,15 @@ _LOCAL_PACKAGES: Mapping[str, re.Pattern[str]] = {
 }
 #: Extensions of package archives. Any other file that a manifest refers to is a requirements file.
 _ARCHIVES = (".whl", ".zip", ".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tar.xz")
-#: Files at the top of a workspace, for the package managers.
+#: Files that package managers read at the root of a workspace.
 _WORKSPACE_FILES = (
     *javascript_packages.MANIFESTS,
-    *("pyproject.toml", "uv.lock", "Cargo.toml", "Cargo.lock", "go.work", "go.work.sum"),
+    "pyproject.toml",
+    "uv.lock",
+    "Cargo.toml",
+    "Cargo.lock",
+    "go.work",
+    "go.work.sum",
 )
 
 
@@ -55,16 +60,16 @@ class Surroundings(NamedTuple):
     #: Manifests, lock files and patches of the workspace and its members.
     others: tuple[str, ...] = ()
 
-    def tree(self, own: Iterable[SourceFile]) -> Tree:
+    def tree(self, function_files: Iterable[SourceFile]) -> Tree:
         """Return a tree of these files and those in the function's directory."""
-        found = {join(self.inside, file.path): file for file in own}
-        for place in self.packages:
-            if place not in found:
-                found = {**dict(_files_at(self.root, place)), **found}
+        files = {join(self.inside, file.path): file for file in function_files}
+        for package in self.packages:
+            if package not in files:
+                files = {**dict(_files_at(self.root, package)), **files}
         for path in self.others:
-            if path not in found and (file := describe(self.root / path, path)):
-                found[path] = file
-        return Tree({path: replace(found[path], path=path) for path in sorted(found)}, self.inside)
+            if path not in files and (file := describe(self.root / path, path)):
+                files[path] = file
+        return Tree({path: replace(files[path], path=path) for path in sorted(files)}, self.inside)
 
 
 class _Workspace(NamedTuple):
@@ -79,87 +84,93 @@ def find_surroundings(location: Path, *, within: Path | None = None) -> Surround
 
     Raises `SourceError` for a manifest that isn't text.
     """
-    own = location.resolve()
-    limit = within.resolve() if within else _outermost_directory(own)
-    workspace = _workspace(own, limit)
+    function_dir = location.resolve()
+    limit = within.resolve() if within else _outermost_directory(function_dir)
+    workspace = _workspace(function_dir, limit)
     packages: set[Path] = set()
-    waiting = [own]
+    pending = [function_dir]
     if workspace and workspace.needs_all_members:
-        waiting += workspace.members.values()
-    while waiting:
-        place = waiting.pop()
-        if place != own:
-            packages.add(place)
-        for found in _named_packages(place, workspace):
-            if found not in packages and found != own and found.is_relative_to(limit):
-                waiting.append(found)
-    outside = [place for place in packages if not place.is_relative_to(own)]
+        pending += workspace.members.values()
+    while pending:
+        package = pending.pop()
+        if package != function_dir:
+            packages.add(package)
+        for dependency in _named_packages(package, workspace):
+            if (
+                dependency not in packages
+                and dependency != function_dir
+                and dependency.is_relative_to(limit)
+            ):
+                pending.append(dependency)
+    outside = [path for path in packages if not path.is_relative_to(function_dir)]
     if workspace is None and not outside:
-        return Surroundings(location, "", _relative(packages, own))
-    root = own if workspace is None else workspace.root
-    while not all(place.is_relative_to(root) for place in outside):
+        return Surroundings(location, "", _relative(packages, function_dir))
+    root = function_dir if workspace is None else workspace.root
+    while not all(path.is_relative_to(root) for path in outside):
         root = root.parent
-    others: set[Path] = set()
+    workspace_files: set[Path] = set()
     if workspace is not None:
         top = workspace.root
-        others = {top / name for name in _WORKSPACE_FILES}
-        others |= {
+        workspace_files = {top / name for name in _WORKSPACE_FILES}
+        workspace_files |= {
             file for name in javascript_packages.DIRECTORIES for file in (top / name).rglob("*")
         }
-        others |= {place / name for place in workspace.members.values() for name in _LOCAL_PACKAGES}
+        workspace_files |= {
+            member / name for member in workspace.members.values() for name in _LOCAL_PACKAGES
+        }
     return Surroundings(
         root,
-        "/".join(own.relative_to(root).parts),
+        "/".join(function_dir.relative_to(root).parts),
         _relative(packages, root),
-        _relative({file for file in others if file.is_file()}, root),
+        _relative({file for file in workspace_files if file.is_file()}, root),
     )
 
 
-def _relative(places: set[Path], root: Path) -> tuple[str, ...]:
-    return tuple(sorted("/".join(place.relative_to(root).parts) for place in places))
+def _relative(paths: set[Path], root: Path) -> tuple[str, ...]:
+    return tuple(sorted("/".join(path.relative_to(root).parts) for path in paths))
 
 
 def _files_at(root: Path, path: str) -> Iterator[tuple[str, SourceFile]]:
-    place = root / path
-    if place.is_file():
-        if (file := describe(place, path)) is not None:
+    location = root / path
+    if location.is_file():
+        if (file := describe(location, path)) is not None:
             yield path, file
         return
     # Skip cache directories, such as Cargo's `target`, which can hold gigabytes.
-    caches = [tag.parent.name for tag in place.glob("*/CACHEDIR.TAG")]
-    for file in select_files(place, ignored=caches):
+    caches = [tag.parent.name for tag in location.glob("*/CACHEDIR.TAG")]
+    for file in select_files(location, ignored=caches):
         yield join(path, file.path), file
 
 
 def _outermost_directory(location: Path) -> Path:
     """Return the root of the function's repository, or else the home directory, or else `/`."""
-    for place in (location, *location.parents):
-        if (place / ".git").exists():
-            return place
+    for directory in (location, *location.parents):
+        if (directory / ".git").exists():
+            return directory
     home = Path.home()
     return home if location.is_relative_to(home) else Path(location.anchor)
 
 
-def _named_packages(place: Path, workspace: _Workspace | None) -> Iterator[Path]:
+def _named_packages(package: Path, workspace: _Workspace | None) -> Iterator[Path]:
     """Yield the local packages and requirements files that a package's manifests refer to."""
-    if place.name.endswith(_ARCHIVES):
+    if package.name.endswith(_ARCHIVES):
         return
-    directory = place if place.is_dir() else place.parent
+    directory = package if package.is_dir() else package.parent
     for name, pattern in _LOCAL_PACKAGES.items():
-        file = place if place.is_file() and name == "requirements.txt" else directory / name
-        if not file.is_file() or (place.is_file() and file != place):
+        file = package if package.is_file() and name == "requirements.txt" else directory / name
+        if not file.is_file() or (package.is_file() and file != package):
             continue
         text = text_of(file)
         for match in pattern.findall(text):
-            found = directory / match.replace("\\/", "/")
-            if not match.startswith("/") and found.exists():
-                yield found.resolve()
+            dependency = directory / match.replace("\\/", "/")
+            if not match.startswith("/") and dependency.exists():
+                yield dependency.resolve()
         if workspace is not None:
-            for member, home in workspace.members.items():
+            for member, member_dir in workspace.members.items():
                 if re.search(
                     rf"(?<![\w@/.-]){re.escape(member)}(?![\w/.-])", _run_time_packages(name, text)
                 ):
-                    yield home
+                    yield member_dir
 
 
 def _run_time_packages(manifest: str, text: str) -> str:
@@ -182,15 +193,17 @@ def _workspace(location: Path, limit: Path) -> _Workspace | None:
         if not has_module and (root / "go.mod").is_file():
             return _Workspace(root, {"": root}, needs_all_members=True)
         for patterns, manifest, needs_all_members in _workspaces(root):
-            places = {
-                place.resolve()
+            member_dirs = {
+                directory.resolve()
                 for pattern in patterns
                 if not pattern.startswith("!")
-                for place in _matching_directories(root, pattern.strip("/"))
-                if (place / manifest).is_file() and "node_modules" not in place.parts
+                for directory in _matching_directories(root, pattern.strip("/"))
+                if (directory / manifest).is_file() and "node_modules" not in directory.parts
             }
-            if location in places or (root == location and places):
-                names = {_name(place / manifest): place for place in sorted(places)}
+            if location in member_dirs or (root == location and member_dirs):
+                names = {
+                    _name(directory / manifest): directory for directory in sorted(member_dirs)
+                }
                 return _Workspace(root, names, needs_all_members)
     return None
 
@@ -202,17 +215,17 @@ def _matching_directories(root: Path, pattern: str) -> Iterable[Path]:
 def _workspaces(root: Path) -> Iterator[tuple[list[str], str, bool]]:
     """Yield each workspace's patterns, manifest, and `needs_all_members`."""
     if (file := root / "package.json").is_file():
-        found = _json(text_of(file)).get("workspaces")
-        if isinstance(found, dict):
-            found = found.get("packages")
-        if isinstance(found, list):
-            yield [str(pattern) for pattern in found], "package.json", False
+        patterns = _json(text_of(file)).get("workspaces")
+        if isinstance(patterns, dict):
+            patterns = patterns.get("packages")
+        if isinstance(patterns, list):
+            yield [str(pattern) for pattern in patterns], "package.json", False
     if (file := root / "pnpm-workspace.yaml").is_file():
         from ruamel.yaml import YAML  # slow to import, rarely needed
 
-        found = (YAML(typ="safe").load(text_of(file)) or {}).get("packages")
-        if isinstance(found, list):
-            yield [str(pattern) for pattern in found], "package.json", False
+        patterns = (YAML(typ="safe").load(text_of(file)) or {}).get("packages")
+        if isinstance(patterns, list):
+            yield [str(pattern) for pattern in patterns], "package.json", False
     if (file := root / "pyproject.toml").is_file():
         table = _toml(text_of(file)).get("tool", {}).get("uv", {}).get("workspace")
         if table:
@@ -220,8 +233,8 @@ def _workspaces(root: Path) -> Iterator[tuple[list[str], str, bool]]:
     if (file := root / "Cargo.toml").is_file():
         table = _toml(text_of(file)).get("workspace")
         if table:
-            own = ["."] if "package" in _toml(text_of(file)) else []
-            yield [*table.get("members", []), *own], "Cargo.toml", True
+            root_member = ["."] if "package" in _toml(text_of(file)) else []
+            yield [*table.get("members", []), *root_member], "Cargo.toml", True
     if (file := root / "go.work").is_file():
         used = re.findall(r'(?m)^\s*(?:use\s+)?"?(\.(?:/[^\s"]+)?)(?=["\s]|$)', text_of(file))
         yield used, "go.mod", True
@@ -236,18 +249,18 @@ def _name(manifest: Path) -> str:
         case "package.json":
             fields = _json(text)
         case _:
-            found = _toml(text)
-            fields = found.get("project") or found.get("package") or {}
+            tables = _toml(text)
+            fields = tables.get("project") or tables.get("package") or {}
     return str(fields.get("name") or manifest.parent.name)
 
 
 def _json(text: str) -> dict[str, Any]:
     """Parse an object. Returns {} for invalid JSON, which the package manager reports."""
     try:
-        found = json.loads(text)
+        parsed = json.loads(text)
     except ValueError:
         return {}
-    return found if isinstance(found, dict) else {}
+    return parsed if isinstance(parsed, dict) else {}
 
 
 def _toml(text: str) -> dict[str, Any]:
