@@ -1,16 +1,16 @@
-# The controller's image: the services of compose.yaml, and the command `funker`. In a clone,
-# `funker up` builds the image; a released Funker pulls it. To build by hand:
+# The controller's image, for the services in compose.yaml and the `funker` command. `funker up`
+# builds it in a clone, and pulls it for a released version. To build it manually:
 #
 #     docker build -t funker .
 #
-# --build-arg BASE=IMAGE chooses another base with pip and Python 3.11 or later.
+# --build-arg BASE=IMAGE selects another base image, which needs pip and Python 3.11 or later.
 ARG BASE=python:3.12-slim
 FROM ${BASE}
 USER root
 # Debian's Python installs packages only with PIP_BREAK_SYSTEM_PACKAGES.
 ENV PYTHONUNBUFFERED=1 PIP_BREAK_SYSTEM_PACKAGES=1 PIP_ROOT_USER_ACTION=ignore
-# Official Python images lack compiled files, and starting without them takes three times as long.
-# Python needn't check their age, because nobody can write to the image.
+# Official Python images have no .pyc files, and startup takes three times as long without them.
+# `unchecked-hash` skips the freshness check, which is safe because the image is read-only.
 COPY constraints.txt /tmp/
 RUN python3 -m pip install --no-cache-dir --no-compile --disable-pip-version-check \
         --constraint /tmp/constraints.txt \
@@ -27,7 +27,7 @@ RUN python3 -m pip install --no-cache-dir --no-compile --disable-pip-version-che
     && install -d -o 10001 -g 10001 /var/lib/funker \
     && printf '#!/bin/sh\nexec python3 -m funker.cli.main "$@"\n' > /usr/local/bin/funker \
     && chmod 755 /usr/local/bin/funker
-# The layout is that of a clone, where `funker.packaged` finds the files at the top.
+# Use the same layout as a clone, so that `funker.packaged` finds the files at the root.
 ENV PYTHONPATH=/opt/funker:/opt/funker/runtime/python
 COPY compose.yaml compose.publish.yaml compose.http.yaml compose.https.yaml \
      compose.postgresql.yaml compose.registry.yaml /opt/funker/

@@ -1,4 +1,4 @@
-# Opens a port of the gateway's node for the functions' URLs:
+# Publishes the gateway's HTTP port on its node:
 #
 #     FUNKER_HTTP=PORT docker stack deploy -c compose.yaml -c compose.http.yaml funker
 #
@@ -10,5 +10,5 @@ services:
       - target: 8080
         published: ${FUNKER_HTTP:-8080}
         protocol: tcp
-        # The swarm's routing mesh would need a virtual address.
+        # Swarm's routing mesh would require a virtual IP.
         mode: host

@@ -1,18 +1,18 @@
-# Serves functions over HTTPS: Caddy (https://caddyserver.com) in front of the gateway.
+# Serves functions over HTTPS, with Caddy (https://caddyserver.com) as a TLS-terminating reverse proxy.
 #
 #     FUNKER_EMAIL=me@example.com docker stack deploy -c compose.yaml -c compose.https.yaml funker
 #
-# `funker up --https --email me@example.com` does the same. Caddy orders a certificate when the first
-# client asks for a function's host name, and renews the certificate in time.
+# `funker up --https --email me@example.com` does the same. Caddy obtains a certificate on the first
+# request for a function's host name (on-demand TLS), and renews it automatically.
 
 # Variables:
 #
-#     FUNKER_EMAIL             the certifier's contact
-#     FUNKER_ACME              the address of another certifier than Let's Encrypt (its ACME directory)
-#     FUNKER_HTTPS_PORT        the port of Caddy's node for HTTPS
-#     FUNKER_REDIRECT_PORT     the port of Caddy's node that leads from HTTP to HTTPS
+#     FUNKER_EMAIL             the email address for the ACME account
+#     FUNKER_ACME              the ACME directory URL of a CA to use instead of Let's Encrypt
+#     FUNKER_HTTPS_PORT        the HTTPS port on Caddy's node
+#     FUNKER_REDIRECT_PORT     the HTTP port on Caddy's node, which redirects to HTTPS
 #     FUNKER_CADDY_IMAGE       the image of Caddy 2
-#     FUNKER_CADDY_PLACEMENT   a constraint on Caddy's node, to which the host names must lead
+#     FUNKER_CADDY_PLACEMENT   a placement constraint for Caddy. DNS records must point to its node
 
 services:
   caddy:
@@ -20,7 +20,7 @@ services:
     init: true
     read_only: true
     cap_drop: [ALL]
-    # Without this capability, the program in Caddy's image doesn't start.
+    # The binary in Caddy's image doesn't start without this capability.
     cap_add: [CAP_NET_BIND_SERVICE]
     user: "0:0"
     labels:
@@ -35,9 +35,9 @@ services:
       FUNKER_CADDY_KEY_FILE: /run/secrets/funker-caddy-key
       XDG_CONFIG_HOME: /data
       XDG_DATA_HOME: /data
-    # Names that end in .localhost get certificates from Caddy's own authority, all others from the
-    # certifier. `trusted_proxies`: the gateway decides whose X-Forwarded-* headers count.
-    # `lb_retry_match`: Caddy waits for a gateway that restarts, but never repeats a request.
+    # Names under .localhost get certificates from Caddy's internal CA, and all others through ACME.
+    # `trusted_proxies`: Caddy forwards all X-Forwarded-* headers, and the gateway decides which to
+    # trust. `lb_retry_match`: Caddy waits for a restarting gateway, but never resends a request.
     entrypoint:
       - sh
       - -c
@@ -96,13 +96,13 @@ services:
       - target: ${FUNKER_HTTPS_PORT:-443}
         published: ${FUNKER_HTTPS_PORT:-443}
         protocol: tcp
-        # The swarm's routing mesh would need a virtual address, and hide the clients' addresses.
+        # Swarm's routing mesh would require a virtual IP, and hide client addresses.
         mode: host
       - target: ${FUNKER_REDIRECT_PORT:-80}
         published: ${FUNKER_REDIRECT_PORT:-80}
         protocol: tcp
         mode: host
-    # Caddy finishes its requests before it exits.
+    # Time for graceful shutdown: Caddy drains its requests before it exits.
     stop_grace_period: 10s
     deploy:
       endpoint_mode: dnsrr

@@ -1,5 +1,5 @@
-# Keeps jobs in PostgreSQL instead of a volume. Then the jobs' service can run on any node, also with
-# several processes. The secret funker-store has the database's URL:
+# Stores jobs in PostgreSQL instead of a volume, so that the job service can run on any node and with
+# several replicas. The secret funker-store holds the database URL:
 #
 #     printf %s postgresql://USER:PASSWORD@HOST/DATABASE | docker secret create funker-store -
 #     docker stack deploy -c compose.yaml -c compose.postgresql.yaml funker

@@ -1,8 +1,8 @@
-# Opens a port of the router's node for callers outside of the network:
+# Publishes the router's port on its node, for callers outside the network:
 #
 #     FUNKER_PUBLISH=PORT docker stack deploy -c compose.yaml -c compose.publish.yaml funker
 #
-# `funker up --publish PORT` does the same. Only callers with a key get answers: `funker keys create`.
+# `funker up --publish PORT` does the same. Callers need a key from `funker keys create`.
 
 services:
   router:
@@ -10,5 +10,5 @@ services:
       - target: 5571
         published: ${FUNKER_PUBLISH:-5571}
         protocol: tcp
-        # The swarm's routing mesh would need a virtual address.
+        # Swarm's routing mesh would require a virtual IP.
         mode: host

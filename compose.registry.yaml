@@ -1,5 +1,5 @@
-# A registry for the images of functions. Each node reaches the registry at 127.0.0.1:5000, which
-# engines trust without a certificate. Other machines get no answer.
+# A registry for function images. Each node reaches it at 127.0.0.1:5000, which Docker trusts without
+# a certificate. Connections from other machines are rejected.
 #
 #     docker stack deploy -c compose.registry.yaml funker
 #     docker build -t 127.0.0.1:5000/funker . && docker push 127.0.0.1:5000/funker
@@ -12,8 +12,9 @@
 #
 #     FUNKER_REGISTRY_IMAGE      the registry's image, which listens on port 5000 and stores in
 #                                /var/lib/registry
-#     FUNKER_REGISTRY_PLACEMENT  a constraint on the registry's node, whose disk has the images
-#     FUNKER_REGISTRY_SUBNET     the addresses of the network between the registry and its doors
+#     FUNKER_REGISTRY_PLACEMENT  a placement constraint for the registry, which stores images on its
+#                                node's disk
+#     FUNKER_REGISTRY_SUBNET     the subnet of the network between the registry and its proxies
 
 x-deploy: &deploy
   endpoint_mode: dnsrr
@@ -52,14 +53,14 @@ services:
         constraints:
           - ${FUNKER_REGISTRY_PLACEMENT:-node.role==manager}
           # During an update, `funker up` gives all other nodes this label, so that the registry
-          # stays with its images.
+          # stays on the node with its images.
           - node.labels.funker.avoid.registry!=true
       resources:
         limits:
           memory: 512M
 
-  # Passes connections from each node to the registry. This service can't use the controller's image,
-  # because nodes pull that image through this service.
+  # The registry proxy: forwards connections from each node to the registry. It can't use the
+  # controller's image, because nodes pull that image through this proxy.
   registry-door:
     image: ${FUNKER_BASE:-python:3.12-slim}
     init: true

@@ -1,39 +1,38 @@
-# The controller as a stack. `funker up` creates the image and the keys, and deploys this file. With
-# Docker's own commands:
+# The controller as a Docker stack. `funker up` creates the image and the keys, and deploys this file.
+# To do the same with Docker commands:
 #
 #     docker build -t funker .          # on every node, or push the image and set FUNKER_IMAGE
 #     funker keys init                  # once for each swarm
 #     docker stack deploy -c compose.yaml funker
 #
-# This file opens no ports. Add compose.publish.yaml to open a port of the router, and
-# compose.http.yaml to open a port of the gateway.
+# This file publishes no ports. Add compose.publish.yaml to publish the router's port, and
+# compose.http.yaml to publish the gateway's.
 #
-# Each service is a process of the controller. `funker up --backend local` reads this file, too, and
+# Each service is a component of the controller. `funker up --backend local` also reads this file, and
 # runs the same processes on one machine, except for services with `mode: global`.
 #
-# `funker deploy` and this stack create the same network, in any order. If the stack isn't called
-# `funker`, the network must exist before: set FUNKER_NETWORK_EXISTS=true. `docker stack rm funker`
+# Both `funker deploy` and this stack create the network, in either order. If the stack isn't called
+# `funker`, the network must already exist: set FUNKER_NETWORK_EXISTS=true. `docker stack rm funker`
 # removes the network unless functions still use it.
 
 # Variables:
 #
 #     FUNKER_IMAGE             the image of the controller's services
-#     FUNKER_PLACEMENT         a constraint on the nodes that these services run on
-#     FUNKER_GATEWAYS          how many gateways and routers run, each on its own node
-#     FUNKER_SUBNET            the addresses of the network `funker`
-#     FUNKER_NETWORK_EXISTS    `true`: the network `funker` exists already
-#     FUNKER_DOCKER_SOCKET     the engine's socket on a manager, for the reconciler
-#     FUNKER_HTTP              the port of the gateway's node for the functions' URLs, with
-#                              compose.http.yaml
-#     FUNKER_PUBLISH           the port of the router's node for callers outside of the network, with
+#     FUNKER_PLACEMENT         a placement constraint for the controller's services
+#     FUNKER_GATEWAYS          the number of gateways and routers, each on a different node
+#     FUNKER_SUBNET            the subnet of the network `funker`
+#     FUNKER_NETWORK_EXISTS    `true` if the network `funker` already exists
+#     FUNKER_DOCKER_SOCKET     the path of the Docker socket on a manager, for the reconciler
+#     FUNKER_HTTP              the gateway's published HTTP port, with compose.http.yaml
+#     FUNKER_PUBLISH           the router's published port for callers outside the network, with
 #                              compose.publish.yaml
-#     FUNKER_JOBS_PLACEMENT    a constraint on the first node of the jobs' service, which then stays
-#                              where its volume is
-#     FUNKER_JOBS_REPLICAS     how many processes share the jobs, with compose.postgresql.yaml
+#     FUNKER_JOBS_PLACEMENT    a constraint for the initial placement of the job service, which then
+#                              stays on the node with its volume
+#     FUNKER_JOBS_REPLICAS     the number of job service replicas, with compose.postgresql.yaml
 
 x-service: &service
   image: ${FUNKER_IMAGE:-funker}
-  # As process 1, Python would ignore an early SIGTERM, and leave zombies.
+  # As PID 1, Python would ignore an early SIGTERM, and wouldn't reap zombie processes.
   init: true
   read_only: true
   cap_drop: [ALL]
@@ -41,37 +40,38 @@ x-service: &service
 x-log: &log
   # json: one JSON object per line.
   FUNKER_LOG: ${FUNKER_LOG:-}
-  # debug: log each step of a call, and each start and end of a replica.
+  # debug: log each state change of a call, and each replica start and stop.
   FUNKER_LOG_LEVEL: ${FUNKER_LOG_LEVEL:-}
 
 x-deploy: &deploy
-  # Clients need the addresses of the containers. A virtual address would also need IPVS.
+  # DNS round robin, because clients need the containers' addresses. A virtual IP also requires IPVS.
   endpoint_mode: dnsrr
   restart_policy:
     condition: any
-    # After the default delay of 5 s, callers would wait for 5 s more.
+    # The default delay would add 5 s to every outage.
     delay: 0s
 
-# A router's notes for the next router: which replica got which call (docs/internals/protocol.md).
+# The dispatch log: records which replica got which call, for router failover
+# (docs/internals/protocol.md).
 x-handouts: &handouts
   type: volume
   source: handouts
   target: /run/funker-handouts
 
 services:
-  # Queues calls and passes them on to replicas. Accepts connections from anyone with a key, and has
-  # no access to Docker.
+  # Queues calls and dispatches them to replicas. Accepts connections from any client with a key, and
+  # has no access to Docker.
   router:
     <<: *service
     entrypoint: [python3, -m, funker.router]
     environment:
       <<: *log
       FUNKER_HANDOUTS: /run/funker-handouts
-      # The anchors have the notes of routers on other nodes.
+      # Anchors serve the dispatch logs of routers on other nodes.
       FUNKER_ANCHORS: funker-anchor:5573
-      # The number of routers. One serves, and the others are on standby.
+      # The number of routers. One is active, and the others are on standby.
       FUNKER_ROUTERS: ${FUNKER_GATEWAYS:-1}
-      # How many calls may wait for a function, and how many bytes all waiting calls may have.
+      # Queue limits: the number of queued calls per function, and the total size of all queued calls.
       FUNKER_QUEUE_LIMIT: ${FUNKER_QUEUE_LIMIT:-}
       FUNKER_QUEUE_BYTES: ${FUNKER_QUEUE_BYTES:-}
       FUNKER_MAX_BODY: ${FUNKER_MAX_BODY:-}
@@ -80,7 +80,7 @@ services:
       funker.control: router
     networks:
       funker:
-        # Callers and replicas look for this name, whatever the stack is called.
+        # Callers and replicas resolve this name, regardless of the stack's name.
         aliases: [funker-router]
     secrets: [funker-router-key]
     volumes: [*handouts]
@@ -96,19 +96,19 @@ services:
           - node.labels.funker.avoid.router!=true
         max_replicas_per_node: 1
       update_config:
-        # Two routers may serve at once, but each call would know only one of them.
+        # Two routers could overlap, but each call would be tracked by only one of them.
         order: stop-first
         failure_action: continue
       resources:
         limits:
-          # Up to 256 MiB of bodies wait in the queues, and as much again is being sent.
+          # Queues hold up to 256 MiB of bodies, and as much again can be in send buffers.
           memory: 2G
 
   # Starts and stops replicas. Has access to Docker, and accepts no connections.
   reconciler:
     <<: *service
     entrypoint: [python3, -m, funker.reconciler]
-    # Docker's socket belongs to root, and to a group with a different number on each node.
+    # The Docker socket belongs to root, and to a group whose ID differs between nodes.
     user: "0:0"
     labels:
       funker.control: reconciler
@@ -116,15 +116,15 @@ services:
       <<: *log
       # 1: callers of `funker.fleet` may deploy and remove functions, and store secrets.
       FUNKER_REMOTE_DEPLOY: ${FUNKER_REMOTE_DEPLOY:-}
-      # Previews of branches get host names below this one.
+      # The domain under which previews get their host names.
       FUNKER_PREVIEW_HOST: ${FUNKER_PREVIEW_HOST:-}
       # The base image of functions, and the registry that their images are pushed to.
       FUNKER_BASE: ${FUNKER_BASE:-}
       FUNKER_REGISTRY: ${FUNKER_REGISTRY:-}
-      # How long nodes keep unused images of functions.
+      # How long nodes keep unused function images.
       FUNKER_IMAGES_KEEP: ${FUNKER_IMAGES_KEEP:-}
     networks: [funker]
-    # The reconciler identifies itself with the router's own key.
+    # The reconciler authenticates with the router's key.
     secrets: [funker-router-key]
     volumes:
       - type: bind
@@ -145,24 +145,24 @@ services:
         limits:
           memory: 512M
 
-  # Stores jobs, and makes their calls.
+  # The job service: stores jobs and runs them as calls.
   jobs:
     <<: *service
     entrypoint: [python3, -m, funker.jobs]
     user: "10001:10001"
     environment:
       <<: *log
-      # The hosts that callbacks of jobs may call (docs/guides/jobs.md).
+      # The allowlist of hosts for job callbacks, or webhooks (docs/guides/jobs.md).
       FUNKER_CALLBACK_HOSTS: ${FUNKER_CALLBACK_HOSTS:-}
       FUNKER_MAX_BODY: ${FUNKER_MAX_BODY:-}
-      # How long ended jobs are kept, and how much disk space they may take.
+      # Retention of finished jobs: how long they are kept, and how much disk space they may use.
       FUNKER_JOBS_KEEP: ${FUNKER_JOBS_KEEP:-}
       FUNKER_JOBS_KEEP_SIZE: ${FUNKER_JOBS_KEEP_SIZE:-}
       FUNKER_JOBS_KEEP_DEAD: ${FUNKER_JOBS_KEEP_DEAD:-}
     labels:
       funker.control: jobs
     networks: [funker]
-    # The jobs' process identifies itself with the router's own key.
+    # The job service authenticates with the router's key.
     secrets: [funker-router-key]
     volumes:
       - type: volume
@@ -174,8 +174,8 @@ services:
       replicas: 1
       placement:
         constraints:
-          # The node with the volume `jobs` has this label, from `funker up` or the reconciler. With
-          # PostgreSQL, all nodes that FUNKER_PLACEMENT allows have the label.
+          # `funker up` or the reconciler sets this label on the node with the volume `jobs`. With
+          # PostgreSQL, it is set on all nodes that FUNKER_PLACEMENT allows.
           - node.labels.funker.jobs==here
           - ${FUNKER_JOBS_PLACEMENT:-node.platform.os==linux}
       update_config:
@@ -186,8 +186,8 @@ services:
         limits:
           memory: 1G
 
-  # Gives functions URLs. The gateway calls functions like any other caller, and has neither access to
-  # Docker nor a disk. Containers on the network use http://funker-gateway:8080.
+  # Serves functions over HTTP. The gateway is an ordinary caller, without access to Docker or a
+  # disk. Containers on the network reach it at http://funker-gateway:8080.
   gateway:
     <<: *service
     entrypoint: [python3, -m, funker.gateway]
@@ -201,9 +201,9 @@ services:
       FUNKER_OPENFAAS_PRIVATE: ${FUNKER_OPENFAAS_PRIVATE:-}
       FUNKER_OPENFAAS_METRICS: ${FUNKER_OPENFAAS_METRICS:-}
       FUNKER_GATEWAYS: ${FUNKER_GATEWAYS:-}
-      # Your own proxies in front of the gateway, which say who their clients are.
+      # Reverse proxies in front of the gateway whose X-Forwarded-* headers are trusted.
       FUNKER_TRUSTED_PROXIES: ${FUNKER_TRUSTED_PROXIES:-}
-      # The host name at which the page is, beside the names of the gateway's node.
+      # The dashboard's host name, in addition to the names of the gateway's node.
       FUNKER_PAGE_HOST: ${FUNKER_PAGE_HOST:-}
       # The OpenTelemetry collector that gets a span for each request.
       OTEL_EXPORTER_OTLP_ENDPOINT: ${OTEL_EXPORTER_OTLP_ENDPOINT:-}
@@ -212,14 +212,14 @@ services:
       funker.control: gateway
     networks:
       funker:
-        # Functions made for OpenFaaS use the last two names.
+        # The last two aliases are for functions written for OpenFaaS.
         aliases: [funker-gateway, gateway.openfaas, gateway.openfaas.svc.cluster.local]
     secrets: [funker-gateway-key]
-    # The gateway finishes its requests before it exits.
+    # Time for graceful shutdown: the gateway drains its requests before it exits.
     stop_grace_period: 10s
     deploy:
       <<: *deploy
-      # If the service has another number of replicas, an operator has scaled the gateway, and
+      # If the number of replicas differs from this label, an operator has scaled the gateway, and
       # `funker up` keeps that number.
       labels:
         funker.gateways: ${FUNKER_GATEWAYS:-1}
@@ -227,7 +227,7 @@ services:
       placement:
         constraints:
           - ${FUNKER_PLACEMENT:-node.platform.os==linux}
-          # As for the router.
+          # Keeps the gateway on its node during an update, like the router.
           - node.labels.funker.avoid.gateway!=true
       update_config:
         # Two gateways can't listen on the same port.
@@ -238,11 +238,11 @@ services:
           # The gateway holds up to 256 MiB of bodies.
           memory: 1G
 
-  # Keeps the network and the volume `handouts` on each node. Without a permanent container, a node
-  # removes the network after each call and creates it again for the next, so that a fresh replica
-  # takes 0.90 s instead of 0.58 s. The volume is in memory, and would be lost with its last
-  # container. Anchors send the notes in the volume to routers on other nodes. The command line
-  # connects to the router through an anchor.
+  # A node agent that keeps the network and the volume `handouts` alive on each node. Without a
+  # permanent container, a node tears down the network after each call and recreates it for the next,
+  # so a fresh replica starts in 0.90 s instead of 0.58 s. The volume is a tmpfs, and would be lost
+  # with its last container. Anchors also serve the dispatch logs in the volume to routers on other
+  # nodes, and the CLI connects to the router through an anchor.
   anchor:
     <<: *service
     entrypoint: [python3, -m, funker.router.anchor]
