@@ -51,9 +51,9 @@ class FunctionNames:
         """Return the functions with this short name in the service's stack."""
         if not (candidates := self._short.get(name)) or not (stack := self._stack_of(service)):
             return []
-        own = sorted(function for function in candidates if self._full[function] == stack)
+        matches = sorted(function for function in candidates if self._full[function] == stack)
         # The service name within the stack takes precedence over aliases.
-        return [stack + name] if stack + name in own else own
+        return [stack + name] if stack + name in matches else matches
 
     def _stack_of(self, service: str) -> str:
         """Return the name prefix of the service's stack.
@@ -98,8 +98,8 @@ class FunctionNames:
             )
         if not self._full:
             hint = "There are no functions yet: `funker deploy PATH`."
-        elif near := self.nearest(name):
-            hint = f"Did you mean {near}?"
+        elif suggestion := self.nearest(name):
+            hint = f"Did you mean {suggestion}?"
         else:
             hint = "`funker ls` lists all functions."
         raise FunctionNotFound(f'no function "{name}"', hint=hint, function=name)

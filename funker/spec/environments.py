@@ -95,7 +95,7 @@ def environments(functions: Mapping[str, Mapping[str, str]]) -> list[Environment
     run in production.
     """
     groups: dict[tuple[str, str, str], _Found] = {}
-    others: list[tuple[str, str, str]] = []
+    project_only: list[tuple[str, str, str]] = []
     for function, labels in functions.items():
         if content := read(labels):
             # Projects without a name are distinguished by their function names.
@@ -107,10 +107,12 @@ def environments(functions: Mapping[str, Mapping[str, str]]) -> list[Environment
             group.is_preview = group.is_preview or bool(content.branch)
             group.end = max(group.end, content.end)
         elif project := labels.get(PROJECT_LABEL):
-            others.append((function, *project.partition("/")[::2]))
+            project_only.append((function, *project.partition("/")[::2]))
     for (owner, name, suffix), group in groups.items():
         in_project = [
-            (function, environment) for function, project, environment in others if project == owner
+            (function, environment)
+            for function, project, environment in project_only
+            if project == owner
         ]
         group.names |= {function for function, environment in in_project if environment != name}
         legacy = {function for function, environment in in_project if environment == name}
@@ -155,11 +157,11 @@ def with_own_names(keys: Iterable[Key], environments: Iterable[Environment]) -> 
 
 def _patterns(patterns: Sequence[str], environment: Environment) -> tuple[str, ...]:
     allowed = [name for name in environment.names if covers(patterns, name)]
-    others = [pattern for pattern in patterns if pattern not in environment.names]
-    own = [name + environment.suffix for name in sorted(allowed)]
+    unchanged = [pattern for pattern in patterns if pattern not in environment.names]
+    suffixed = [name + environment.suffix for name in sorted(allowed)]
     if environment.is_preview:  # on branch `mail`, `send` must not grant an unrelated `send-mail`
-        own = [name for name in own if name in environment.functions]
-    return (*others, *(name for name in own if not covers(others, name)))
+        suffixed = [name for name in suffixed if name in environment.functions]
+    return (*unchanged, *(name for name in suffixed if not covers(unchanged, name)))
 
 
 def is_preview(labels: Mapping[str, str]) -> bool:

@@ -287,8 +287,8 @@ def _left_out(fields: Mapping[str, Any], function: _Function) -> Iterator[tuple[
     for field in ("annotations", "labels"):
         for name in getattr(function, field):
             path = f"{field}.{name}"
-            if path not in _FOLLOWED and (instead := _instead(path)):
-                yield path, instead
+            if path not in _FOLLOWED and (advice := _instead(path)):
+                yield path, advice
 
 
 def _instead(field: str) -> str:

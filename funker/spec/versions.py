@@ -266,12 +266,12 @@ def _before(versions: Sequence[Version]) -> Version | None:
     if not versions:
         return None
     current = versions[0]
-    bad = given_up(versions)
-    place = current.repeats or current.number
+    rolled_back = given_up(versions)
+    current_number = current.repeats or current.number
     stored = {version.number: version for version in versions}
     for version in versions[1:]:
         number = version.repeats or version.number
-        is_older = number < place and not bad & {number, version.number}
+        is_older = number < current_number and not rolled_back & {number, version.number}
         if is_older and not is_same(version.spec, current.spec):
             return stored.get(number, version)
     return None

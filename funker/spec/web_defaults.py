@@ -45,13 +45,18 @@ def without_server_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
     `port`.
     """
     inputs = {name: fields[name] for name in ("port", "user", "isolation")}
-    usual = {"read_only": True, "cap_add": (), **with_server_defaults(inputs), "isolation": "none"}
-    found = {name: fields[name] for name in ("isolation", "read_only")}
-    found["cap_add"] = tuple(
-        capability for capability in fields["cap_add"] if capability not in usual["cap_add"]
+    defaults = {
+        "read_only": True,
+        "cap_add": (),
+        **with_server_defaults(inputs),
+        "isolation": "none",
+    }
+    actual = {name: fields[name] for name in ("isolation", "read_only")}
+    actual["cap_add"] = tuple(
+        capability for capability in fields["cap_add"] if capability not in defaults["cap_add"]
     )
-    usual["cap_add"] = ()
-    return {name: value for name, value in found.items() if value != usual[name]}
+    defaults["cap_add"] = ()
+    return {name: value for name, value in actual.items() if value != defaults[name]}
 
 
 def is_root(user: str) -> bool:

@@ -186,8 +186,8 @@ def _no_such_ref(address: Git, names: list[str]) -> NoSuchRef:
     if close:
         hint = f"Did you mean {Git(address.url, address.subdir, close[0])}?"
     elif names:
-        refs = ", ".join(sorted(set(names))[:8])
-        hint = f"There are: {refs}, ...." if len(names) > 8 else f"There are: {refs}."
+        ellipsis = ", ..." if len(names) > 8 else ""
+        hint = f"There are: {', '.join(sorted(set(names))[:8])}{ellipsis}."
     else:
         hint = "Use a branch, a tag, or a full commit hash."
     repository = address.repository

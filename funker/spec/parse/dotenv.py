@@ -41,24 +41,24 @@ def parse_dotenv(
     number.
     """
     variables: dict[str, str] = {}
-    known = ChainMap(dict(environ), variables)
-    place = _end(_SKIPPED, text, 0)
-    while place < len(text):
-        start = place
+    scope = ChainMap(dict(environ), variables)
+    position = _end(_SKIPPED, text, 0)
+    while position < len(text):
+        start = position
         try:
-            name = _NAME.match(text, place)
+            name = _NAME.match(text, position)
             if name is None:
-                entry = _LINE.match(text, place)
+                entry = _LINE.match(text, position)
                 hint = "Write NAME=VALUE, with a \\ before quotes within quotes."
                 raise SpecError(entry[0] if entry else "", "expected a variable", hint=hint)
-            place = name.end()
+            position = name.end()
             if name[2]:  # a bare name takes its value from `environ`, so there is nothing to add
-                template, place = _value(text, place)
-                variables[name[1]] = substituted(template, known, missing=missing)
+                template, position = _value(text, position)
+                variables[name[1]] = substituted(template, scope, missing=missing)
         except SpecError as error:
             line = text.count("\n", 0, start) + 1
             raise SpecError(f"{where}:{line}", error.message, hint=error.hint) from None
-        place = _end(_SKIPPED, text, place)
+        position = _end(_SKIPPED, text, position)
     return variables
 
 
@@ -82,5 +82,5 @@ def _unescaped(escape: re.Match[str]) -> str:
 
 
 def _end(pattern: re.Pattern[str], text: str, position: int) -> int:
-    found = pattern.match(text, position)
-    return found.end() if found else position
+    match = pattern.match(text, position)
+    return match.end() if match else position

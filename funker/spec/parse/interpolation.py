@@ -31,15 +31,15 @@ def substituted(
     variable.
     """
 
-    def value(match: re.Match[str]) -> str:
-        sign, braced, name, unclosed = match.groups()
+    def replacement(match: re.Match[str]) -> str:
+        escaped_dollar, braced, name, unclosed = match.groups()
         if unclosed and bare:
             raise SpecError(
                 match[0], "the closing } is missing", hint="For a literal `${`, write `$${`."
             )
         if unclosed:
             return match[0]
-        if sign:
+        if escaped_dollar:
             return "$"
         if name:
             return lookup(name) if bare else match[0]
@@ -47,24 +47,24 @@ def substituted(
         if expression is None:
             hint = "Write ${NAME} or ${NAME:-default}."
             raise SpecError(match[0], "unknown expression", hint=hint)
-        name, colon, operator, other = expression.groups()
+        name, colon, operator, operand = expression.groups()
         if operator is None:
             return lookup(name)
         is_set = bool(variables.get(name)) if colon else name in variables
         if operator == "+":
-            return _nested(other) if is_set else ""
+            return expand(operand) if is_set else ""
         if is_set:
             return variables[name]
         if operator == "?":
-            raise SpecError(name, _nested(other) or "it isn't set", hint="Set this variable.")
-        return _nested(other)
+            raise SpecError(name, expand(operand) or "it isn't set", hint="Set this variable.")
+        return expand(operand)
 
     def lookup(name: str) -> str:
         if name not in variables:
             missing(name)
         return variables.get(name, "")
 
-    def _nested(operand: str) -> str:
+    def expand(operand: str) -> str:
         return substituted(operand, variables, bare=bare, missing=missing)
 
-    return _EXPRESSION.sub(value, text)
+    return _EXPRESSION.sub(replacement, text)
