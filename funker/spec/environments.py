@@ -143,7 +143,7 @@ class _Found:
 
 
 def with_own_names(keys: Iterable[Key], environments: Iterable[Environment]) -> list[Key]:
-    """Let the keys of an environment's functions call that environment's copies of their targets."""
+    """Let the keys of an environment's functions call their targets' copies in it."""
     by_function = {
         function: environment for environment in environments for function in environment.functions
     }

@@ -97,8 +97,8 @@ class FunctionSettings(Value):
     timeout: Annotated[float, BeforeValidator(_seconds)] = Field(
         default=TIMEOUT_S, gt=0, le=MAX_TIMEOUT
     )
-    #: Timeout of a streaming response, in seconds. If None, it is 15 minutes, reduced to `timeout`
-    #: while the replica drains.
+    #: Idle timeout of a web server's streaming response, in seconds. If None, it is 15 minutes, but
+    #: a draining replica only waits for `timeout`.
     max_stream: Duration = Field(default=None, gt=0, le=MAX_TIMEOUT)
     #: Number of replicas. With `scale`, only the initial number.
     replicas: int = Field(default=1, ge=0, le=10_000)

@@ -44,7 +44,7 @@ KEY_LABEL = "funker.key"
 IMAGE_LABEL = "funker.image"
 #: Set by `funker scale`, which pins the number of replicas and suspends autoscaling.
 PINNED_LABEL = "funker.scale.pinned"
-#: The port of a web server. In a stack file, the image must be built with the same port.
+#: The port of a web server. In a stack file, the server's image must set the same port.
 PORT_LABEL = SETTINGS["port"].label
 _SCALE = "funker.scale."
 _MAY_CALL = "funker.may-call"

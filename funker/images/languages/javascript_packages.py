@@ -221,7 +221,7 @@ def _manifests_for_users(tree: Tree, manager: str) -> Iterator[SourceFile]:
 
 
 def _variables(tree: Tree) -> Iterator[str]:
-    """Yield the variables that config files use, as in `//registry.example/:_authToken=${TOKEN}`."""
+    """Yield the variables used in config files, as in `//host/:_authToken=${TOKEN}`."""
     for path in tree.files:
         if PurePosixPath(path).name in (".npmrc", ".yarnrc.yml"):
             yield from re.findall(r"\$\{(\w+)", tree.text(path))

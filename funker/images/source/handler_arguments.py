@@ -82,9 +82,9 @@ def required(arguments: ast.arguments) -> list[str]:
 
 
 def missing_without_a_body(source: Source) -> list[str]:
-    """Return the required parameters that a call without a body lacks. A file parameter is exempt.
+    """Return the required parameters that a call without a body lacks.
 
-    It would receive an empty file.
+    A file parameter doesn't count, because it receives an empty file.
     """
     if source.runtime != "python" or (arguments := arguments_of(source)) is None:
         return []

@@ -27,7 +27,7 @@ class ScalePolicy(Value):
     max: int = Field(default=20, ge=1, le=10_000)
     #: Seconds after the last call until the function scales to zero, if `min` is 0.
     idle: Annotated[float, BeforeValidator(partial(parse_positive_duration, field="idle"))] = 300.0
-    #: The k in a + k·√a, the number of replicas for a concurrent calls (square-root staffing).
+    #: The k in n + k·√n, the number of replicas for n concurrent calls (square-root staffing).
     headroom: float = Field(default=1.0, ge=0, le=100)
 
     @model_validator(mode="after")
