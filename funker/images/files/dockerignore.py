@@ -38,11 +38,11 @@ def kept(root: Path, builtin: Sequence[str], user_patterns: Sequence[str]) -> It
             matching = parent_matches | {
                 index for index, pattern in enumerate(patterns) if pattern.match(path)
             }
-            is_kept = not matching or patterns[max(matching)].exclusion
-            if is_kept:
+            is_included = not matching or patterns[max(matching)].exclusion
+            if is_included:
                 yield path
             is_directory = entry.is_dir() and not entry.is_symlink()
-            if is_directory and (is_kept or may_contain_exception(path, matching)):
+            if is_directory and (is_included or may_contain_exception(path, matching)):
                 yield from walk(entry, f"{path}/", matching)
 
     return walk(root, "", set())
