@@ -1,5 +1,26 @@
-"""The command `funker`. `commands` has a module for each command or group of commands.
+"""The `funker` command-line interface.
 
-Data goes to stdout, everything else to stderr. Modules import docker, pydantic and zmq within
-functions, so that `funker --help` answers at once.
+Data goes to stdout and everything else to stderr. Modules import docker, pydantic and zmq lazily,
+inside functions, so that `funker --help` starts quickly.
+
+main              entry point: global options, command dispatch and error handling
+commands          one module per command or command group
+views             terminal formatting of results, call trees and function status
+session           selects and connects the backend
+router_address    direct connections to a router (`--router`)
+options           options shared by several commands
+function_options  options generated from the table of function settings
+grouped_help      `--help` with option groups and examples
+output            output formats, messages, prompts and progress
+exit_codes        exit codes and error formatting
+call_body         request bodies from arguments, and formatting of response bodies
+call_history      queries for call records
+projects          finds the project and its deployed functions
+deploy_all        parallel deploys and dry runs of several functions
+canary_watch      follows canaries until they are promoted or rolled back
+author            the author and git commit of a deploy
+examples          the example calls printed after a deploy
+foreground        temporary functions for `run`, `dev` and `replay`
+mcp_bridge        stdio-to-HTTP proxy for MCP clients
+parallel          a parallel map over threads
 """

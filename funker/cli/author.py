@@ -1,4 +1,4 @@
-"""Records who deploys, for `funker versions`."""
+"""The author, message and git commit of a deploy, as shown by `funker versions`."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ if TYPE_CHECKING:
 
 
 def who(message: str | None, place: Path | None = None) -> About:
-    """`place` is the deployed source or project, whose git commit is recorded."""
+    """Return a new version's metadata, with the git commit of the deployed source or project."""
     from funker.images.source.git_command import commit_of
     from funker.spec.versions import About
 
     try:
         user = getpass.getuser()
-    except (KeyError, OSError):  # the user of a container may have no name
+    except (KeyError, OSError):  # a container's UID may have no passwd entry
         user = str(os.getuid())
     return About(
         by=f"{user}@{socket.gethostname()}",

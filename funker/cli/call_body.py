@@ -1,11 +1,11 @@
-"""Turns the words of `funker call` into a body with a content type, and answers into text.
+"""Builds request bodies from the arguments of `funker call`, and formats response bodies.
 
     x=1 name=Ada tags='["a"]'   a JSON object: each value is JSON if it parses, else a string
-    text=@notes.txt             a file's content, by the same rule
-    -d DATA, -d @FILE, -d -     the whole body; `-` is stdin, like a pipe without arguments
+    text=@notes.txt             a file's content, parsed by the same rule
+    -d DATA, -d @FILE, -d -     the raw body; `-` is stdin, as is a pipe without arguments
 
-The content type of a whole body follows from the file's suffix, or else from the content: JSON if
-it parses, text if it is UTF-8, else bytes.
+The content type of a raw body is guessed from the file extension, or else from the content: JSON if
+it parses, text if it is valid UTF-8, otherwise bytes.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from funker.protocol.messages import BYTES, JSON, TEXT
 
 
 class Payload(NamedTuple):
-    """A call's body. From the content type the runtime knows what to hand to the handler."""
+    """A request body and its content type, which determines how the runtime decodes it."""
 
     body: bytes
     content_type: str
-    #: Replaces `body` if the message would be too large.
+    #: The body as a stream, if it is too large for one message. `body` is then empty.
     rest: Iterator[bytes] | None = None
 
     def at_once(self) -> Self:
-        """Return the payload, or raise `PayloadTooLarge` if one message can't hold the body."""
+        """Return the payload. Raises `PayloadTooLarge` if the body exceeds one message."""
         if self.rest is None:
             return self
         from funker.client.caller_settings import max_body
@@ -42,12 +42,12 @@ class Payload(NamedTuple):
         )
 
 
-#: A call without arguments.
+#: The payload of a call without arguments.
 NOTHING = Payload(b"{}", JSON)
 
 
 def from_words(words: Sequence[str]) -> Payload:
-    """Turn `x=1 y=2` into a JSON object. Raises `UsageError` for a word that isn't NAME=VALUE."""
+    """Build a JSON object from `x=1 y=2`. Raises `UsageError` for a malformed or repeated name."""
     values: dict[str, object] = {}
     for word in words:
         name, equals, text = word.partition("=")
@@ -75,7 +75,7 @@ def from_data(data: str, *, content_type: str | None = None) -> Payload:
 
 
 def from_body(source: BinaryIO | Iterator[bytes], *, content_type: str | None = None) -> Payload:
-    """Read a body. Large bodies are read while being sent."""
+    """Read a body from a file or iterator. A large body is streamed instead of buffered."""
     from funker.client.caller_settings import max_body
     from funker.client.transport.upload import read
 
@@ -86,12 +86,12 @@ def from_body(source: BinaryIO | Iterator[bytes], *, content_type: str | None = 
 
 
 def from_bytes(body: bytes, *, content_type: str | None = None) -> Payload:
-    """Without a content type, the content decides."""
+    """Return a payload. Without `content_type`, the type is guessed from the content."""
     return Payload(body, content_type or sniff(body))
 
 
 def sniff(body: bytes) -> str:
-    """Return the content type for a body: JSON, text or bytes."""
+    """Guess the content type of a body: JSON, text or bytes."""
     try:
         text = body.decode()
     except UnicodeDecodeError:
@@ -104,7 +104,7 @@ def sniff(body: bytes) -> str:
 
 
 def header_type(value: str) -> str:
-    """Return the content type in `-H VALUE`: a bare type, or a header line like curl's."""
+    """Parse the value of `-H`: a bare content type, or a header line as in curl."""
     name, colon, rest = value.partition(":")
     if not colon:
         bare = value.strip()
@@ -126,7 +126,7 @@ def is_json(content_type: str) -> bool:
 
 
 def for_terminal(body: bytes, content_type: str) -> str | None:
-    """Format an answer for people, with a final line break. Return None for bytes."""
+    """Format a response body for a terminal, with a trailing newline. None if it is binary."""
     try:
         text = body.decode()
     except UnicodeDecodeError:
@@ -139,14 +139,14 @@ def for_terminal(body: bytes, content_type: str) -> str | None:
 
 
 def for_pipe(body: bytes, content_type: str) -> bytes:
-    """Format an answer for programs: unchanged, but JSON ends with a line break."""
+    """Format a response body for a pipe: unchanged, except that JSON gets a trailing newline."""
     if is_json(content_type) and not body.endswith(b"\n"):
         return body + b"\n"
     return body
 
 
 def as_value(body: bytes, content_type: str) -> object:
-    """Return an answer as a value for `-o json|yaml`. Raises `UsageError` for bytes."""
+    """Decode a response body for `-o json|yaml`. Raises `UsageError` if it is binary."""
     try:
         text = body.decode()
         return json.loads(text) if is_json(content_type) else text
@@ -198,7 +198,7 @@ def _unreadable(path: Path, error: OSError, hint: str) -> UsageError:
 
 
 def _type_of(path: Path) -> str | None:
-    # Only Python's own table: with the machine's mime.types the same file would have other types
-    # elsewhere.
+    # Use only Python's built-in table. With the system's mime.types, the result would differ
+    # between machines.
     known, encoding = mimetypes.MimeTypes().guess_type(path.name)
     return None if encoding else known

@@ -1,4 +1,4 @@
-"""The calls that the router and the jobs' process remember."""
+"""Queries for call records: recent ones from the router, older ones from the job service."""
 
 from __future__ import annotations
 
@@ -24,22 +24,22 @@ from funker.protocol.status import RouterStatus
 if TYPE_CHECKING:
     from funker.backends.base import Controller
 
-#: Digits of an id in a table.
+#: Number of hex digits of a call id shown in tables.
 DIGITS = 12
-#: Calls to search for particular ones. The router remembers fewer of a function, and the jobs'
-#: process returns no more at once: `_stored` asks again for more.
+#: Number of records to fetch when searching. The router keeps fewer per function. This is also the
+#: job service's maximum page size, so `_stored_calls` paginates.
 _RECENT = 1000
-#: Minutes that the jobs' process keeps.
+#: Retention of per-minute rollups in the job service, in minutes.
 WEEK = 7 * 24 * 60
-#: Seconds for the jobs' process to answer.
+#: Timeout for a query to the job service, in seconds.
 _STORE_S = 5.0
 
 
 @contextlib.contextmanager
 def asking(session: Session, name: str | None, way: str | None) -> Iterator[History]:
-    """Yield the calls of a function, or of all functions without a name.
+    """Yield the call history of a function, or of all functions if `name` is None.
 
-    A removed function needs its full name.
+    A removed function is found only by its full name.
     """
     if address := router_address.address(way):
         with router_address.opened(address) as ways:
@@ -53,6 +53,7 @@ def asking(session: Session, name: str | None, way: str | None) -> Iterator[Hist
 
 
 def _meant(name: str | None, find: Callable[[str], str]) -> tuple[str, FunctionNotFound | None]:
+    """Return the function's full name, or else the given name and the lookup error."""
     try:
         return find(name) if name else "", None
     except FunctionNotFound as error:
@@ -63,14 +64,14 @@ T = TypeVar("T")
 
 
 class Forgotten(UsageError):
-    """Raised for a call that neither the router nor the jobs' process remembers."""
+    """Raised when neither the router nor the job service has a record of a call."""
 
 
 class History:
-    """The calls of one function, or with "" of all.
+    """The call history of one function, or of all functions if `function` is empty.
 
-    The router remembers the latest calls; the jobs' process has stored the earlier ones. `unknown`
-    is raised for a function without any calls that doesn't exist either.
+    The router has the most recent records, and the job service stores older ones. `not_found` is
+    the lookup error of a function that doesn't exist. It is raised if there are no records either.
     """
 
     def __init__(
@@ -79,11 +80,11 @@ class History:
         self._router = router
         self.function = function
         self._unknown = unknown
-        # Messages about missing records, each once.
+        # Messages about gaps in the history. The dict serves as an ordered set.
         self._gaps: dict[str, None] = {}
 
     def tell_gaps(self) -> None:
-        """Print which of the searched records are missing."""
+        """Print a note for each gap in the records that were searched."""
         for text in self._gaps:
             output.note(text)
 
@@ -97,14 +98,14 @@ class History:
         slowest: bool = False,
         after: str = "",
     ) -> list[CallRecord]:
-        """Return ended calls, the latest or the slowest first.
+        """Return finished calls, newest or slowest first.
 
-        `id` is the beginning of their ids, `after` the last call on the page before.
+        `id` is an id prefix. `after` is the pagination cursor: the previous page's last call id.
         """
         found = self._stored(
             id=id, since=since, failed=failed, limit=limit, slowest=slowest, after=after
         )
-        if after:  # the router remembers only the latest calls, which come before
+        if after:  # the router has only the newest calls, which are on the first page
             return [*found.values()]
         is_chosen = bool(id or since or failed or slowest)
         recent = self._router.query(
@@ -124,21 +125,21 @@ class History:
         return chosen[:limit]
 
     def tree(self, id: str) -> list[CallRecord]:
-        """Return the calls that belong to a call, also the latest ones."""
+        """Return all calls in the trace of a call, including those that aren't stored yet."""
         stored = self._asked(jobs_admin_api.tree(id)) or []
         recent = self._router.query("calls", function="", limit=_RECENT)
         found = {each["id"]: CallRecord.from_json(each) for each in [*stored, *recent]}
         return connected([*found.values()], id) if id in found else []
 
     def contents(self, id: str) -> Mapping[str, Any]:
-        """Return the beginnings of a call's input, answer and traceback, as far as known."""
+        """Return a call's payload sample: its truncated input, result and traceback, if stored."""
         found = self._asked(dashboard_api.call(id))
         return (found["contents"] if found else None) or {}
 
     def minutes(self, *, since: float) -> list[dict[str, Any]]:
-        """Return the figures of the function's minutes with calls, the latest first.
+        """Return the function's per-minute metrics, newest first, omitting idle minutes.
 
-        Over more than 3 hours, an item stands for several minutes.
+        For a range longer than 3 hours, each item covers several minutes.
         """
         if self._unknown is not None:
             raise self._unknown
@@ -160,10 +161,10 @@ class History:
         ]
 
     def find(self, id: str) -> CallRecord:
-        """Return the call with this id or beginning of an id, or the latest call of a job.
+        """Return the call with this id or id prefix, or the latest call of the job with this id.
 
-        The call may still be running. Raises `Forgotten`, or `UsageError` if the text isn't an id,
-        fits several calls, or belongs to another function.
+        The call may still be running. Raises `CallNotRecorded`, or `UsageError` if the id is
+        malformed, ambiguous, or belongs to another function.
         """
         wanted = id.lower()
         name = self.function
@@ -199,7 +200,7 @@ class History:
         return one
 
     def _stored(self, *, limit: int = _RECENT, **filters: Any) -> dict[str, CallRecord]:
-        """Return the records of the jobs' process, by id."""
+        """Fetch records from the job service page by page, and return them by id."""
         found: dict[str, CallRecord] = {}
         filters = {"function": self.function, **filters}
         while len(found) < limit:
@@ -214,7 +215,7 @@ class History:
         return found
 
     def _asked(self, request: BuiltinRequest[T]) -> T | None:
-        """Ask the jobs' process. Warns and returns None if it doesn't answer."""
+        """Send a request to the job service. Warn and return None if that fails."""
         from funker.client.jobs import question
 
         jobs = RouterStatus.from_json(self._router.query("status")).functions.get(JOBS)
@@ -238,13 +239,13 @@ def _missing(gap: jobs_admin_api.HistoryGap, *, now: float) -> str:
 
 
 def _full_name(status: RouterStatus, name: str) -> str:
-    """Return the function that a router means by this name. Raises like `FunctionNames.choose`."""
+    """Resolve a function name as the router does. Raises like `FunctionNames.choose`."""
     names = {function: each.names or () for function, each in status.functions.items()}
     return FunctionNames(names).choose(name)
 
 
 def described(record: CallRecord, *, now: float) -> list[str]:
-    """Describe a call's outcome in one line, and add the error's message."""
+    """Return a one-line summary of a call, followed by the lines of its error message."""
     where = f" on {record.replica}" if record.replica else ""
     head = f"call {record.id} of {record.function}: {record.outcome}{where}"
     if record.run_ms is not None and record.at is not None:

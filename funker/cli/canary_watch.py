@@ -1,4 +1,4 @@
-"""Shows how canaries do until the controller decides."""
+"""Shows the metrics of canaries until the controller promotes them or rolls them back."""
 
 from __future__ import annotations
 
@@ -17,15 +17,16 @@ if TYPE_CHECKING:
     from funker.backends.models import DeployedFunction
 
 _LOOK_S = 1.0
-#: Seconds without an answer after which the command ends. A lost node takes the controller away for
-#: 40 s, and the controller decides without us.
+#: Seconds for which the controller may be unreachable before the command fails. Failover after a
+#: lost node takes 40 s. The controller's decision doesn't depend on this command.
 _SILENCE_S = 90.0
 
 
 def watch(backend: Backend, before: Mapping[str, int], share: float) -> int:
-    """Show the calls of both versions until each canary is released or taken back.
+    """Show the metrics of both versions until each canary is promoted or rolled back.
 
-    `before` has each function's version before the deploy. Return the exit code.
+    `previous_versions` maps each function to its version before the deploy, and `weight` is the
+    canary's fraction of the calls. Return the exit code.
     """
     from funker.spec.canary import CALLS, PATIENCE_S
 
@@ -70,7 +71,7 @@ def watch(backend: Backend, before: Mapping[str, int], share: float) -> int:
 
 
 def canaries_of(names: Sequence[str], functions: Sequence[DeployedFunction]) -> list[str]:
-    """Return the canaries of these functions."""
+    """Return the names of the deployed canaries of the named functions."""
     from funker.spec.canary import LABEL
 
     tried = {canary_of(name) for name in names}

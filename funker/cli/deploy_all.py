@@ -1,4 +1,4 @@
-"""Deploys or compares several functions side by side, and shows the results."""
+"""Deploys or dry-runs several functions in parallel, and reports the results."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 P = TypeVar("P")
 
-#: By change, the mark of the function's line and its colour.
+#: The diff marker and ANSI colour code for each kind of change.
 _SIGNS = {"create": ("+", "32"), "update": ("~", "33"), "remove": ("-", "31"), "keep": ("!", "33")}
 
 
@@ -35,9 +35,9 @@ def deploy_all(
     *,
     left_out: Collection[str] = (),
 ) -> int:
-    """Validate all functions, deploy them, then remove those in `left`. Return the exit code.
+    """Validate all functions, deploy them, then remove the `orphans`. Return the exit code.
 
-    `left_out` are the project's other functions.
+    `left_out` names the project's functions that aren't part of this deploy.
     """
     if deployer.before:
         deployer.start_listing()
@@ -47,9 +47,9 @@ def deploy_all(
     changing = [name for name, plan in plans.items() if plan.is_change]
     deployer.begin([plan.spec for plan in plans.values()], changing, left_out)
     code = _deploy_each(lambda function: deployer.apply(plans[function.name]), wanted, form)
-    with contextlib.suppress(FunkerError):  # the next deploy removes them
+    with contextlib.suppress(FunkerError):  # the next deploy retries the cleanup
         deployer.backend.clear_contents()
-    if code:  # a failed function may need the functions to remove
+    if code:  # a function that failed to update may still depend on the orphans
         if left:
             output.note(f"not removed: {', '.join(left)}")
         return code
@@ -65,7 +65,7 @@ def deploy_all(
 def deploy_all_by_key(
     deployer: KeyDeployer, wanted: Sequence[Wanted], form: Format, *, left_out: Collection[str] = ()
 ) -> int:
-    """Like `deploy_all`, through the controller."""
+    """Like `deploy_all`, but through the admin API instead of the Docker engine."""
     plans, errors = _plan_each(deployer.plan, wanted)
     if not errors and len(plans) > 1:
         errors = deployer.begin([*plans.values()], left_out, warn=output.warn)
@@ -77,7 +77,7 @@ def deploy_all_by_key(
 def _plan_each(
     plan: Callable[[Wanted], P], wanted: Sequence[Wanted]
 ) -> tuple[dict[str, P], dict[str, FunkerError]]:
-    """Plan functions side by side. Return the plans and the errors, by function."""
+    """Plan functions in parallel. Return the plans and the errors, by function name."""
     plans: dict[str, P] = {}
     errors: dict[str, FunkerError] = {}
     with output.progress():
@@ -102,7 +102,7 @@ def _refuse(errors: Mapping[str, FunkerError], form: Format) -> int:
 def _deploy_each(
     deploy: Callable[[Wanted], Deployment], wanted: Sequence[Wanted], form: Format
 ) -> int:
-    """Deploy functions side by side, and report on each. Return the exit code."""
+    """Deploy functions in parallel and report each result. Return the exit code."""
     from funker.deploy.deployer import TakenBack
 
     found: list[tuple[Wanted, Deployment]] = []
@@ -130,7 +130,7 @@ def _deploy_each(
 
 
 def preview(deployer: Deployer, wanted: Sequence[Wanted], left: Sequence[str], form: Format) -> int:
-    """Show what a deploy would change. The exit code says whether it would change anything."""
+    """Show what a deploy would change. The exit code is `CHANGES_PENDING` if anything would."""
     from funker.deploy.deployer import Change
 
     changes: list[Change] = []
@@ -161,7 +161,7 @@ def preview(deployer: Deployer, wanted: Sequence[Wanted], left: Sequence[str], f
 
 
 def show_change(change: Change) -> None:
-    """Print a function, and a line for each setting that differs."""
+    """Print a function's name, followed by a line for each setting that differs."""
     sign, colour = _SIGNS.get(change.kind, (" ", ""))
     words = {"create": "new", "remove": "to be removed", "keep": "left as it is"}
     what = words.get(change.kind, "" if change.kind == "update" else change.kind)
@@ -199,7 +199,7 @@ def done(deployment: Deployment, function: FunctionSettings) -> str:
 
 
 def _report(found: Sequence[tuple[Wanted, Deployment]], form: Format) -> None:
-    """Print names for programs, and on stderr the results for people."""
+    """Print the function names on stdout, and a human-readable summary on stderr."""
     same = 0
     for wanted, deployment in found:
         for warning in deployment.warnings:

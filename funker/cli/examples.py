@@ -1,4 +1,4 @@
-"""Makes example calls from a handler's source, without running it."""
+"""Generates example calls by static analysis of a handler's source."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def example(name: str, source: Source | None) -> Example:
 
 
 def over_http(config: FunctionConfig, backend: Backend) -> str:
-    """Return the function's URL, or how to get one."""
+    """Return the function's URL with a note on access, or a hint on how to enable HTTP."""
     urls = urls_of(config.name, config.address, backend.gateway(), https=backend.https())
     if not urls:
         return "The function has no URL yet. `funker up --http 8080` serves HTTP."

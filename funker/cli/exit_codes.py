@@ -1,7 +1,7 @@
-"""What the exit codes mean, and the lines that describe an error. Each error has its `exit_code`.
+"""Exit codes and error formatting. Each error class declares its `exit_code`.
 
-The first line says what is wrong. Details follow, like a traceback or a build step's output, and
-the last line says what to do.
+The first line of a formatted error states the problem. Details follow, such as a traceback or the
+output of a build step. The last line is a hint on what to do.
 """
 
 from __future__ import annotations
@@ -10,23 +10,23 @@ from collections.abc import Iterator
 
 from funker.protocol.errors import CODES, CallError, FunkerError
 
-#: The command succeeded; a call was answered.
+#: The command succeeded, or the call returned a result.
 OK = 0
-#: The function failed: it raised an error, crashed, or can't be loaded. Failed builds count, too.
+#: The function failed: it raised an error, crashed, or can't be loaded. Includes failed builds.
 FUNCTION_FAILED = 1
-#: The command line is wrong. Nothing was done.
+#: The command line is invalid. Nothing was done.
 USAGE = 2
 #: `--dry-run`: a deploy would change something.
 DIFFERS = 3
-#: The key is unknown, or lacks the right to do this.
+#: The key is unknown, or lacks the required permission.
 NOT_AUTHORISED = 4
-#: The call took longer than its time-out or its deadline.
+#: The call exceeded its timeout or its deadline.
 TIMED_OUT = 124
-#: The engine, the network or the controller is in trouble.
+#: The Docker engine, the network or the controller failed.
 ENGINE_TROUBLE = 125
 #: No function has this name.
 NO_SUCH_FUNCTION = 127
-#: Ctrl-C or SIGTERM ended the command.
+#: The command was interrupted by Ctrl-C or SIGTERM.
 INTERRUPTED = 130  # 128 + SIGINT, as a shell reports it
 
 _EXECUTABLE = (
@@ -34,7 +34,7 @@ _EXECUTABLE = (
     "`--isolation process` each call may write to its own directory, TMPDIR, and to the "
     "paths of `--writable`."
 )
-#: Typical errors of functions that need an option of `funker deploy`, in any language.
+#: Hints for handler errors that a deploy option fixes, by lowercase fragment of the error text.
 _REMEDIES = {
     "permission denied: '/tmp/": _EXECUTABLE,
     "failed to map segment from shared object": _EXECUTABLE,
@@ -49,20 +49,20 @@ _REMEDIES = {
     "can't start new thread": "Raise the limit with `funker deploy --limit-pids`.",
     "resource temporarily unavailable": "`funker deploy --limit-pids` allows more processes.",
 }
-#: Errors of programs without a needed package, and the file for packages. Our own errors already
-#: name the file.
+#: The file that lists dependencies, by lowercase fragment of a program's missing-package error.
+#: Errors from Funker's own runtimes already name the file.
 _PACKAGES = {
     "no module named '": "requirements.txt or pyproject.toml",
     "cannot find package '": "package.json",
     "cannot find module '": "package.json",
     "cannot load such file -- ": "the Gemfile",
 }
-#: In the words of the Python runtime, so that hints from there are recognised.
+#: Worded exactly like the Python runtime's hint, so that a duplicate can be detected.
 _LIST = "List its package in {}, and deploy the function again."
 
 
 class UsageError(FunkerError):
-    """Raised for a wrong command line, before anything was done."""
+    """Raised for an invalid command line, before anything was done."""
 
     exit_code = USAGE
 
@@ -73,24 +73,24 @@ def outcome_code(code: str) -> int:
 
 
 def describe(error: FunkerError) -> Iterator[tuple[str, str]]:
-    """Yield the lines to show, as (kind, text): one "error", any "detail", at most one "hint"."""
+    """Yield an error's lines as (kind, text): one "error", any "detail", at most one "hint"."""
     first, *more = error.message.splitlines() or [""]
     yield "error", f"{error.code}: {first}" if isinstance(error, CallError) else first
     for line in more:
         yield "detail", line
     if isinstance(error, CallError) and error.replica:
         yield "detail", f"replica: {error.replica}"
-    # A failed deploy has these, too.
+    # Not only call errors have these attributes: a failed deploy does too.
     traceback, output = getattr(error, "traceback", ""), getattr(error, "output_tail", "")
     yield from _block("", traceback)
-    # A broken handler has already printed the traceback.
+    # A handler that failed to load has also printed the traceback. Don't show it twice.
     yield from _block("last output:", output.replace(traceback.strip(), "").lstrip("\n"))
     if hint := " ".join([*_remedies(error), *error.hint.split()]):
         yield "hint", hint
 
 
 def _remedies(error: FunkerError) -> Iterator[str]:
-    """Yield the options and files that would fix a handler's error."""
+    """Yield hints on the options and files that would fix a handler's error."""
     said = getattr(error, "traceback", "") + getattr(error, "output_tail", "")
     if said:  # only errors of handlers have these
         said = f"{error.message}{said}".lower()

@@ -1,4 +1,4 @@
-"""Functions that live as long as `funker run` or `funker dev`."""
+"""Temporary functions that exist only while `funker run`, `dev` or `replay` is running."""
 
 from __future__ import annotations
 
@@ -28,17 +28,17 @@ if TYPE_CHECKING:
     from funker.project.reader import Wanted
     from funker.spec import FunctionConfig
 
-#: Seconds between attempts to reach a silent router.
+#: Seconds between attempts to reconnect to the router.
 _RETRY_S = 0.1
-#: Records of calls to ask for at a time.
+#: Maximum number of call records per query.
 _LIMIT = 50
-#: Seconds without an answer from the router until the command gives up.
+#: Seconds for which the router may be unreachable before the command fails.
 _SILENCE_S = 10.0
-#: Seconds for old replicas to stop after the new ones have started.
+#: Maximum seconds to wait for old replicas to stop taking calls after the new ones have started.
 _CHANGE_S = 10.0
-#: Seconds for the last lines of a removed function's log.
+#: Maximum seconds to wait for the last log lines of a removed function.
 _LAST_LINES_S = 2.0
-#: Seconds until the command mentions busy replicas.
+#: Seconds that a removal may take before the command reports that replicas are still draining.
 _PATIENCE_S = 1.0
 _ENDING = "{name}: waiting for its replicas to finish. Press Ctrl-C again to end them now"
 #: Random digits in a made-up name, and the longest name.
@@ -50,7 +50,7 @@ Name = Annotated[
 
 
 class Foreground:
-    """A function that `run` or `dev` removes at the end. Call `deploy` after each change."""
+    """A function that is removed when the command exits. Call `deploy` after each source change."""
 
     def __init__(self, home: ForegroundBackend, config: FunctionConfig) -> None:
         self.name = config.name
@@ -59,13 +59,13 @@ class Foreground:
         self._before = self._known()
         self._config = config
         self._output: _Output | None = None
-        #: Whether any version has come up.
+        #: Whether any version has started successfully.
         self.serves = False
-        #: Whether `remove` has begun: losing touch with the function is no error then.
+        #: Whether `remove` has been called. From then on, connection errors are expected.
         self.ending = False
 
     def give(self, wanted: Wanted, source: Source | None) -> None:
-        """Add the secrets and configs whose content the project has."""
+        """Store the secrets and configs that the project defines, and add them to the config."""
         from funker.project.contents import with_contents
 
         self._config, _ = with_contents(
@@ -73,9 +73,9 @@ class Foreground:
         )
 
     def deploy(self, source: Source | None, *, show: Callable[[LogLine], None]) -> Deployment:
-        """Deploy the source, or without one the config's image, and show what replicas write.
+        """Deploy the source, or the config's image if it is None, and pass log lines to `show`.
 
-        Raises `SourceError`, `BuildError` or `BackendError`; the previous version stays.
+        Raises `SourceError`, `BuildError` or `BackendError`. The previous version keeps running.
         """
         from funker.backends.deployment import retry_note
         from funker.backends.errors import DeployFailed
@@ -84,9 +84,9 @@ class Foreground:
         old = next(self._idle(), set()) if self.serves else set()
         with output.progress():
             try:
-                # No rollback: what runs has to match the source.
+                # Disable automatic rollback: the running version must match the source.
                 deployment = deploy_function(self._config.changed(watch=0), source, self.backend)
-            except DeployFailed as error:  # the command removes the previous version, too
+            except DeployFailed as error:  # no retry hint: the function is removed on exit
                 error.hint = error.hint.removesuffix(retry_note(self.name)).rstrip()
                 raise
             if deployment.restarted:
@@ -100,7 +100,7 @@ class Foreground:
         return deployment
 
     def require_controller(self) -> None:
-        """Raises `NoController` if nothing records calls."""
+        """Raise `NoController` if there is no controller to record calls."""
         with self.backend.controller():
             pass
 
@@ -116,10 +116,9 @@ class Foreground:
             output.note(f"  {over_http(self._config, self.backend)}")
 
     def calls(self) -> Iterator[CallRecord]:
-        """Yield the records of calls as they end, forever. Earlier functions of this name don't
-        count.
+        """Yield the record of each call as it finishes, indefinitely.
 
-        Raises `NoController` at once.
+        Skips calls to earlier functions of the same name. Raises `NoController` without retrying.
         """
         seen = self._before
         silent_since: float | None = None
@@ -138,10 +137,9 @@ class Foreground:
             time.sleep(_RETRY_S)
 
     def _wait_for_the_end_of(self, old: set[str]) -> None:
-        """Wait until the old replicas take no more calls, so that the next call reaches the new
-        version.
+        """Wait until the old replicas stop taking calls, so the next call reaches the new version.
 
-        A swarm starts the new replicas before stopping the old.
+        Swarm starts the new replicas before it stops the old ones.
         """
         give_up = time.monotonic() + _CHANGE_S
         for idle in self._idle():
@@ -149,7 +147,7 @@ class Foreground:
                 return
 
     def _idle(self) -> Iterator[set[str]]:
-        """Yield the idle replicas that the router knows, after each change and each second."""
+        """Yield the names of the idle replicas after each change, and at least once a second."""
         from funker.backends.errors import NoController
 
         with (
@@ -162,7 +160,7 @@ class Foreground:
                 yield {replica.replica for replica in replicas if replica.state == "free"}
 
     def _known(self) -> set[str]:
-        """Return the ids of earlier calls of this name."""
+        """Return the ids of the calls that are already recorded under this function name."""
         from funker.backends.errors import NoController
 
         try:
@@ -173,7 +171,7 @@ class Foreground:
         return {record["id"] for record in records}
 
     def remove(self) -> None:
-        """Remove the function, after its open calls have ended."""
+        """Remove the function gracefully, after its in-flight calls have finished."""
         self.ending = True
         ending = threading.Timer(_PATIENCE_S, output.note, [_ENDING.format(name=self.name)])
         ending.daemon = True
@@ -191,7 +189,7 @@ class Foreground:
 
 
 class _Output(threading.Thread):
-    """Shows a log until the function is removed."""
+    """A thread that follows a function's log until the function is removed."""
 
     def __init__(self, lines: Iterator[LogLine], show: Callable[[LogLine], None]) -> None:
         super().__init__(name="output", daemon=True)
@@ -203,7 +201,7 @@ class _Output(threading.Thread):
             for line in self._lines:
                 self._show(line)
         except BrokenPipeError:
-            return  # the reader has gone; calls continue
+            return  # stdout was closed, but the function keeps serving
         except FunkerError as error:
             output.warn(f"the log ends here: {error.message}")
 
@@ -216,10 +214,11 @@ def opened(
     *,
     join: bool,
 ) -> Iterator[list[Foreground]]:
-    """Yield functions for these configs, and remove them at the end. Sources name the unnamed.
+    """Yield a `Foreground` for each config, and remove the functions on exit.
 
-    With `join` a running local controller is used. On a shared backend the names must be free
-    (`NameTaken`), and `run` makes up a name.
+    An unnamed function is named after its source. With `join`, a running local controller is
+    reused. On a shared backend the names must be unused (raises `NameTaken`), and without `join` a
+    default name gets a random suffix.
     """
     from funker.progress_log import shown_by
 
@@ -279,7 +278,7 @@ def _require_free(home: ForegroundBackend, names: Sequence[str]) -> None:
 
 
 def config(src: str, name: str | None, flags: FunctionOptions) -> FunctionConfig:
-    """Return the options' config, by default with one replica.
+    """Return the function config for the command-line options, with one replica by default.
 
     Raises `UsageError`, `SpecError`.
     """

@@ -1,7 +1,7 @@
-"""The options for a function's settings, which `deploy`, `run` and `dev` share.
+"""The options for function settings, shared by `deploy`, `run` and `dev`.
 
-A command declares one parameter of type `FunctionOptions`; `spread` turns the parameter into an
-option for each row of `funker.spec.settings_table`. `funker up` does the same for the controller.
+A command declares one parameter of type `FunctionOptions`, and `expand_options` replaces it with an
+option for each row of `funker.spec.settings_table`. `funker up` uses `ControllerOptions` likewise.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from funker.cli.exit_codes import UsageError
 from funker.cli.options import setting_option
 from funker.spec.settings_table import SETTINGS, field_of
 
+#: The Python type of an option, by the `unit` of its setting.
 _TYPES = {
     "text": str,
     "texts": list[str],
@@ -30,7 +31,7 @@ _TYPES = {
 
 
 class FunctionOptions:
-    """The function's options on a command line."""
+    """The function settings given on the command line."""
 
     @staticmethod
     def parameters() -> list[inspect.Parameter]:
@@ -48,7 +49,7 @@ class FunctionOptions:
 
     @functools.cached_property
     def variables(self) -> dict[str, str]:
-        """The variables of all files, then of the flags. Later ones win, as in docker.
+        """The environment variables from `--env-file`, then `--env`. Later ones win, as in Docker.
 
         Each file is read only once, since it may be a pipe. Raises `SpecError`.
         """
@@ -66,12 +67,14 @@ class FunctionOptions:
 
     @property
     def scales(self) -> bool:
-        """Whether an option asks for scaling with the load."""
+        """Whether any autoscaling option is set."""
         return any(field_of(name).startswith("scale.") for name in self.given)
 
     def settings(self) -> dict[str, Any]:
-        """Return the options by the paths of a function's fields. Raises `UsageError`,
-        `SpecError`."""
+        """Return the options, nested like the fields of a function config.
+
+        Raises `UsageError` or `SpecError`.
+        """
         from funker.spec import parse_pair
 
         fields: dict[str, Any] = {}
@@ -100,9 +103,8 @@ class FunctionOptions:
 
 
 def spread(command: Callable[..., None]) -> Callable[..., None]:
-    """Replace the command's parameter of type `FunctionOptions` or `ControllerOptions`, if any, by
-    the options."""
-    # As texts: evaluating the annotations would slow down every command.
+    """Replace a command's `FunctionOptions` or `ControllerOptions` parameter with its options."""
+    # Compare the annotations as strings: evaluating them would slow down every command.
     written = inspect.get_annotations(command)
     kinds = ("FunctionOptions", "ControllerOptions")
     place = next((name for name, hint in written.items() if hint in kinds), None)
@@ -128,7 +130,7 @@ def spread(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def option(name: str, kind: Any, declared: Any) -> inspect.Parameter:
-    """Return the parameter for an option of this type. `declared` is a `typer.Option`."""
+    """Return a keyword-only parameter for an option. `option_info` is a `typer.Option`."""
     return inspect.Parameter(
         name,
         inspect.Parameter.KEYWORD_ONLY,

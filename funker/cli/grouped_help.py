@@ -9,9 +9,9 @@ from typer.core import TyperCommand, TyperOption
 from funker.backends import controller_settings
 from funker.spec import settings_table
 
-#: For options that don't name a group in `rich_help_panel`.
+#: The group of options that don't set `rich_help_panel`.
 GENERAL = "General"
-#: In the order of `--help`.
+#: All option groups, in the order in which `--help` lists them.
 GROUPS: tuple[str, ...] = (
     *get_args(settings_table.Group),
     *get_args(controller_settings.Group),
@@ -20,7 +20,7 @@ GROUPS: tuple[str, ...] = (
 #: Width of the column of option names, so that all groups line up.
 _NAME_WIDTH = 24
 
-#: By command. Commands listed here also get grouped options.
+#: Usage examples by command name. Commands listed here also get grouped options.
 EXAMPLES = {
     "run": """\
 # Make one call and exit
@@ -54,7 +54,7 @@ funker up --https --dashboard-host funker.example.com""",
 
 
 class GroupedCommand(TyperCommand):
-    """Groups options without rich, which typer needs for that and which is slow to import.
+    """A command whose help groups the options. Typer's own grouping needs rich, a slow import.
 
     The methods' parameters are untyped because typer has no public names for their classes.
     """
@@ -72,7 +72,7 @@ class GroupedCommand(TyperCommand):
         if arguments:
             with formatter.section("Arguments"):
                 formatter.write_dl(arguments)
-        # One section without blank lines, as in other commands: scripts read the options from it.
+        # One section without blank lines, as in other commands, because scripts parse it.
         with formatter.section("Options"):
             for group, rows in groups.items():
                 if rows:

@@ -1,6 +1,6 @@
-"""The entry point of the command `funker`: global options, the choice of the command, exit codes.
+"""The entry point of `funker`: global options, command dispatch and exit codes.
 
-Only `run` turns exceptions into lines on stderr and exit codes.
+Only `run` converts uncaught exceptions into error messages and exit codes.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ from funker.cli.grouped_help import EXAMPLES, GroupedCommand
 from funker.cli.session import BackendName, Session
 from funker.protocol.errors import FunkerError
 
-#: In the order of `funker --help`. Some are groups of commands.
+#: Commands and command groups, in the order in which `funker --help` lists them.
 COMMANDS: dict[str, Callable[..., None] | typer.Typer] = {
     "new": new.new,
     "run": run_source,
@@ -86,11 +86,11 @@ COMMANDS: dict[str, Callable[..., None] | typer.Typer] = {
     "keys": keys.app,
 }
 
-#: Options before or after the command's name, and whether they take a value.
+#: Options that are accepted before or after the command name, and whether each takes a value.
 _ANYWHERE = {"--backend": True, "--context": True, "--debug": False}
 
 
-#: Braces mark what is required; docker's usage lines have none.
+#: Strips the braces that typer puts around required arguments, to match Docker's usage lines.
 _BRACES = str.maketrans("", "", "{}")
 
 
@@ -102,7 +102,7 @@ def _print_version(wanted: bool) -> None:
 
 def _global_options(
     ctx: typer.Context,
-    backend: Annotated[  # noqa: ARG001  # the session reads it, and who has said so
+    backend: Annotated[  # noqa: ARG001  # `Session.of` reads the value and its source
         BackendName | None,
         typer.Option(
             envvar="FUNKER_BACKEND",
@@ -118,10 +118,10 @@ def _global_options(
             help="The Docker context. Default: DOCKER_HOST, DOCKER_CONTEXT or the current context.",
         ),
     ] = None,
-    debug: Annotated[  # noqa: ARG001  # `run` looks for it, since errors of parsing need it too
+    debug: Annotated[  # noqa: ARG001  # `run` checks it, so that it covers parse errors too
         bool, typer.Option("--debug", envvar="FUNKER_DEBUG", help="Show tracebacks for errors.")
     ] = False,
-    version: Annotated[  # noqa: ARG001  # its callback does it
+    version: Annotated[  # noqa: ARG001  # handled by its callback
         bool,
         typer.Option(
             "--version", callback=_print_version, is_eager=True, help="Show the version and exit."
@@ -134,9 +134,9 @@ def _global_options(
 
 
 def parser(name: str = "") -> typer.Typer:
-    """Return the command line with only this command, or else with all.
+    """Build the typer app with only the named command, or with all if the name is unknown.
 
-    Typer needs some milliseconds for each command, which would double the start-up time.
+    Typer takes a few milliseconds per command. Registering all would double the startup time.
     """
     app = typer.Typer(
         name="funker",
@@ -144,7 +144,7 @@ def parser(name: str = "") -> typer.Typer:
         epilog="Start with: funker new hello",
         rich_markup_mode=None,  # importing rich takes longer than everything else
         pretty_exceptions_enable=False,
-        suggest_commands=False,  # `_usage` suggests commands and options
+        suggest_commands=False,  # `_usage_error` suggests commands and options
         context_settings={"help_option_names": ["-h", "--help"]},
     )
     app.callback()(_global_options)
@@ -160,7 +160,7 @@ def parser(name: str = "") -> typer.Typer:
 
 
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
-    """Run the command line and exit. Tracebacks need `--debug`."""
+    """Run the command line and exit. Tracebacks are shown only with `--debug`."""
     words = hoisted(sys.argv[1:] if arguments is None else arguments)
     _interrupt_on_signals()
     code = run(words)
@@ -178,11 +178,10 @@ def run(words: Sequence[str]) -> int:
     except (KeyboardInterrupt, typer.Abort):
         return exit_codes.INTERRUPTED
     except (BrokenPipeError, SystemExit) as error:
-        if not isinstance(
-            error.__context__ or error, BrokenPipeError
-        ):  # typer raises SystemExit for it
+        # Typer converts a BrokenPipeError into SystemExit.
+        if not isinstance(error.__context__ or error, BrokenPipeError):
             raise
-        # The reader has gone, as in `funker ls | head -1`.
+        # The reader closed the pipe, as in `funker ls | head -1`.
         output.discard_stdout()
         return exit_codes.OK
     except typer.TyperException as error:
@@ -192,7 +191,7 @@ def run(words: Sequence[str]) -> int:
         return _failed(_usage(error), error, debug=debug, code=error.exit_code)
     except FunkerError as error:
         return _failed(error, error, debug=debug, code=error.exit_code)
-    except Exception as error:  # noqa: BLE001  # the last place: a bug must be one line, too
+    except Exception as error:  # noqa: BLE001  # last resort: report a bug in one line too
         bug = FunkerError(
             f"unexpected {type(error).__name__}: {error}", hint="`--debug` shows the traceback."
         )
@@ -201,7 +200,7 @@ def run(words: Sequence[str]) -> int:
 
 
 def hoisted(words: Sequence[str]) -> list[str]:
-    """Return the words with the global options in front, where typer expects them."""
+    """Move the global options to the start of the arguments, where typer expects them."""
     front: list[str] = []
     rest: list[str] = []
     left = iter(words)
@@ -222,7 +221,7 @@ def hoisted(words: Sequence[str]) -> list[str]:
 
 
 def _command(words: Sequence[str]) -> str:
-    """Return the first word that is neither a global option nor an option's value."""
+    """Return the first argument that is neither an option nor the value of a global option."""
     left = iter(words)
     for word in left:
         if _ANYWHERE.get(word):
@@ -241,7 +240,7 @@ def _failed(shown: FunkerError, cause: Exception, *, debug: bool, code: int) -> 
     return code
 
 
-#: Other tools' names for a command, where the nearest spelling would suggest another one.
+#: Command names from other tools, mapped to ours. Fuzzy matching would suggest the wrong command.
 _ALSO_CALLED = {
     "delete": "rm",
     "remove": "rm",
@@ -253,7 +252,7 @@ _ALSO_CALLED = {
 
 
 def _usage(error: typer.TyperException) -> FunkerError:
-    """Return typer's error in one line, with a suggestion."""
+    """Convert a typer error into a one-line `UsageError` with a suggestion."""
     message = error.format_message()
     context = getattr(error, "ctx", None)
     if context is None:
@@ -287,15 +286,15 @@ def _usage(error: typer.TyperException) -> FunkerError:
 
 
 def _plain(message: str) -> str:
-    """Turn typer's sentence into a clause, without the additions of pydantic."""
+    """Strip pydantic's additions, the initial capital and the period from a typer message."""
     message = message.replace("Value error, ", "").partition(", unable to parse")[0]
     return message[:1].lower() + message[1:].rstrip(".")
 
 
 def _interrupt_on_signals() -> None:
-    """Let SIGTERM and a closed terminal work like the first Ctrl-C.
+    """Treat SIGTERM and SIGHUP like a first Ctrl-C.
 
-    Only a second Ctrl-C interrupts the cleanup, because a logout may send SIGTERM and SIGHUP.
+    Only a second Ctrl-C interrupts the cleanup, because a logout may send both SIGTERM and SIGHUP.
     """
     is_ending = False
 
@@ -306,7 +305,7 @@ def _interrupt_on_signals() -> None:
             raise KeyboardInterrupt
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        # `nohup` ignores SIGHUP, and a script's `&` ignores SIGINT.
+        # Leave ignored signals ignored: SIGHUP under `nohup`, and SIGINT after a script's `&`.
         if number == signal.SIGTERM or signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, interrupt)
 

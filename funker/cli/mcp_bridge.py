@@ -1,4 +1,4 @@
-"""Passes messages between `/mcp` and a client that only starts programs, like Claude Desktop."""
+"""Proxies MCP messages between a stdio-only client, such as Claude Desktop, and `/mcp`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _writing = threading.Lock()
 
 
 def pass_on(environ: Mapping[str, str]) -> None:
-    """Work until stdin ends. Each message has a thread, so that a slow call holds up no other."""
+    """Proxy until stdin closes. Each message gets a thread, so a slow call blocks no other."""
     url = environ.get("FUNKER_MCP_URL")
     token = environ.get("FUNKER_TOKEN")
     if not (url and token):

@@ -1,5 +1,4 @@
-"""Options that several commands share. `function_options` has the options for a function's
-settings."""
+"""Options shared by several commands. See `function_options` for function settings."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ from funker.spec.settings_table import SETTINGS
 
 
 def functions(ctx: typer.Context, incomplete: str) -> list[str]:
-    """Complete function names for the shell. Errors count as no names: Tab can't show them."""
+    """Complete function names for the shell. Errors are ignored: completion can't show them."""
     try:
         with contextlib.closing(Session.of(ctx)) as session:
             names = [function.name for function in session.backend().functions()]
@@ -27,12 +26,12 @@ def functions(ctx: typer.Context, incomplete: str) -> list[str]:
     return [name for name in names if name.startswith(incomplete)]
 
 
-#: Placeholders for the units of settings.
+#: The default metavar of an option, by the `unit` of its setting.
 _METAVARS = {"count": "N", "duration": "DURATION", "size": "BYTES"}
 
 
 def setting_option(name: str, help: str = "") -> Any:
-    """Return the option for a function's setting, with its usual help or another."""
+    """Return the typer option for a function setting. `help` overrides its help text."""
     setting = SETTINGS[name]
     flag = f"{setting.flag}/--no-{setting.flag[2:]}" if setting.unit == "switch" else setting.flag
     return typer.Option(
@@ -154,13 +153,13 @@ def _table_option(help: str) -> Any:
 
 
 Output = Annotated[Format | None, _table_option("Output format: table, json, yaml or name.")]
-#: For commands with more columns than a terminal has room for.
+#: `-o` for commands whose full table is too wide for a terminal.
 WideOutput = Annotated[
     Format | None,
     _table_option("Output format: table, wide (a table with URLs), json, yaml or name."),
 ]
-#: For commands that print a bare name or text. No variable changes the format, because scripts read
-#: it.
+#: `-o` for commands that print a bare name or text. It ignores FUNKER_OUTPUT, because scripts parse
+#: the output.
 BareOutput = Annotated[
     Format | None,
     typer.Option("-o", "--output", metavar="FORMAT", help="Output format: json, yaml or name."),
@@ -169,7 +168,7 @@ Json = Annotated[bool, typer.Option("--json", help="Short for -o json.")]
 
 
 def chosen(format: Format | None, json: bool, *, default: Format, has_wide: bool = False) -> Format:
-    """Return the requested format. Raises `UsageError` for two different ones."""
+    """Return the requested output format. Raises `UsageError` if `--json` conflicts with `-o`."""
     if not json:
         return Format.TABLE if format is Format.WIDE and not has_wide else format or default
     if format not in (None, Format.JSON):
@@ -185,7 +184,7 @@ def given(**flags: Any) -> dict[str, Any]:
 def moment(text: str, *, now: float) -> float:
     """Parse `--since` into a Unix time: a duration before `now`, a Unix time, or a date and time.
 
-    As in docker, a date without a zone is local time.
+    As in Docker, a date without a time zone is local time.
     """
     from funker.spec.parse.values import SpecError, parse_duration
 

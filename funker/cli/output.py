@@ -1,7 +1,7 @@
-"""Output of commands: data on stdout, everything else on stderr.
+"""Command output: data goes to stdout, everything else to stderr.
 
-The first half formats data for `-o`, the second half writes. Colours and moving lines are for
-terminals only.
+The first half of the module formats data for `-o`, and the second half writes it. Colours and
+spinners are used only on terminals.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from typing import TextIO
 from funker.cli.exit_codes import UsageError, describe
 from funker.protocol.errors import FunkerError
 
-#: Characters that the last column always gets, even in a narrow terminal.
+#: Minimum width of a table's last column when it is truncated, in characters.
 _LEAST = 40
-#: Columns of the moving line before its text.
+#: Characters that the spinner occupies before its text.
 _SPINNER = 2
 
 
@@ -47,21 +47,20 @@ def as_yaml(value: object) -> str:
     stream = io.StringIO()
     # Through JSON, so that both show the same values, without Python tags.
     yaml.dump(json.loads(json.dumps(value, default=str)), stream)
-    return stream.getvalue().removesuffix("...\n")  # the end mark after a bare scalar
+    return stream.getvalue().removesuffix("...\n")  # the document end marker after a bare scalar
 
 
 def as_data(value: object, form: Format) -> str:
-    """Format a value for programs, or return "" if the user wants a table or a name."""
+    """Format a value as JSON or YAML. Return "" for any other format."""
     return {Format.JSON: as_json, Format.YAML: as_yaml}.get(form, lambda _: "")(value)
 
 
 def as_table(
     header: Sequence[str], rows: Sequence[Sequence[str]], *, width: int | None = None
 ) -> str:
-    """Columns three spaces apart, like docker's.
+    """Format a table with columns three spaces apart, as Docker does.
 
-    The last column is cut off where a line would be longer than `width`. Line breaks in a cell
-    become spaces.
+    The last column is truncated to keep lines within `width`. Newlines in a cell become spaces.
     """
     lines = [[" ".join(cell.splitlines()) for cell in line] for line in (header, *rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(header))]
@@ -94,8 +93,11 @@ def render(
     key: str = "name",
     width: int | None = None,
 ) -> str:
-    """Format a list. `columns` maps headers to keys, and `key` is the key of an item's name. For
-    `width`, see `as_table`."""
+    """Format a list of items.
+
+    `columns` maps table headers to item keys, and `key` selects the field for `-o name`. For
+    `width`, see `as_table`.
+    """
     if output is Format.NAME:
         return "".join(f"{item[key]}\n" for item in items)
     if text := as_data(list(items), output):
@@ -111,7 +113,7 @@ def render(
 
 
 def render_one(item: Mapping[str, object], output: Format, *, key: str) -> str:
-    """Format one item. As text, only the value of `key` is shown."""
+    """Format one item as JSON or YAML, or else print only the value of `key`."""
     return as_data(item, output) or f"{item[key]}\n"
 
 
@@ -156,10 +158,10 @@ _COLOURS = {"error": "31;1", "warning": "33", "hint": "36", "detail": "2"}
 
 
 def data(text: str) -> None:
-    """Write text to stdout at once: another program may be waiting.
+    """Write text to stdout and flush, since another program may be waiting for it.
 
-    Characters that stdout can't encode are escaped, like the surrogates in some file names. In JSON
-    the meaning stays the same.
+    Characters that stdout can't encode, such as surrogates in file names, are backslash-escaped.
+    In JSON, this preserves their meaning.
     """
     encoding = sys.stdout.encoding or "utf-8"
     sys.stdout.write(text.encode(encoding, "backslashreplace").decode(encoding))
@@ -167,12 +169,12 @@ def data(text: str) -> None:
 
 
 def discard_stdout() -> None:
-    """Drop further output, and what is still buffered, after stdout has failed."""
+    """Redirect stdout to /dev/null after a write error, discarding any buffered output."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
 
 
 def coloured(text: str, colour: str, stream: TextIO) -> str:
-    """Return the text in a colour if the stream is a terminal that shows colours."""
+    """Wrap the text in an ANSI colour code if the stream is a terminal that supports colour."""
     if not colour or not stream.isatty() or _no_colour() or os.environ.get("TERM") == "dumb":
         return text
     return f"\x1b[{colour}m{text}\x1b[0m"
@@ -185,7 +187,7 @@ def data_bytes(body: bytes) -> None:
 
 
 def note(text: str) -> None:
-    """Print a line to stderr, for people."""
+    """Print an informational line to stderr."""
     print(text, file=sys.stderr, flush=True)
 
 
@@ -194,7 +196,7 @@ def warn(text: str) -> None:
 
 
 def fail(error: FunkerError) -> None:
-    """Print an error with details and hint."""
+    """Print an error with its details and hint."""
     for kind, text in describe(error):
         if kind == "detail":
             note(f"  {_painted('detail', text)}" if text else "")
@@ -203,7 +205,7 @@ def fail(error: FunkerError) -> None:
 
 
 def confirm(question: str, *, yes: bool) -> None:
-    """Ask for confirmation. Raises `UsageError` for a no, or without a terminal."""
+    """Prompt for confirmation. Raises `UsageError` if declined, or if there is no terminal."""
     if yes:
         return
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
@@ -214,9 +216,9 @@ def confirm(question: str, *, yes: bool) -> None:
 
 
 def ask(question: str, answers: Mapping[str, str]) -> str:
-    """Explain the answers, ask, and return the choice. Return "" without a terminal.
+    """List the choices with their descriptions, and return the one that the user enters.
 
-    Raises `UsageError` for any other answer.
+    Return "" if there is no terminal. Raises `UsageError` for any other input.
     """
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
         return ""
@@ -231,9 +233,10 @@ def ask(question: str, answers: Mapping[str, str]) -> str:
 
 @contextlib.contextmanager
 def progress(*, elsewhere: bool = True) -> Iterator[Callable[[str], None]]:
-    """Show the command's steps: on a terminal in one moving line. Yields the function that does.
+    """Display progress messages, and yield the function that displays one.
 
-    Elsewhere each step gets a line, or nothing is shown.
+    A terminal gets a single line with a spinner. Otherwise each message gets its own line, or is
+    dropped if `print_without_tty` is false.
     """
     from funker.progress_log import shown_by
 
@@ -248,7 +251,7 @@ def progress(*, elsewhere: bool = True) -> Iterator[Callable[[str], None]]:
 
 @contextlib.contextmanager
 def _moving_line() -> Iterator[Callable[[str], None]]:
-    """Yield the function that changes the line's text."""
+    """Show a spinner, and yield a function that updates its text."""
     from rich.console import Console
     from rich.live import Live
     from rich.spinner import Spinner
@@ -266,7 +269,7 @@ def _moving_line() -> Iterator[Callable[[str], None]]:
         console=console,
         refresh_per_second=12.5,
         transient=True,
-        # On a terminal, rich writes data above the moving line. Data for a program must stay there.
+        # rich prints redirected stdout above the spinner, on stderr. Piped data must not go there.
         redirect_stdout=sys.stdout.isatty(),
     ):
         yield show

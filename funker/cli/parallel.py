@@ -1,4 +1,4 @@
-"""Does the same for many functions in a few threads, since most of the time is spent waiting."""
+"""A parallel map over threads, for I/O-bound operations on many functions."""
 
 from __future__ import annotations
 
@@ -11,14 +11,15 @@ from funker.protocol.errors import FunkerError
 T = TypeVar("T")
 R = TypeVar("R")
 
-#: Threads. Each sends several requests to the engine.
+#: Maximum number of threads. Each sends several requests to the Docker engine.
 AT_ONCE = 16
 
 
 def side_by_side(items: Sequence[T], do: Callable[[T], R]) -> Iterator[tuple[T, R | FunkerError]]:
-    """Call `do` with each item. Yield the items in order, each with what `do` returned or raised.
+    """Apply `operation` to each item in parallel, and yield (item, result or error) in order.
 
-    A caller that stops iterating, because of Ctrl-C for example, doesn't wait for the rest.
+    Exceptions other than `FunkerError` propagate. A caller that stops iterating, on Ctrl-C for
+    example, doesn't wait for the remaining items.
     """
     from concurrent.futures import Future  # slow to import
 
@@ -29,7 +30,7 @@ def side_by_side(items: Sequence[T], do: Callable[[T], R]) -> Iterator[tuple[T, 
         for item, result in left:
             try:
                 result.set_result(do(item))
-            except Exception as error:  # noqa: BLE001  # raised where the result is waited for
+            except Exception as error:  # noqa: BLE001  # passed on to the consuming thread
                 result.set_exception(error)
 
     for _ in range(min(AT_ONCE, len(items))):

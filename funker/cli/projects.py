@@ -23,10 +23,11 @@ def project_of(
     words: Sequence[str] = (),
     flags: Mapping[str, Any] | None = None,
 ) -> tuple[Project, tuple[str, ...]] | None:
-    """Return the project, and the names of the functions that `words` choose; no names mean all.
+    """Return the project and the function names that `arguments` select. No names means all.
 
-    Without `file`, the project is the current directory's. Return None without a project, or if the
-    words mean something else. `flags` apply to each function. Raises `FileError`.
+    Without `file`, the project is searched from the current directory. Return None if there is no
+    project, or if the arguments name a source instead. `flags` apply to every function. Raises
+    `FileError`.
     """
     from funker.project import reader
 
@@ -65,7 +66,7 @@ def reject_environment_as_variable(bare_variables: Sequence[str], file: Path | N
 
 
 def whole_name(environment: str, file: Path | None) -> str:
-    """See `reader.whole_name`."""
+    """Return an environment's full name, such as `shop/preview/42`, or "" for a plain one."""
     from funker.project import reader
 
     return reader.whole_name(environment, file or reader.find(Path()))
@@ -74,9 +75,9 @@ def whole_name(environment: str, file: Path | None) -> str:
 def deployed_in(
     environment: str, file: Path | None, session: Session, names: Sequence[str]
 ) -> dict[str, FunctionSpec]:
-    """Return an environment's deployed functions: those with `names`, or else all.
+    """Return an environment's deployed functions: those in `names`, or all if it is empty.
 
-    Raises `UsageError` unless the name means exactly one environment.
+    Raises `UsageError` unless `environment` identifies exactly one environment.
     """
     from funker.deploy.deployed_environment import functions_of
     from funker.spec.environments import read
@@ -121,9 +122,9 @@ def _of_file(
 
 
 def is_source(text: str) -> bool:
-    """Whether the text means a source, not an image.
+    """Whether an argument refers to a source rather than an image.
 
-    Sources are `add/`, `./add`, any existing path, and git addresses.
+    Sources are `add/`, `./add`, any existing path, and git URLs.
     """
     from funker.images.source.address import is_git
 

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def address(text: str | None) -> str:
-    """Return the address in `--router` or FUNKER_ROUTER. Empty: the backend knows the router.
+    """Return the address from `--router` or FUNKER_ROUTER, or "" to use the backend's router.
 
     Raises `UsageError`.
     """
@@ -33,7 +33,7 @@ def checked(text: str, flag: str) -> str:
 
 @contextlib.contextmanager
 def opened(address: str) -> Iterator[RoutedOrDirect]:
-    """Yield the router at this address.
+    """Yield a transport to the router at this address.
 
     Raises `Unauthorized` for an invalid key file.
     """

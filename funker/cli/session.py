@@ -1,4 +1,4 @@
-"""Chooses and connects the backend of a command. No other module of the CLI does."""
+"""Selects and connects a command's backend. No other CLI module does this."""
 
 from __future__ import annotations
 
@@ -26,22 +26,22 @@ class BackendName(StrEnum):
 
 
 class ForegroundBackend(NamedTuple):
-    """The backend for a function that `run` or `dev` removes at the end."""
+    """The backend that hosts the temporary functions of `run` and `dev`."""
 
     backend: Backend
-    #: Variables with which another terminal finds the backend.
+    #: Environment variables that another terminal needs to reach the backend.
     variables: Mapping[str, str]
-    #: Whether only this command has functions there.
+    #: Whether the backend was started for this command alone.
     private: bool = False
     #: Kills the remaining functions of a private backend.
     hurry: Callable[[], None] | None = None
 
 
 class Session:
-    """A command's backend, chosen and connected at first use.
+    """A command's backend, selected and connected on first use.
 
-    The choice is the first of: `--backend` or `--context` on the command line, FUNKER_BACKEND, a
-    running local controller, the swarm of the docker context.
+    In order of precedence: `--backend` or `--context` on the command line, FUNKER_BACKEND, a
+    running local controller, the swarm of the current Docker context.
     """
 
     def __init__(
@@ -59,7 +59,7 @@ class Session:
 
     @classmethod
     def of(cls, ctx: typer.Context) -> Session:
-        """Open the session for the global options. Raises `UsageError`."""
+        """Create the session from the global options. Raises `UsageError`."""
         given = ctx.find_root().params
         context: str | None = given.get("context")
         name: str | None = given.get("backend")
@@ -74,19 +74,19 @@ class Session:
         return cls(context=context, backend=chosen)
 
     def prefer(self, context: str) -> None:
-        """Use this docker context, unless the user has chosen a backend or a context."""
+        """Use this Docker context, unless the user has selected a backend or a context."""
         if context and self._context is None and self._backend_name is None:
             self._context = context
             self._backend_name = BackendName.SWARM
 
     def backend_name(self) -> BackendName:
-        """Decided only once, because a local controller may start meanwhile."""
+        """Return the backend's name. Cached, because a local controller may start meanwhile."""
         if self._backend_name is None:
             self._backend_name = BackendName.LOCAL if _runs(self.environ) else BackendName.SWARM
         return self._backend_name
 
     def backend(self, *, subnet: str | None = None) -> Backend:
-        """Return the backend. `subnet` is for the network `funker`, if a deploy creates it.
+        """Return the backend. `subnet` applies to the `funker` network if a deploy creates it.
 
         Raises `BackendError`.
         """
@@ -94,11 +94,10 @@ class Session:
 
     @contextlib.contextmanager
     def foreground_backend(self, *, join: bool) -> Iterator[ForegroundBackend]:
-        """Yield the backend for a function of `run` or `dev`.
+        """Yield the backend for the temporary functions of `run` or `dev`.
 
-        Without `--backend swarm` the command starts a private local controller, where all names are
-        free. With `join` the command uses the controller in the background, if any. Raises
-        `BackendError`.
+        Unless the swarm was selected, this starts a private local controller, where names can't
+        collide. With `join`, a running local controller is reused instead. Raises `BackendError`.
         """
         if self._backend_name is BackendName.SWARM:
             variables = {"FUNKER_BACKEND": str(BackendName.SWARM)}
@@ -146,7 +145,7 @@ def backend_of(ctx: typer.Context) -> Backend:
 
 
 def open_backend(session: Session, *, subnet: str | None) -> Backend:
-    """Import and open only the chosen backend: Docker's library loads slowly."""
+    """Import and open only the selected backend, because the Docker SDK is slow to import."""
     match session.backend_name():
         case BackendName.LOCAL:
             from funker.backends.local.backend import Local
@@ -159,7 +158,7 @@ def open_backend(session: Session, *, subnet: str | None) -> Backend:
 
 
 def renew_runtime(session: Session, name: str, *, registry: str | None) -> Deployment | None:
-    """Run a function on the current runtime. Return None if nothing had to change.
+    """Upgrade a function to the current runtime. Return None if it is already up to date.
 
     Raises `FunkerError`.
     """
@@ -180,6 +179,6 @@ def _runs(environ: Mapping[str, str]) -> bool:
 
 
 def _is_typed(ctx: typer.Context, option: str) -> bool:
-    """Whether the option stands on the command line, and doesn't come from a variable."""
+    """Whether a global option was set on the command line, not by an environment variable."""
     source = ctx.find_root().get_parameter_source(option)
     return source is not None and source.name == "COMMANDLINE"

@@ -1,4 +1,4 @@
-"""Draws which calls a call has made, for `funker calls --tree`. Pure."""
+"""Draws a trace as a call tree with a waterfall chart, for `funker calls --tree`. Pure."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from funker.cli.output import milliseconds
 from funker.protocol.call_record import CallRecord
 
-#: Columns of the bar that shows when each call ran.
+#: Width of the waterfall chart, in characters.
 _WIDTH = 30
 
 
@@ -32,9 +32,9 @@ def connected(records: Sequence[CallRecord], id: str) -> list[CallRecord]:
 
 
 def drawn(records: Sequence[CallRecord], id: str) -> Iterator[str]:
-    """Yield a line for each call of a tree: its name, when it ran, how long, and its error.
+    """Yield a line for each call in a tree: function name, timeline bar, duration and error.
 
-    The call `id` is marked. Children are in the order of their start.
+    The call `id` is marked with an asterisk. Children are sorted by start time.
     """
     ids = {record.id for record in records}
     below: defaultdict[str, list[CallRecord]] = defaultdict(list)
@@ -73,7 +73,7 @@ def _rows(
 
 
 def _bar(after_s: float, record: CallRecord, whole_s: float) -> str:
-    """Draw a call's time: dots while waiting for a replica, a line while running."""
+    """Draw a call's timeline bar: dots for the time in the queue, a line for the rest."""
     scale = _WIDTH / whole_s
     start = min(round(after_s * scale), _WIDTH - 1)
     length = max(1, min(round(record.took_ms / 1000 * scale), _WIDTH - start))

@@ -1,4 +1,4 @@
-"""The live state of functions, in the words of `funker ls`."""
+"""Collects the live status of functions for `funker ls` and `funker inspect`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from funker.backends.base import Backend, Controller
     from funker.backends.models import DeployedFunction
 
-#: Seconds for the jobs' process to answer.
+#: Timeout for the query to the job service, in seconds.
 _PAGE_S = 5.0
 
 
@@ -27,13 +27,13 @@ class Live(NamedTuple):
     """The live state of one function."""
 
     function: DeployedFunction
-    #: None: the router doesn't know the function, or no router answers.
+    #: None if the function isn't registered with the router, or the router is unreachable.
     status: FunctionStatus | None = None
-    #: What there is to say, the worst first.
+    #: The function's conditions, most severe first.
     troubles: Sequence[Trouble] = ()
-    #: Whether a build would use another runtime now.
+    #: Whether a rebuild would use a different runtime version.
     outdated: bool = False
-    #: Whether the function only takes calls from a router, and none answers.
+    #: Whether the function accepts calls only through a router, and none is reachable.
     cut_off: bool = False
 
     @property
@@ -42,7 +42,7 @@ class Live(NamedTuple):
 
     @property
     def remedy(self) -> str:
-        """Options that the image may need. Empty: none are known, or the replicas can answer."""
+        """Options that the image may need in order to start. Empty if unknown or not failing."""
         from funker.spec import startup_hints
 
         is_broken = self.status is not None and broken(self.status)
@@ -50,7 +50,7 @@ class Live(NamedTuple):
 
     @property
     def failed(self) -> str:
-        """What there is to say of failed calls. Empty: nothing."""
+        """The message about failed calls, or "" if there are none."""
         return next((each.says for each in self.troubles if each.kind == "errors"), "")
 
     @property
@@ -61,11 +61,11 @@ class Live(NamedTuple):
 
     @property
     def saturated(self) -> str:
-        """Why needed replicas can't start, with the remedy. Empty: they can, or wouldn't help."""
+        """Why needed replicas can't start, with a hint. Empty if they can, or in a deadlock."""
         return self.status.saturated if self.status and not self.status.circle else ""
 
     def words(self) -> str:
-        """The column STATUS. The worst comes first, since a narrow terminal cuts off the end."""
+        """Return the STATUS column, most severe first, since the end may be truncated."""
         from funker.spec.canary import share_of
 
         function = self.function
@@ -84,17 +84,17 @@ class Live(NamedTuple):
 
 
 class Seen(NamedTuple):
-    """What a command sees of a backend's controller and functions."""
+    """The status of a backend's controller and functions."""
 
-    #: What the router knows. None: no router answers.
+    #: None if the router is unreachable.
     status: RouterStatus | None
-    #: What is wrong with the controller.
+    #: The controller's conditions.
     problems: Sequence[Problem]
     functions: list[Live]
 
 
 def look(backend: Backend, functions: Sequence[DeployedFunction]) -> Seen:
-    """Ask the controller how it is, and how the functions are. Warns about problems."""
+    """Query the status of the controller and the functions. Prints warnings about problems."""
     from funker.backends.errors import NoController
 
     status = None
@@ -109,7 +109,7 @@ def look(backend: Backend, functions: Sequence[DeployedFunction]) -> Seen:
         pass
     except FunkerError as error:  # the command can still list functions
         found = [silent_router(error.message)]
-    if reason := backend.jobs_problem():  # the engine knows more than the router
+    if reason := backend.jobs_problem():  # the engine's diagnosis is more precise than the router's
         found = [each for each in found if each.kind != "jobs"]
         found.append(Problem("jobs", reason.message, reason.hint))
     for each in found:
@@ -122,14 +122,14 @@ def look(backend: Backend, functions: Sequence[DeployedFunction]) -> Seen:
 def _runtimes_without_replicas(
     backend: Backend, functions: Sequence[DeployedFunction], status: RouterStatus | None
 ) -> dict[str, str]:
-    """Ask the backend for the runtime versions that no replica has told the router."""
+    """Query the backend for the runtime versions of functions with no replica to report one."""
     known = status.functions if status else {}
     silent = {each.name for each in functions} - {name for name in known if known[name].replicas}
     return backend.runtime_versions(silent) if silent else {}
 
 
 def _with_incomplete_deploys(backend: Backend, states: list[Live]) -> list[Live]:
-    """Add a trouble to each function whose environment is only partly deployed, and warn."""
+    """Add a condition to each function whose environment is only partly deployed, and warn."""
     from funker.deploy import pending_deploys
 
     functions = [(state.function.name, state.function.labels) for state in states]
@@ -159,7 +159,8 @@ def of(
 ) -> list[Live]:
     """Return the live state of each function.
 
-    `said` comes from the jobs' process, if it runs. `runtimes` has the runtime versions of images.
+    `conditions` comes from the job service; if None, they are computed here. `runtimes` maps
+    function names to the runtime versions of their images.
     """
     from funker.images.runtime import is_outdated
 
@@ -180,7 +181,7 @@ def of(
 
 
 def _state(function: DeployedFunction, status: FunctionStatus | None) -> FunctionStatus:
-    """Return the status, or as much as the backend knows."""
+    """Return the router's status, filled in from the backend if it has no replica counts."""
     if status is not None and status.wanted is not None:
         return status
     return replace(
@@ -192,7 +193,7 @@ def _state(function: DeployedFunction, status: FunctionStatus | None) -> Functio
 
 
 def _said(controller: Controller, status: RouterStatus) -> dict[str, list[Trouble]] | None:
-    """Ask the jobs' process, which also knows how functions were before. None: it doesn't run."""
+    """Fetch conditions from the job service, which has the baselines. None if it is unavailable."""
     if JOBS not in status.functions:
         return None
     request = dashboard_api.functions()

@@ -1,4 +1,4 @@
-"""Shows each preview as one line of `funker ls`, so that ten of them don't hide production."""
+"""Collapses each preview into one row of `funker ls`, so that previews don't hide production."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from funker.cli.output import age
 from funker.cli.views.function_status import Live
 from funker.spec.environments import OwnNames, read
 
-#: Seconds before an environment's end in which `ls` warns.
+#: `funker ls` warns about environments that expire within this many seconds.
 SOON_S = 2 * 86_400
 
 
 def rows(found: Sequence[Live], now: float) -> list[dict[str, object]]:
-    """Return a row for each preview, with what is wrong there."""
+    """Return a summary row for each preview, including its functions' conditions."""
     made = []
     for own, states in _environments(found):
         if own.branch:
@@ -46,7 +46,7 @@ def warnings(found: Sequence[Live], now: float) -> list[str]:
 
 
 def _environments(found: Sequence[Live]) -> list[tuple[OwnNames, list[Live]]]:
-    """Return the functions of each environment, with the label that ends last."""
+    """Group functions by environment. Each group comes with the label that expires last."""
     groups: dict[tuple[str, str], list[tuple[OwnNames, Live]]] = {}
     for state in found:
         if own := read(state.function.labels):

@@ -1,4 +1,4 @@
-"""Prints the answer to a call, whole or streamed."""
+"""Prints the result of a call, buffered or streamed."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ def print_answer(body: bytes, content_type: str, form: Format) -> None:
 def print_parts(
     transport: Transport, call: Call, form: Format, *, body: Iterable[bytes] | None = None
 ) -> str:
-    """Make a call and print each part of its streamed answer at once. Return the replica's name.
+    """Make a streaming call and print each chunk as it arrives. Return the replica's name.
 
-    Text and bytes are printed unchanged, each other value on a line. `body` is for a call with
-    `upload`. Raises a `CallError`.
+    Text and bytes are printed unchanged, and other values one per line. `body` is the streamed
+    request body of a call with `upload`. Raises `CallError`.
     """
     from funker.client.call_encoding import result_of
     from funker.client.transport.stream import PartDecoder
@@ -52,7 +52,7 @@ def print_parts(
             print_answer(result.body or b"", result.content_type, form)
         return result.replica
     if form is Format.TABLE and not begun.head.items and not sys.stdout.isatty():
-        # Unchanged, since later parts may not be text.
+        # Don't decode, since later chunks may not be text.
         pieces = PartReader()
         for data in begun:
             output.data_bytes(b"".join([piece for piece, _ in pieces.pieces(data)]))
