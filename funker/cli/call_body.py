@@ -54,7 +54,7 @@ def from_words(words: Sequence[str]) -> Payload:
         if not equals or not name:
             raise UsageError(
                 f"the argument {word!r} isn't NAME=VALUE",
-                hint="Name each argument (x=1 y=2), or send one whole value with -d.",
+                hint="Name each argument (x=1 y=2), or send a raw body with -d.",
             )
         if name in values:
             raise UsageError(f"the argument {name!r} is given twice")
@@ -152,7 +152,7 @@ def as_value(body: bytes, content_type: str) -> object:
         return json.loads(text) if is_json(content_type) else text
     except ValueError:
         raise UsageError(
-            f"the answer is {len(body)} bytes of {content_type}, which JSON and YAML can't hold",
+            f"the response is {len(body)} bytes of {content_type}, which JSON and YAML can't hold",
             hint="Leave out -o, and redirect the output to a file.",
         ) from None
 
@@ -166,7 +166,7 @@ def _value(name: str, text: str) -> object:
         try:
             text = decoded(body, text[1:])
         except TextError as error:
-            hint = f"{error.hint} Or send bytes as the whole body: -d {text}"
+            hint = f"{error.hint} Or send bytes as the raw body: -d {text}"
             raise UsageError(f"{name}={text}: {error.message}", hint=hint) from None
     return arguments.value(text)
 

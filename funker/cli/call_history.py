@@ -221,7 +221,7 @@ class History:
         jobs = RouterStatus.from_json(self._router.query("status")).functions.get(JOBS)
         # Only keys that may call `funker.jobs` see its status.
         if jobs is not None and not jobs.free + jobs.busy:
-            output.warn("earlier calls are missing: the jobs' process isn't running")
+            output.warn("earlier calls are missing: the job service isn't running")
             return None
         try:
             call = question(request, deadline=_STORE_S).replace(function=request.function)
@@ -251,7 +251,7 @@ def described(record: CallRecord, *, now: float) -> list[str]:
     if record.run_ms is not None and record.at is not None:
         head += f", {age(now - record.at)} ago"
         head += f" (queued {milliseconds(record.queue_ms)}"
-        head += f", of which starting {milliseconds(record.cold_ms)}" if record.cold_ms else ""
+        head += f", of which cold start {milliseconds(record.cold_ms)}" if record.cold_ms else ""
         head += f", start {milliseconds(record.start_ms)}"
         head += f", run {milliseconds(record.run_ms)})"
     return [head, *(f"  {line}" for line in (record.message or "").splitlines())]

@@ -36,7 +36,7 @@ def watch(backend: Backend, before: Mapping[str, int], share: float) -> int:
     output.note(
         f"{share:.0%} of the calls go to the new version. The controller decides after "
         f"{CALLS} calls or {PATIENCE_S / 60:.0f} minutes, or earlier if it fails more often. "
-        "Ctrl-C ends only this command"
+        "Ctrl-C stops only this command"
     )
     try:
         with output.progress() as show:
@@ -58,14 +58,14 @@ def watch(backend: Backend, before: Mapping[str, int], share: float) -> int:
                         continue
                     new = _line(known, canary_of(name))
                     old = _line(known, name)
-                    line = f"{name}: new version {new}; present version {old}"
+                    line = f"{name}: new version {new}; current version {old}"
                     if line != said:
                         show(line)
                         left[name] = line
                 time.sleep(_LOOK_S)
     except KeyboardInterrupt:
         names = " ".join(map(canary_of, left))
-        output.note(f"the controller goes on; `funker rm {names}` removes the new version")
+        output.note(f"the canary keeps running; `funker rm {names}` removes the new version")
         return exit_codes.INTERRUPTED
     return code
 
@@ -95,4 +95,4 @@ def _line(functions: dict[str, FunctionStatus], name: str) -> str:
     status = functions.get(name, FunctionStatus())
     recent = status.recent
     median = milliseconds(None if recent.median_s is None else recent.median_s * 1000)
-    return f"{recent.calls} calls, {recent.errors} failed, median {median}"
+    return f"{recent.calls} calls, {recent.errors} failed, p50 {median}"

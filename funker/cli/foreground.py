@@ -286,7 +286,7 @@ def config(src: str, name: str | None, flags: FunctionOptions) -> FunctionConfig
 
     if flags.given.get("replicas") == 0:
         raise UsageError(
-            "--replicas 0: no replica would answer calls", hint="Leave it out to run one replica."
+            "--replicas 0: no replica would serve calls", hint="Leave it out to run one replica."
         )
     if not flags.scales:
         flags.given.setdefault("replicas", 1)

@@ -200,7 +200,7 @@ def _said(controller: Controller, status: RouterStatus) -> dict[str, list[Troubl
     try:
         told = request.result(controller.run(request.call(deadline=_PAGE_S)))
     except FunkerError as error:
-        output.warn(f"functions aren't compared with how they were before: {error.message}")
+        output.warn(f"functions aren't compared with their baselines: {error.message}")
         return None
     for each in told["functions"]:
         state = status.functions.get(each["name"])

@@ -25,7 +25,7 @@ def print_answer(body: bytes, content_type: str, form: Format) -> None:
     elif (text := for_terminal(body, content_type)) is not None:
         output.data(text)
     else:
-        output.warn(f"the answer is {len(body)} bytes of {content_type}: redirect it to a file")
+        output.warn(f"the response is {len(body)} bytes of {content_type}: redirect it to a file")
 
 
 def print_parts(
@@ -74,7 +74,7 @@ def _print_part(part: Any, form: Format, *, is_item: bool) -> None:
     if isinstance(part, bytes):
         if form is not Format.TABLE or sys.stdout.isatty():
             raise UsageError(
-                "the answer consists of bytes",
+                "the response is binary",
                 hint="Leave out -o, and redirect the output to a file.",
             )
         output.data_bytes(part)
