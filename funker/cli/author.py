@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from funker.spec.versions import About
 
 
-def who(message: str | None, place: Path | None = None) -> About:
+def who(message: str | None, source_path: Path | None = None) -> About:
     """Return a new version's metadata, with the git commit of the deployed source or project."""
     from funker.images.source.git_command import commit_of
     from funker.spec.versions import About
@@ -24,5 +24,5 @@ def who(message: str | None, place: Path | None = None) -> About:
     return About(
         by=f"{user}@{socket.gethostname()}",
         message=message or "",
-        commit=commit_of(place) if place else "",
+        commit=commit_of(source_path) if source_path else "",
     )

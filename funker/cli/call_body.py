@@ -105,19 +105,21 @@ def sniff(body: bytes) -> str:
 
 def header_type(value: str) -> str:
     """Parse the value of `-H`: a bare content type, or a header line as in curl."""
-    name, colon, rest = value.partition(":")
+    name, colon, header_value = value.partition(":")
     if not colon:
-        bare = value.strip()
+        content_type = value.strip()
     elif name.strip().lower() == "content-type":
-        bare = rest.strip()
+        content_type = header_value.strip()
     else:
         raise UsageError(
             f"the header {name.strip()!r} can't be sent: calls only have a content type",
             hint="Write -H image/png, or -H 'Content-Type: image/png'.",
         )
-    if "/" not in bare:
-        raise UsageError(f"{bare!r} isn't a content type", hint="Write it like -H text/plain.")
-    return bare
+    if "/" not in content_type:
+        raise UsageError(
+            f"{content_type!r} isn't a content type", hint="Write it like -H text/plain."
+        )
+    return content_type
 
 
 def is_json(content_type: str) -> bool:
@@ -200,5 +202,5 @@ def _unreadable(path: Path, error: OSError, hint: str) -> UsageError:
 def _type_of(path: Path) -> str | None:
     # Use only Python's built-in table. With the system's mime.types, the result would differ
     # between machines.
-    known, encoding = mimetypes.MimeTypes().guess_type(path.name)
-    return None if encoding else known
+    content_type, encoding = mimetypes.MimeTypes().guess_type(path.name)
+    return None if encoding else content_type

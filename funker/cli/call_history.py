@@ -36,20 +36,20 @@ _STORE_S = 5.0
 
 
 @contextlib.contextmanager
-def asking(session: Session, name: str | None, way: str | None) -> Iterator[History]:
+def asking(session: Session, name: str | None, router: str | None) -> Iterator[History]:
     """Yield the call history of a function, or of all functions if `name` is None.
 
     A removed function is found only by its full name.
     """
-    if address := router_address.address(way):
-        with router_address.opened(address) as ways:
-            status = RouterStatus.from_json(ways.query("status")) if name else RouterStatus()
-            yield History(ways, *_meant(name, lambda name: _full_name(status, name)))
+    if address := router_address.address(router):
+        with router_address.opened(address) as transport:
+            status = RouterStatus.from_json(transport.query("status")) if name else RouterStatus()
+            yield History(transport, *_meant(name, lambda name: _full_name(status, name)))
         return
     backend = session.backend()
-    meant = _meant(name, lambda name: backend.find(name).name)
+    resolved = _meant(name, lambda name: backend.find(name).name)
     with backend.controller() as controller:
-        yield History(controller, *meant)
+        yield History(controller, *resolved)
 
 
 def _meant(name: str | None, find: Callable[[str], str]) -> tuple[str, FunctionNotFound | None]:
@@ -102,39 +102,41 @@ class History:
 
         `id` is an id prefix. `after` is the pagination cursor: the previous page's last call id.
         """
-        found = self._stored(
+        records = self._stored(
             id=id, since=since, failed=failed, limit=limit, slowest=slowest, after=after
         )
         if after:  # the router has only the newest calls, which are on the first page
-            return [*found.values()]
-        is_chosen = bool(id or since or failed or slowest)
+            return [*records.values()]
+        is_filtered = bool(id or since or failed or slowest)
         recent = self._router.query(
-            "calls", function=self.function, limit=max(limit, _RECENT) if is_chosen else limit
+            "calls", function=self.function, limit=max(limit, _RECENT) if is_filtered else limit
         )
-        found |= {record["id"]: CallRecord.from_json(record) for record in recent}
-        if not found and self._unknown is not None:
+        records |= {record["id"]: CallRecord.from_json(record) for record in recent}
+        if not records and self._unknown is not None:
             raise self._unknown
-        chosen = [
+        matches = [
             record
-            for record in found.values()
+            for record in records.values()
             if record.id.startswith(id)
             and (record.at or 0.0) >= since
             and not (failed and record.outcome == "ok")
         ]
-        chosen.sort(key=lambda each: each.took_ms if slowest else each.at or 0.0, reverse=True)
-        return chosen[:limit]
+        matches.sort(
+            key=lambda record: record.took_ms if slowest else record.at or 0.0, reverse=True
+        )
+        return matches[:limit]
 
     def tree(self, id: str) -> list[CallRecord]:
         """Return all calls in the trace of a call, including those that aren't stored yet."""
         stored = self._asked(jobs_admin_api.tree(id)) or []
         recent = self._router.query("calls", function="", limit=_RECENT)
-        found = {each["id"]: CallRecord.from_json(each) for each in [*stored, *recent]}
-        return connected([*found.values()], id) if id in found else []
+        records = {fields["id"]: CallRecord.from_json(fields) for fields in [*stored, *recent]}
+        return connected([*records.values()], id) if id in records else []
 
     def contents(self, id: str) -> Mapping[str, Any]:
         """Return a call's payload sample: its truncated input, result and traceback, if stored."""
-        found = self._asked(dashboard_api.call(id))
-        return (found["contents"] if found else None) or {}
+        details = self._asked(dashboard_api.call(id))
+        return (details["contents"] if details else None) or {}
 
     def minutes(self, *, since: float) -> list[dict[str, Any]]:
         """Return the function's per-minute metrics, newest first, omitting idle minutes.
@@ -144,19 +146,19 @@ class History:
         if self._unknown is not None:
             raise self._unknown
         minutes = round((time.time() - since) / 60)
-        asked = dashboard_api.function(self.function, minutes=min(max(minutes, 1), WEEK))
-        if (found := self._asked(asked)) is None:
+        request = dashboard_api.function(self.function, minutes=min(max(minutes, 1), WEEK))
+        if (details := self._asked(request)) is None:
             return []
-        series = found["minutes"]
+        series = details["minutes"]
         return [
             {
-                "at": series["first"] + number * series["step_s"],
+                "at": series["first"] + index * series["step_s"],
                 "calls": calls,
-                "errors": series["errors"][number],
-                "median_ms": series["median_ms"][number],
-                "p95_ms": series["p95_ms"][number],
+                "errors": series["errors"][index],
+                "median_ms": series["median_ms"][index],
+                "p95_ms": series["p95_ms"][index],
             }
-            for number, calls in reversed([*enumerate(series["calls"])])
+            for index, calls in reversed([*enumerate(series["calls"])])
             if calls
         ]
 
@@ -166,53 +168,55 @@ class History:
         The call may still be running. Raises `CallNotRecorded`, or `UsageError` if the id is
         malformed, ambiguous, or belongs to another function.
         """
-        wanted = id.lower()
+        id_prefix = id.lower()
         name = self.function
-        listing = f"`funker calls {name}`".replace(" `", "`")
-        if not re.fullmatch(r"[0-9a-f]{1,32}", wanted):
-            raise UsageError(f"{id!r} isn't the id of a call", hint=f"{listing} lists them.")
-        if len(wanted) < 32:
-            found = self.calls(id=wanted, limit=_RECENT)
-        elif (record := self._router.query("call", id=wanted)) is not None:
-            found = [CallRecord.from_json(record)]
+        list_command = f"`funker calls {name}`".replace(" `", "`")
+        if not re.fullmatch(r"[0-9a-f]{1,32}", id_prefix):
+            raise UsageError(f"{id!r} isn't the id of a call", hint=f"{list_command} lists them.")
+        if len(id_prefix) < 32:
+            matches = self.calls(id=id_prefix, limit=_RECENT)
+        elif (record := self._router.query("call", id=id_prefix)) is not None:
+            matches = [CallRecord.from_json(record)]
         else:
-            found = [*self._stored(function="", id=wanted).values()]
-        if name != JOBS and all(record.function == JOBS for record in found):
+            matches = [*self._stored(function="", id=id_prefix).values()]
+        if name != JOBS and all(record.function == JOBS for record in matches):
             # `funker submit` prints the job's id: find the job's latest call.
-            recent = self.calls(limit=_RECENT) if len(wanted) == 32 else []
-            of_job = [one for one in recent if (one.source or "").endswith(f":{wanted}")]
-            found = of_job[:1] or ([] if name else found)
-        if not found:
+            recent = self.calls(limit=_RECENT) if len(id_prefix) == 32 else []
+            job_calls = [call for call in recent if (call.source or "").endswith(f":{id_prefix}")]
+            matches = job_calls[:1] or ([] if name else matches)
+        if not matches:
             self.tell_gaps()
             raise self._unknown or Forgotten(
                 f"call {id} of {name or 'any function'} isn't on record",
-                hint=f"{listing} lists the calls on record.",
+                hint=f"{list_command} lists the calls on record.",
             )
-        if len(found) > 1:
-            some = ", ".join(record.id[:DIGITS] for record in found[:5])
-            raise UsageError(f"{id} fits {len(found)} calls: {some}", hint="Give more digits.")
-        (one,) = found
-        if name and one.function != name:
+        if len(matches) > 1:
+            examples = ", ".join(record.id[:DIGITS] for record in matches[:5])
             raise UsageError(
-                f"the call {id} is one of {one.function}, not of {name}",
-                hint=f"`funker logs {one.function} --call {id}`",
+                f"{id} matches {len(matches)} calls: {examples}", hint="Give more digits."
             )
-        return one
+        (call,) = matches
+        if name and call.function != name:
+            raise UsageError(
+                f"the call {id} belongs to {call.function}, not to {name}",
+                hint=f"`funker logs {call.function} --call {id}`",
+            )
+        return call
 
     def _stored(self, *, limit: int = _RECENT, **filters: Any) -> dict[str, CallRecord]:
         """Fetch records from the job service page by page, and return them by id."""
-        found: dict[str, CallRecord] = {}
+        records: dict[str, CallRecord] = {}
         filters = {"function": self.function, **filters}
-        while len(found) < limit:
-            page_size = min(limit - len(found), _RECENT)
-            if (stored := self._asked(jobs_admin_api.calls(limit=page_size, **filters))) is None:
+        while len(records) < limit:
+            page_size = min(limit - len(records), _RECENT)
+            if (page := self._asked(jobs_admin_api.calls(limit=page_size, **filters))) is None:
                 break
-            self._gaps |= dict.fromkeys(_missing(gap, now=time.time()) for gap in stored["gaps"])
-            found |= {record["id"]: CallRecord.from_json(record) for record in stored["calls"]}
-            if len(stored["calls"]) < page_size:
+            self._gaps |= dict.fromkeys(_missing(gap, now=time.time()) for gap in page["gaps"])
+            records |= {record["id"]: CallRecord.from_json(record) for record in page["calls"]}
+            if len(page["calls"]) < page_size:
                 break
-            filters["after"] = stored["calls"][-1]["id"]
-        return found
+            filters["after"] = page["calls"][-1]["id"]
+        return records
 
     def _asked(self, request: BuiltinRequest[T]) -> T | None:
         """Send a request to the job service. Warn and return None if that fails."""
@@ -240,18 +244,21 @@ def _missing(gap: jobs_admin_api.HistoryGap, *, now: float) -> str:
 
 def _full_name(status: RouterStatus, name: str) -> str:
     """Resolve a function name as the router does. Raises like `FunctionNames.choose`."""
-    names = {function: each.names or () for function, each in status.functions.items()}
+    names = {
+        function: function_status.names or ()
+        for function, function_status in status.functions.items()
+    }
     return FunctionNames(names).choose(name)
 
 
 def described(record: CallRecord, *, now: float) -> list[str]:
     """Return a one-line summary of a call, followed by the lines of its error message."""
-    where = f" on {record.replica}" if record.replica else ""
-    head = f"call {record.id} of {record.function}: {record.outcome}{where}"
+    location = f" on {record.replica}" if record.replica else ""
+    summary = f"call {record.id} of {record.function}: {record.outcome}{location}"
     if record.run_ms is not None and record.at is not None:
-        head += f", {age(now - record.at)} ago"
-        head += f" (queued {milliseconds(record.queue_ms)}"
+        summary += f", {age(now - record.at)} ago"
+        summary += f" (queued {milliseconds(record.queue_ms)}"
         head += f", of which cold start {milliseconds(record.cold_ms)}" if record.cold_ms else ""
-        head += f", start {milliseconds(record.start_ms)}"
-        head += f", run {milliseconds(record.run_ms)})"
-    return [head, *(f"  {line}" for line in (record.message or "").splitlines())]
+        summary += f", start {milliseconds(record.start_ms)}"
+        summary += f", run {milliseconds(record.run_ms)})"
+    return [summary, *(f"  {line}" for line in (record.message or "").splitlines())]

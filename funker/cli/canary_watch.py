@@ -22,7 +22,7 @@ _LOOK_S = 1.0
 _SILENCE_S = 90.0
 
 
-def watch(backend: Backend, before: Mapping[str, int], share: float) -> int:
+def watch(backend: Backend, previous_versions: Mapping[str, int], weight: float) -> int:
     """Show the metrics of both versions until each canary is promoted or rolled back.
 
     `previous_versions` maps each function to its version before the deploy, and `weight` is the
@@ -30,41 +30,41 @@ def watch(backend: Backend, before: Mapping[str, int], share: float) -> int:
     """
     from funker.spec.canary import CALLS, PATIENCE_S
 
-    left = dict.fromkeys(before, "")
+    last_lines = dict.fromkeys(previous_versions, "")
     code = exit_codes.OK
-    seen_at = time.monotonic()
+    last_seen = time.monotonic()
     output.note(
-        f"{share:.0%} of the calls go to the new version. The controller decides after "
+        f"{weight:.0%} of the calls go to the new version. The controller decides after "
         f"{CALLS} calls or {PATIENCE_S / 60:.0f} minutes, or earlier if it fails more often. "
         "Ctrl-C stops only this command"
     )
     try:
         with output.progress() as show:
-            while left:
+            while last_lines:
                 try:
-                    there = backend.deployed()
+                    deployed = backend.deployed()
                     with backend.controller() as controller:
-                        known = RouterStatus.from_json(controller.query("status")).functions
+                        statuses = RouterStatus.from_json(controller.query("status")).functions
                 except FunkerError:
-                    if time.monotonic() > seen_at + _SILENCE_S:
+                    if time.monotonic() > last_seen + _SILENCE_S:
                         raise
                     time.sleep(_LOOK_S)
                     continue
-                seen_at = time.monotonic()
-                for name, said in [*left.items()]:
-                    if canary_of(name) not in there:
-                        del left[name]
-                        code = _told(backend, name, before[name]) or code
+                last_seen = time.monotonic()
+                for name, last_line in [*last_lines.items()]:
+                    if canary_of(name) not in deployed:
+                        del last_lines[name]
+                        code = _told(backend, name, previous_versions[name]) or code
                         continue
-                    new = _line(known, canary_of(name))
-                    old = _line(known, name)
+                    new = _line(statuses, canary_of(name))
+                    old = _line(statuses, name)
                     line = f"{name}: new version {new}; current version {old}"
-                    if line != said:
+                    if line != last_line:
                         show(line)
-                        left[name] = line
+                        last_lines[name] = line
                 time.sleep(_LOOK_S)
     except KeyboardInterrupt:
-        names = " ".join(map(canary_of, left))
+        names = " ".join(map(canary_of, last_lines))
         output.note(f"the canary keeps running; `funker rm {names}` removes the new version")
         return exit_codes.INTERRUPTED
     return code
@@ -74,14 +74,18 @@ def canaries_of(names: Sequence[str], functions: Sequence[DeployedFunction]) -> 
     """Return the names of the deployed canaries of the named functions."""
     from funker.spec.canary import LABEL
 
-    tried = {canary_of(name) for name in names}
-    return [each.name for each in functions if each.name in tried and LABEL in each.labels]
+    canary_names = {canary_of(name) for name in names}
+    return [
+        function.name
+        for function in functions
+        if function.name in canary_names and LABEL in function.labels
+    ]
 
 
-def _told(backend: Backend, name: str, before: int) -> int:
+def _told(backend: Backend, name: str, previous_version: int) -> int:
     """Print the controller's decision. Return the exit code."""
     newest = next(iter(backend.versions(name)), None)
-    if newest is None or newest.number == before:
+    if newest is None or newest.number == previous_version:
         output.note(f"{name}: the new version was removed")
         return exit_codes.FUNCTION_FAILED
     if newest.gives_up:

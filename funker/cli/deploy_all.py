@@ -29,8 +29,8 @@ _SIGNS = {"create": ("+", "32"), "update": ("~", "33"), "remove": ("-", "31"), "
 
 def deploy_all(
     deployer: Deployer,
-    wanted: Sequence[Wanted],
-    left: Sequence[str],
+    functions: Sequence[Wanted],
+    orphans: Sequence[str],
     form: Format,
     *,
     left_out: Collection[str] = (),
@@ -41,19 +41,19 @@ def deploy_all(
     """
     if deployer.before:
         deployer.start_listing()
-    plans, errors = _plan_each(deployer.plan, wanted)
+    plans, errors = _plan_each(deployer.plan, functions)
     if errors:
         return _refuse(errors, form)
     changing = [name for name, plan in plans.items() if plan.is_change]
     deployer.begin([plan.spec for plan in plans.values()], changing, left_out)
-    code = _deploy_each(lambda function: deployer.apply(plans[function.name]), wanted, form)
+    code = _deploy_each(lambda function: deployer.apply(plans[function.name]), functions, form)
     with contextlib.suppress(FunkerError):  # the next deploy retries the cleanup
         deployer.backend.clear_contents()
     if code:  # a function that failed to update may still depend on the orphans
-        if left:
-            output.note(f"not removed: {', '.join(left)}")
+        if orphans:
+            output.note(f"not removed: {', '.join(orphans)}")
         return code
-    for name, error in side_by_side(left, deployer.backend.remove):
+    for name, error in side_by_side(orphans, deployer.backend.remove):
         if error is None:
             output.note(f"{name} removed")
         else:
@@ -63,25 +63,29 @@ def deploy_all(
 
 
 def deploy_all_by_key(
-    deployer: KeyDeployer, wanted: Sequence[Wanted], form: Format, *, left_out: Collection[str] = ()
+    deployer: KeyDeployer,
+    functions: Sequence[Wanted],
+    form: Format,
+    *,
+    left_out: Collection[str] = (),
 ) -> int:
     """Like `deploy_all`, but through the admin API instead of the Docker engine."""
-    plans, errors = _plan_each(deployer.plan, wanted)
+    plans, errors = _plan_each(deployer.plan, functions)
     if not errors and len(plans) > 1:
         errors = deployer.begin([*plans.values()], left_out, warn=output.warn)
     if errors:
         return _refuse(errors, form)
-    return _deploy_each(lambda function: deployer.apply(plans[function.name]), wanted, form)
+    return _deploy_each(lambda function: deployer.apply(plans[function.name]), functions, form)
 
 
 def _plan_each(
-    plan: Callable[[Wanted], P], wanted: Sequence[Wanted]
+    plan: Callable[[Wanted], P], functions: Sequence[Wanted]
 ) -> tuple[dict[str, P], dict[str, FunkerError]]:
     """Plan functions in parallel. Return the plans and the errors, by function name."""
     plans: dict[str, P] = {}
     errors: dict[str, FunkerError] = {}
     with output.progress():
-        for function, result in side_by_side(wanted, plan):
+        for function, result in side_by_side(functions, plan):
             if isinstance(result, FunkerError):
                 errors[function.name] = result
             else:
@@ -100,28 +104,30 @@ def _refuse(errors: Mapping[str, FunkerError], form: Format) -> int:
 
 
 def _deploy_each(
-    deploy: Callable[[Wanted], Deployment], wanted: Sequence[Wanted], form: Format
+    deploy: Callable[[Wanted], Deployment], functions: Sequence[Wanted], form: Format
 ) -> int:
     """Deploy functions in parallel and report each result. Return the exit code."""
     from funker.deploy.deployer import TakenBack
 
-    found: list[tuple[Wanted, Deployment]] = []
+    deployed: list[tuple[Wanted, Deployment]] = []
     failed: list[str] = []
     code = exit_codes.OK
     with output.progress():
-        for function, done in side_by_side(wanted, deploy):
-            if isinstance(done, TakenBack):
-                output.warn(f"{done.message}. {done.hint}")
-            elif isinstance(done, FunkerError):
+        for function, result in side_by_side(functions, deploy):
+            if isinstance(result, TakenBack):
+                output.warn(f"{result.message}. {result.hint}")
+            elif isinstance(result, FunkerError):
                 output.note(f"{function.name} failed:")
-                output.fail(done)
+                output.fail(result)
                 failed.append(function.name)
-                code = code or done.exit_code
+                code = code or result.exit_code
             else:
-                found.append((function, done))
-    _report(found, form)
-    if failed and len(wanted) > 1:
-        changed = [deployment.name for _, deployment in found if deployment.outcome != "unchanged"]
+                deployed.append((function, result))
+    _report(deployed, form)
+    if failed and len(functions) > 1:
+        changed = [
+            deployment.name for _, deployment in deployed if deployment.outcome != "unchanged"
+        ]
         output.warn(
             f"the deploy is incomplete. Changed: {', '.join(changed) or 'none'}. "
             f"Failed: {', '.join(failed)}"
@@ -129,14 +135,16 @@ def _deploy_each(
     return code
 
 
-def preview(deployer: Deployer, wanted: Sequence[Wanted], left: Sequence[str], form: Format) -> int:
+def preview(
+    deployer: Deployer, functions: Sequence[Wanted], orphans: Sequence[str], form: Format
+) -> int:
     """Show what a deploy would change. The exit code is `CHANGES_PENDING` if anything would."""
     from funker.deploy.deployer import Change
 
     changes: list[Change] = []
     code = exit_codes.OK
     with output.progress():
-        for function, change in side_by_side(wanted, deployer.preview):
+        for function, change in side_by_side(functions, deployer.preview):
             if isinstance(change, FunkerError):
                 output.note(f"{function.name} would fail:")
                 output.fail(change)
@@ -145,29 +153,29 @@ def preview(deployer: Deployer, wanted: Sequence[Wanted], left: Sequence[str], f
                 changes.append(change)
                 for warning in change.warnings:
                     output.warn(f"after this deploy: {warning}")
-    changes += [Change(name, "remove") for name in left]
+    changes += [Change(name, "remove") for name in orphans]
     if form is Format.TABLE:
         for change in changes:
             show_change(change)
     else:
         items = [
-            {"name": each.name, "change": each.kind, "reason": each.reason}
-            | {"differences": [one._asdict() for one in each.differences]}
-            for each in changes
+            {"name": change.name, "change": change.kind, "reason": change.reason}
+            | {"differences": [difference._asdict() for difference in change.differences]}
+            for change in changes
         ]
         output.data(output.render(items, form, columns={}))
-    is_all = all(change.kind in ("unchanged", "keep") for change in changes)
-    return code or (exit_codes.OK if is_all else exit_codes.DIFFERS)
+    is_unchanged = all(change.kind in ("unchanged", "keep") for change in changes)
+    return code or (exit_codes.OK if is_unchanged else exit_codes.DIFFERS)
 
 
 def show_change(change: Change) -> None:
     """Print a function's name, followed by a line for each setting that differs."""
     sign, colour = _SIGNS.get(change.kind, (" ", ""))
-    words = {"create": "new", "remove": "to be removed", "keep": "left as it is"}
-    what = words.get(change.kind, "" if change.kind == "update" else change.kind)
+    labels = {"create": "new", "remove": "to be removed", "keep": "left as it is"}
+    label = labels.get(change.kind, "" if change.kind == "update" else change.kind)
     output.data(
         output.coloured(
-            f"{sign} {change.name}{f'  ({what})' if what else ''}\n", colour, sys.stdout
+            f"{sign} {change.name}{f'  ({label})' if label else ''}\n", colour, sys.stdout
         )
     )
     for path, before, after in change.differences:
@@ -191,24 +199,24 @@ def done(deployment: Deployment, function: FunctionSettings) -> str:
     """Describe the result of a deploy in one line."""
     count = deployment.replicas
     scale = function.scale
-    scaled = f" (scales from {scale.min} to {scale.max})" if scale else ""
+    scale_range = f" (scales from {scale.min} to {scale.max})" if scale else ""
     return (
         f"{deployment.name} {deployment.outcome}: {count} replica{'' if count == 1 else 's'}"
-        f" of {deployment.image}{scaled}"
+        f" of {deployment.image}{scale_range}"
     )
 
 
-def _report(found: Sequence[tuple[Wanted, Deployment]], form: Format) -> None:
+def _report(deployed: Sequence[tuple[Wanted, Deployment]], form: Format) -> None:
     """Print the function names on stdout, and a human-readable summary on stderr."""
-    same = 0
-    for wanted, deployment in found:
+    unchanged_count = 0
+    for function, deployment in deployed:
         for warning in deployment.warnings:
             output.warn(warning)
         if deployment.outcome == "unchanged":
-            same += 1
+            unchanged_count += 1
         else:
-            output.note(done(deployment, wanted.config))
-    if same:
-        output.note(f"{same} function{'' if same == 1 else 's'} unchanged")
-    items = [asdict(deployment) for _, deployment in found]
+            output.note(done(deployment, function.config))
+    if unchanged_count:
+        output.note(f"{unchanged_count} function{'' if unchanged_count == 1 else 's'} unchanged")
+    items = [asdict(deployment) for _, deployment in deployed]
     output.data(output.render(items, Format.NAME if form is Format.TABLE else form, columns={}))

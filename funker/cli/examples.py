@@ -27,9 +27,9 @@ def example(name: str, source: Source | None) -> Example:
     if arguments is None or takes_body(arguments):
         return Example(f"funker call {name} -d @FILE", f'funker.function("{name}")(b"...")')
     names = required(arguments)
-    words = "".join(f" {argument}=..." for argument in names)
+    cli_arguments = "".join(f" {argument}=..." for argument in names)
     keywords = "".join(f", {argument}=..." for argument in names)
-    return Example(f"funker call {name}{words}", f'funker.call("{name}"{keywords})')
+    return Example(f"funker call {name}{cli_arguments}", f'funker.call("{name}"{keywords})')
 
 
 def over_http(config: FunctionConfig, backend: Backend) -> str:
@@ -39,7 +39,7 @@ def over_http(config: FunctionConfig, backend: Backend) -> str:
         return "The function has no URL yet. `funker up --http 8080` serves HTTP."
     is_app = config.port is not None
     url = urls[0 if config.address or is_app else -1]
-    who = "for anyone" if config.public else "with a token; `--public` lets anyone in"
+    access = "for anyone" if config.public else "with a token; `--public` lets anyone in"
     if is_app and "/function/" in url:
-        who += "; logins and most scripts need a host name: `--http-host`"
-    return f"{url}   # over HTTP, {who}"
+        access += "; logins and most scripts need a host name: `--http-host`"
+    return f"{url}   # over HTTP, {access}"

@@ -74,9 +74,9 @@ def outcome_code(code: str) -> int:
 
 def describe(error: FunkerError) -> Iterator[tuple[str, str]]:
     """Yield an error's lines as (kind, text): one "error", any "detail", at most one "hint"."""
-    first, *more = error.message.splitlines() or [""]
+    first, *details = error.message.splitlines() or [""]
     yield "error", f"{error.code}: {first}" if isinstance(error, CallError) else first
-    for line in more:
+    for line in details:
         yield "detail", line
     if isinstance(error, CallError) and error.replica:
         yield "detail", f"replica: {error.replica}"
@@ -91,12 +91,14 @@ def describe(error: FunkerError) -> Iterator[tuple[str, str]]:
 
 def _remedies(error: FunkerError) -> Iterator[str]:
     """Yield hints on the options and files that would fix a handler's error."""
-    said = getattr(error, "traceback", "") + getattr(error, "output_tail", "")
-    if said:  # only errors of handlers have these
-        said = f"{error.message}{said}".lower()
-        yield from (remedy for words, remedy in _REMEDIES.items() if words in said)
-        if _LIST.partition("{")[0].lower() not in said:
-            yield from (_LIST.format(file) for words, file in _PACKAGES.items() if words in said)
+    error_text = getattr(error, "traceback", "") + getattr(error, "output_tail", "")
+    if error_text:  # only handler errors have a traceback or output
+        error_text = f"{error.message}{error_text}".lower()
+        yield from (hint for fragment, hint in _REMEDIES.items() if fragment in error_text)
+        if _LIST.partition("{")[0].lower() not in error_text:
+            yield from (
+                _LIST.format(file) for fragment, file in _PACKAGES.items() if fragment in error_text
+            )
 
 
 def _block(title: str, text: str) -> Iterator[tuple[str, str]]:

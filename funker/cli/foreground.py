@@ -40,9 +40,11 @@ _CHANGE_S = 10.0
 _LAST_LINES_S = 2.0
 #: Seconds that a removal may take before the command reports that replicas are still draining.
 _PATIENCE_S = 1.0
-_ENDING = "{name}: waiting for its replicas to finish. Press Ctrl-C again to end them now"
-#: Random digits in a made-up name, and the longest name.
-_DIGITS, _LONGEST_NAME = 6, 63
+_ENDING = "{name}: waiting for its replicas to finish. Press Ctrl-C again to kill them"
+#: Number of random hex digits in a generated function name.
+_DIGITS = 6
+#: Maximum length of a function name (Docker's limit for service names).
+_LONGEST_NAME = 63
 
 Name = Annotated[
     str | None, typer.Option("-n", "--name", metavar="NAME", help="The function's name.")
@@ -52,10 +54,10 @@ Name = Annotated[
 class Foreground:
     """A function that is removed when the command exits. Call `deploy` after each source change."""
 
-    def __init__(self, home: ForegroundBackend, config: FunctionConfig) -> None:
+    def __init__(self, target: ForegroundBackend, config: FunctionConfig) -> None:
         self.name = config.name
-        self.backend = home.backend
-        self._variables = home.variables
+        self.backend = target.backend
+        self._variables = target.variables
         self._before = self._known()
         self._config = config
         self._output: _Output | None = None
@@ -64,12 +66,12 @@ class Foreground:
         #: Whether `remove` has been called. From then on, connection errors are expected.
         self.ending = False
 
-    def give(self, wanted: Wanted, source: Source | None) -> None:
+    def give(self, desired: Wanted, source: Source | None) -> None:
         """Store the secrets and configs that the project defines, and add them to the config."""
         from funker.project.contents import with_contents
 
         self._config, _ = with_contents(
-            self._config, wanted.contents, self.backend.keep_content, source
+            self._config, desired.contents, self.backend.keep_content, source
         )
 
     def deploy(self, source: Source | None, *, show: Callable[[LogLine], None]) -> Deployment:
@@ -81,7 +83,7 @@ class Foreground:
         from funker.backends.errors import DeployFailed
         from funker.deploy.pipeline import deploy_function
 
-        old = next(self._idle(), set()) if self.serves else set()
+        old_replicas = next(self._idle(), set()) if self.serves else set()
         with output.progress():
             try:
                 # Disable automatic rollback: the running version must match the source.
@@ -90,7 +92,7 @@ class Foreground:
                 error.hint = error.hint.removesuffix(retry_note(self.name)).rstrip()
                 raise
             if deployment.restarted:
-                self._wait_for_the_end_of(old)
+                self._wait_for_the_end_of(old_replicas)
         self.serves = True
         for warning in deployment.warnings:
             output.warn(warning)
@@ -106,12 +108,14 @@ class Foreground:
 
     def introduce(self, source: Source) -> None:
         """Print how to call the function from another terminal."""
-        shown = example(self.name, source)
-        words = "".join(f"{name}={shlex.quote(value)} " for name, value in self._variables.items())
+        example_call = example(self.name, source)
+        env_prefix = "".join(
+            f"{name}={shlex.quote(value)} " for name, value in self._variables.items()
+        )
         output.note(f"{self.name} is up. Call it from another terminal:")
-        output.note(f"  {words}{shown.command}")
-        where = "with the same environment" if words else "on its network"
-        output.note(f"  {shown.python}   # in Python, {where}")
+        output.note(f"  {env_prefix}{example_call.command}")
+        context = "with the same environment" if env_prefix else "on its network"
+        output.note(f"  {example_call.python}   # in Python, {context}")
         if self._config.public and self.backend.gateway():
             output.note(f"  {over_http(self._config, self.backend)}")
 
@@ -121,29 +125,29 @@ class Foreground:
         Skips calls to earlier functions of the same name. Raises `NoController` without retrying.
         """
         seen = self._before
-        silent_since: float | None = None
+        unreachable_since: float | None = None
         while True:
             with self.backend.controller() as controller:
                 try:
-                    for answer in controller.news("calls", function=self.name, limit=_LIMIT):
-                        records = [CallRecord.from_json(record) for record in answer]
-                        yield from (r for r in reversed(records) if r.id not in seen)
+                    for reply in controller.news("calls", function=self.name, limit=_LIMIT):
+                        records = [CallRecord.from_json(record) for record in reply]
+                        yield from (record for record in reversed(records) if record.id not in seen)
                         seen = {record.id for record in records}
-                        silent_since = None
+                        unreachable_since = None
                 except RouterUnavailable:  # the router may be restarting
-                    silent_since = silent_since or time.monotonic()
-                    if time.monotonic() - silent_since > _SILENCE_S:
+                    unreachable_since = unreachable_since or time.monotonic()
+                    if time.monotonic() - unreachable_since > _SILENCE_S:
                         raise
             time.sleep(_RETRY_S)
 
-    def _wait_for_the_end_of(self, old: set[str]) -> None:
+    def _wait_for_the_end_of(self, old_replicas: set[str]) -> None:
         """Wait until the old replicas stop taking calls, so the next call reaches the new version.
 
         Swarm starts the new replicas before it stops the old ones.
         """
-        give_up = time.monotonic() + _CHANGE_S
+        deadline = time.monotonic() + _CHANGE_S
         for idle in self._idle():
-            if not old & idle or time.monotonic() > give_up:
+            if not old_replicas & idle or time.monotonic() > deadline:
                 return
 
     def _idle(self) -> Iterator[set[str]]:
@@ -154,8 +158,8 @@ class Foreground:
             contextlib.suppress(NoController, RouterUnavailable),
             self.backend.controller() as controller,
         ):
-            for answer in controller.news("status", function=self.name, wait_s=1.0):
-                functions = RouterStatus.from_json(answer).functions
+            for reply in controller.news("status", function=self.name, wait_s=1.0):
+                functions = RouterStatus.from_json(reply).functions
                 replicas = functions.get(self.name, FunctionStatus()).replicas
                 yield {replica.replica for replica in replicas if replica.state == "free"}
 
@@ -173,14 +177,14 @@ class Foreground:
     def remove(self) -> None:
         """Remove the function gracefully, after its in-flight calls have finished."""
         self.ending = True
-        ending = threading.Timer(_PATIENCE_S, output.note, [_ENDING.format(name=self.name)])
-        ending.daemon = True
-        ending.start()
+        notice_timer = threading.Timer(_PATIENCE_S, output.note, [_ENDING.format(name=self.name)])
+        notice_timer.daemon = True
+        notice_timer.start()
         try:
             with contextlib.suppress(FunctionNotFound):
                 self.backend.remove(self.name)
         finally:
-            ending.cancel()
+            notice_timer.cancel()
 
     def last_lines(self) -> None:
         """Wait for the last lines of the log."""
@@ -222,17 +226,17 @@ def opened(
     """
     from funker.progress_log import shown_by
 
-    with contextlib.ExitStack() as until_the_end:
+    with contextlib.ExitStack() as stack:
         with shown_by(output.note):
-            home = until_the_end.enter_context(session.foreground_backend(join=join))
+            target = stack.enter_context(session.foreground_backend(join=join))
         names = [
-            _name(home, config, source, join=join)
+            _name(target, config, source, join=join)
             for config, source in zip(configs, sources, strict=True)
         ]
-        if not home.private:
-            _require_free(home, names)
+        if not target.private:
+            _require_free(target, names)
         functions = [
-            Foreground(home, config.changed(name=name))
+            Foreground(target, config.changed(name=name))
             for config, name in zip(configs, names, strict=True)
         ]
         try:
@@ -241,8 +245,8 @@ def opened(
             try:
                 _remove(functions)
             except KeyboardInterrupt:  # the second Ctrl-C
-                if home.hurry is not None:
-                    home.hurry()
+                if target.hurry is not None:
+                    target.hurry()
                 raise
             finally:
                 for function in functions:
@@ -256,19 +260,19 @@ def _remove(functions: Sequence[Foreground]) -> None:
 
 
 def _name(
-    home: ForegroundBackend, config: FunctionConfig, source: Source | None, *, join: bool
+    target: ForegroundBackend, config: FunctionConfig, source: Source | None, *, join: bool
 ) -> str:
     name = config.name or (source.name if source is not None else "")
-    if not config.name and not home.private and not join:
+    if not config.name and not target.private and not join:
         suffix = f"-{secrets.token_hex(_DIGITS // 2)}"
         name = f"{name[: _LONGEST_NAME - len(suffix)]}{suffix}"
     return name
 
 
-def _require_free(home: ForegroundBackend, names: Sequence[str]) -> None:
+def _require_free(target: ForegroundBackend, names: Sequence[str]) -> None:
     from funker.backends.errors import NameTaken
 
-    for function in home.backend.functions():
+    for function in target.backend.functions():
         if function.name in names:
             raise NameTaken(
                 f"a function {function.name} already exists",

@@ -44,8 +44,8 @@ class FunctionOptions:
             for row in SETTINGS.values()
         ]
 
-    def __init__(self, **given: Any) -> None:
-        self.given = {name: value for name, value in given.items() if value is not None}
+    def __init__(self, **values: Any) -> None:
+        self.given = {name: value for name, value in values.items() if value is not None}
 
     @functools.cached_property
     def variables(self) -> dict[str, str]:
@@ -105,35 +105,35 @@ class FunctionOptions:
 def spread(command: Callable[..., None]) -> Callable[..., None]:
     """Replace a command's `FunctionOptions` or `ControllerOptions` parameter with its options."""
     # Compare the annotations as strings: evaluating them would slow down every command.
-    written = inspect.get_annotations(command)
-    kinds = ("FunctionOptions", "ControllerOptions")
-    place = next((name for name, hint in written.items() if hint in kinds), None)
-    if place is None:
+    annotations = inspect.get_annotations(command)
+    group_types = ("FunctionOptions", "ControllerOptions")
+    group_name = next((name for name, hint in annotations.items() if hint in group_types), None)
+    if group_name is None:
         return command
     signature = inspect.signature(command, eval_str=True)
-    kind = signature.parameters[place].annotation
-    options: list[inspect.Parameter] = kind.parameters()
+    group_type = signature.parameters[group_name].annotation
+    options: list[inspect.Parameter] = group_type.parameters()
     parameters: list[inspect.Parameter] = []
     for name, parameter in signature.parameters.items():
-        if name == place:
+        if name == group_name:
             parameters += options
         else:
             parameters.append(parameter.replace(kind=inspect.Parameter.KEYWORD_ONLY))
 
     @functools.wraps(command)
-    def run(**given: Any) -> None:
-        chosen = kind(**{option.name: given.pop(option.name) for option in options})
-        command(**given, **{place: chosen})
+    def run(**arguments: Any) -> None:
+        group = group_type(**{option.name: arguments.pop(option.name) for option in options})
+        command(**arguments, **{group_name: group})
 
     run.__signature__ = signature.replace(parameters=parameters)  # type: ignore[attr-defined]
     return run
 
 
-def option(name: str, kind: Any, declared: Any) -> inspect.Parameter:
+def option(name: str, value_type: Any, option_info: Any) -> inspect.Parameter:
     """Return a keyword-only parameter for an option. `option_info` is a `typer.Option`."""
     return inspect.Parameter(
         name,
         inspect.Parameter.KEYWORD_ONLY,
         default=None,
-        annotation=Annotated[kind | None, declared],
+        annotation=Annotated[value_type | None, option_info],
     )

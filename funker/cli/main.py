@@ -94,8 +94,8 @@ _ANYWHERE = {"--backend": True, "--context": True, "--debug": False}
 _BRACES = str.maketrans("", "", "{}")
 
 
-def _print_version(wanted: bool) -> None:
-    if wanted:
+def _print_version(is_requested: bool) -> None:
+    if is_requested:
         output.data(f"funker {__version__}\n")
         raise typer.Exit
 
@@ -148,33 +148,35 @@ def parser(name: str = "") -> typer.Typer:
         context_settings={"help_option_names": ["-h", "--help"]},
     )
     app.callback()(_global_options)
-    for each in [name] if name in COMMANDS else COMMANDS:
-        command = COMMANDS[each]
+    for command_name in [name] if name in COMMANDS else COMMANDS:
+        command = COMMANDS[command_name]
         if isinstance(command, typer.Typer):
-            app.add_typer(command, name=each)
-        elif each in EXAMPLES:
-            app.command(each, cls=GroupedCommand, epilog=EXAMPLES[each])(spread(command))
+            app.add_typer(command, name=command_name)
+        elif command_name in EXAMPLES:
+            app.command(command_name, cls=GroupedCommand, epilog=EXAMPLES[command_name])(
+                spread(command)
+            )
         else:
-            app.command(each)(spread(command))
+            app.command(command_name)(spread(command))
     return app
 
 
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
     """Run the command line and exit. Tracebacks are shown only with `--debug`."""
-    words = hoisted(sys.argv[1:] if arguments is None else arguments)
+    argv = hoisted(sys.argv[1:] if arguments is None else arguments)
     _interrupt_on_signals()
-    code = run(words)
+    code = run(argv)
     with contextlib.suppress(BrokenPipeError):
         sys.stdout.flush()
     sys.exit(code)
 
 
-def run(words: Sequence[str]) -> int:
+def run(argv: Sequence[str]) -> int:
     """Run one command, print any error, and return the exit code."""
-    debug = "--debug" in words or os.environ.get("FUNKER_DEBUG", "") not in ("", "0", "false")
+    debug = "--debug" in argv or os.environ.get("FUNKER_DEBUG", "") not in ("", "0", "false")
     try:
-        app = parser(_command(words))
-        result = app(list(words) or ["--help"], prog_name="funker", standalone_mode=False)
+        app = parser(_command(argv))
+        result = app(list(argv) or ["--help"], prog_name="funker", standalone_mode=False)
     except (KeyboardInterrupt, typer.Abort):
         return exit_codes.INTERRUPTED
     except (BrokenPipeError, SystemExit) as error:
@@ -199,44 +201,44 @@ def run(words: Sequence[str]) -> int:
     return result if isinstance(result, int) else exit_codes.OK
 
 
-def hoisted(words: Sequence[str]) -> list[str]:
+def hoisted(argv: Sequence[str]) -> list[str]:
     """Move the global options to the start of the arguments, where typer expects them."""
-    front: list[str] = []
-    rest: list[str] = []
-    left = iter(words)
-    for word in left:
-        option, equals, _ = word.partition("=")
+    global_args: list[str] = []
+    other_args: list[str] = []
+    remaining = iter(argv)
+    for arg in remaining:
+        option, equals, _ = arg.partition("=")
         takes_value = _ANYWHERE.get(option)
-        if word == "--":
-            rest += [word, *left]
+        if arg == "--":
+            other_args += [arg, *remaining]
         elif takes_value is None or (equals and not takes_value):
-            rest.append(word)
+            other_args.append(arg)
         else:
-            front.append(word)
+            global_args.append(arg)
             if takes_value and not equals:
-                if (value := next(left, None)) is None:
-                    return front  # the parser complains about the missing value
-                front.append(value)
-    return front + rest
+                if (value := next(remaining, None)) is None:
+                    return global_args  # the parser reports the missing value
+                global_args.append(value)
+    return global_args + other_args
 
 
-def _command(words: Sequence[str]) -> str:
+def _command(argv: Sequence[str]) -> str:
     """Return the first argument that is neither an option nor the value of a global option."""
-    left = iter(words)
-    for word in left:
-        if _ANYWHERE.get(word):
-            next(left, None)
-        elif not word.startswith("-"):
-            return word
+    remaining = iter(argv)
+    for arg in remaining:
+        if _ANYWHERE.get(arg):
+            next(remaining, None)
+        elif not arg.startswith("-"):
+            return arg
     return ""
 
 
-def _failed(shown: FunkerError, cause: Exception, *, debug: bool, code: int) -> int:
+def _failed(error: FunkerError, cause: Exception, *, debug: bool, code: int) -> int:
     if debug:
         import traceback
 
         traceback.print_exception(cause)
-    output.fail(shown)
+    output.fail(error)
     return code
 
 
@@ -260,23 +262,25 @@ def _usage(error: typer.TyperException) -> FunkerError:
     command = context.command_path
     hint = f"See `{command} --help`."
     option = getattr(error, "option_name", None)
-    missing = message.startswith("No such command ")
-    if missing:
-        typed = message.removeprefix("No such command ").rstrip(".").strip("'\"")
+    is_unknown_command = message.startswith("No such command ")
+    if is_unknown_command:
+        unknown_name = message.removeprefix("No such command ").rstrip(".").strip("'\"")
         commands = context.command.commands
-        near = [name for name in (_ALSO_CALLED.get(typed),) if name in commands]
-        near = near or difflib.get_close_matches(typed, commands, cutoff=0.5)
-        message = f"no such command: {typed}"
-        hint = f"Did you mean `{command} {near[0]}`?" if near else hint
+        suggestions = [name for name in (_ALSO_CALLED.get(unknown_name),) if name in commands]
+        suggestions = suggestions or difflib.get_close_matches(unknown_name, commands, cutoff=0.5)
+        message = f"no such command: {unknown_name}"
+        hint = f"Did you mean `{command} {suggestions[0]}`?" if suggestions else hint
     elif option and hasattr(error, "possibilities"):
         message = f"{command}: no such option: {option}"
         names = [name for parameter in context.command.params for name in parameter.opts]
-        near = [*(error.possibilities or ()), *difflib.get_close_matches(option, names)]
-        parameters = {one.name: one.param_type_name for one in context.command.params}
+        suggestions = [*(error.possibilities or ()), *difflib.get_close_matches(option, names)]
+        parameters = {
+            parameter.name: parameter.param_type_name for parameter in context.command.params
+        }
         if parameters.get(option.lstrip("-")) == "argument":
             hint = context.get_usage().translate(_BRACES)
-        elif near:
-            hint = f"Did you mean {near[0]}?"
+        elif suggestions:
+            hint = f"Did you mean {suggestions[0]}?"
         elif command == "funker call":
             hint = f"To pass it to the function: {option.lstrip('-')}=VALUE"
     else:
@@ -296,18 +300,18 @@ def _interrupt_on_signals() -> None:
 
     Only a second Ctrl-C interrupts the cleanup, because a logout may send both SIGTERM and SIGHUP.
     """
-    is_ending = False
+    is_shutting_down = False
 
-    def interrupt(number: int, _: FrameType | None) -> None:
-        nonlocal is_ending
-        if number == signal.SIGINT or not is_ending:
-            is_ending = True
+    def interrupt(signum: int, _: FrameType | None) -> None:
+        nonlocal is_shutting_down
+        if signum == signal.SIGINT or not is_shutting_down:
+            is_shutting_down = True
             raise KeyboardInterrupt
 
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+    for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         # Leave ignored signals ignored: SIGHUP under `nohup`, and SIGINT after a script's `&`.
-        if number == signal.SIGTERM or signal.getsignal(number) is not signal.SIG_IGN:
-            signal.signal(number, interrupt)
+        if signum == signal.SIGTERM or signal.getsignal(signum) is not signal.SIG_IGN:
+            signal.signal(signum, interrupt)
 
 
 if __name__ == "__main__":

@@ -34,17 +34,17 @@ def _send(line: bytes, url: str, headers: Mapping[str, str]) -> None:
     try:
         message = messages.read(line)
         try:
-            answer = urlopen(Request(url, line, {**headers, **messages.headers_for(message)}))  # noqa: S310
+            response = urlopen(Request(url, line, {**headers, **messages.headers_for(message)}))  # noqa: S310
         except HTTPError as error:
-            answer = error
-        with answer:
-            for part in answer:
-                if (said := part.removeprefix(b"data: ")).startswith(b"{"):
-                    _say(said.strip())
+            response = error
+        with response:
+            for response_line in response:
+                if (payload := response_line.removeprefix(b"data: ")).startswith(b"{"):
+                    _say(payload.strip())
     except (OSError, HTTPException, ValueError, messages.Refused) as error:
-        words = f"the message didn't pass through {url}: {error}. `funker up` starts the gateway"
-        failed = message.answer(error={"code": messages.INTERNAL, "message": words})
-        _say(json.dumps(failed).encode())
+        reason = f"can't forward the message to {url}: {error}. `funker up` starts the gateway"
+        error_response = message.answer(error={"code": messages.INTERNAL, "message": reason})
+        _say(json.dumps(error_response).encode())
 
 
 def _say(message: bytes) -> None:

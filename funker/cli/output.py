@@ -46,7 +46,7 @@ def as_yaml(value: object) -> str:
     yaml.default_flow_style = False
     stream = io.StringIO()
     # Through JSON, so that both show the same values, without Python tags.
-    yaml.dump(json.loads(json.dumps(value, default=str)), stream)
+    # Round-trip through JSON, so that both formats show the same values, without Python tags.
     return stream.getvalue().removesuffix("...\n")  # the document end marker after a bare scalar
 
 
@@ -65,8 +65,8 @@ def as_table(
     lines = [[" ".join(cell.splitlines()) for cell in line] for line in (header, *rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(header))]
     if width is not None:
-        left = width - sum(other + 3 for other in widths[:-1])
-        widths[-1] = min(widths[-1], max(left, _LEAST))
+        available = width - sum(column_width + 3 for column_width in widths[:-1])
+        widths[-1] = min(widths[-1], max(available, _LEAST))
         for line in lines:
             line[-1] = shortened(line[-1], widths[-1])
     return "".join(
@@ -76,8 +76,8 @@ def as_table(
     )
 
 
-def shortened(text: str, most: int) -> str:
-    return text if len(text) <= most else f"{text[: most - 1]}…"
+def shortened(text: str, max_length: int) -> str:
+    return text if len(text) <= max_length else f"{text[: max_length - 1]}…"
 
 
 def columns_of(*keys: str) -> dict[str, str]:
@@ -143,10 +143,10 @@ def size(value: int | None) -> str:
 
 def age(seconds: float) -> str:
     """Format a duration in one or two units, like kubectl: 12s, 3m20s, 5h, 2d4h."""
-    left = max(0, int(seconds))
+    remaining = max(0, int(seconds))
     parts = []
     for unit, size in (("d", 86400), ("h", 3600), ("m", 60), ("s", 1)):
-        count, left = divmod(left, size)
+        count, remaining = divmod(remaining, size)
         if count:
             parts.append(f"{count}{unit}")
     return "".join(parts[:2]) or "0s"
@@ -204,31 +204,31 @@ def fail(error: FunkerError) -> None:
             _labelled(kind, text)
 
 
-def confirm(question: str, *, yes: bool) -> None:
+def confirm(prompt: str, *, yes: bool) -> None:
     """Prompt for confirmation. Raises `UsageError` if declined, or if there is no terminal."""
     if yes:
         return
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
-        raise UsageError(f"{question}: can't ask without a terminal", hint="Confirm with -y.")
-    print(f"{question}? [y/N] ", end="", file=sys.stderr, flush=True)
+        raise UsageError(f"{prompt}: can't ask without a terminal", hint="Confirm with -y.")
+    print(f"{prompt}? [y/N] ", end="", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
         raise UsageError("nothing was done")
 
 
-def ask(question: str, answers: Mapping[str, str]) -> str:
+def ask(prompt: str, choices: Mapping[str, str]) -> str:
     """List the choices with their descriptions, and return the one that the user enters.
 
     Return "" if there is no terminal. Raises `UsageError` for any other input.
     """
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
         return ""
-    for answer, meaning in answers.items():
-        note(f"{answer}: {meaning}")
-    print(f"{question}? [{'/'.join(answers)}] ", end="", file=sys.stderr, flush=True)
-    answer = sys.stdin.readline().strip()
-    if answer not in answers:
+    for choice, meaning in choices.items():
+        note(f"{choice}: {meaning}")
+    print(f"{prompt}? [{'/'.join(choices)}] ", end="", file=sys.stderr, flush=True)
+    choice = sys.stdin.readline().strip()
+    if choice not in choices:
         raise UsageError("nothing was done")
-    return answer
+    return choice
 
 
 @contextlib.contextmanager
@@ -240,12 +240,12 @@ def progress(*, elsewhere: bool = True) -> Iterator[Callable[[str], None]]:
     """
     from funker.progress_log import shown_by
 
-    place = (
+    display = (
         _moving_line()
         if _lively()
         else contextlib.nullcontext(note if elsewhere else lambda _: None)
     )
-    with place as show, shown_by(show):
+    with display as show, shown_by(show):
         yield show
 
 

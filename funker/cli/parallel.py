@@ -15,7 +15,9 @@ R = TypeVar("R")
 AT_ONCE = 16
 
 
-def side_by_side(items: Sequence[T], do: Callable[[T], R]) -> Iterator[tuple[T, R | FunkerError]]:
+def side_by_side(
+    items: Sequence[T], operation: Callable[[T], R]
+) -> Iterator[tuple[T, R | FunkerError]]:
     """Apply `operation` to each item in parallel, and yield (item, result or error) in order.
 
     Exceptions other than `FunkerError` propagate. A caller that stops iterating, on Ctrl-C for
@@ -23,18 +25,18 @@ def side_by_side(items: Sequence[T], do: Callable[[T], R]) -> Iterator[tuple[T, 
     """
     from concurrent.futures import Future  # slow to import
 
-    results = [(item, Future[R]()) for item in items]
-    left = iter(results)  # threads may share the iterator of a list
+    futures = [(item, Future[R]()) for item in items]
+    pending = iter(futures)  # a list iterator is thread-safe
 
     def work() -> None:
-        for item, result in left:
+        for item, future in pending:
             try:
-                result.set_result(do(item))
+                future.set_result(operation(item))
             except Exception as error:  # noqa: BLE001  # passed on to the consuming thread
-                result.set_exception(error)
+                future.set_exception(error)
 
     for _ in range(min(AT_ONCE, len(items))):
         threading.Thread(target=work, name="side-by-side", daemon=True).start()
-    for item, result in results:
-        error = result.exception()
-        yield item, error if isinstance(error, FunkerError) else result.result()
+    for item, future in futures:
+        error = future.exception()
+        yield item, error if isinstance(error, FunkerError) else future.result()

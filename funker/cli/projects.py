@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 def project_of(
     file: Path | None,
     environment: str | None,
-    words: Sequence[str] = (),
+    arguments: Sequence[str] = (),
     flags: Mapping[str, Any] | None = None,
 ) -> tuple[Project, tuple[str, ...]] | None:
     """Return the project and the function names that `arguments` select. No names means all.
@@ -37,14 +37,14 @@ def project_of(
     project = reader.read_project(
         path, os.environ, environment=environment or "", flags=flags or {}
     )
-    names = project.names_of(words)
-    if file is None and words and names is None:
-        if not is_source(words[0]):
-            project.chosen(tuple(words))  # raises for the unknown name
+    names = project.names_of(arguments)
+    if file is None and arguments and names is None:
+        if not is_source(arguments[0]):
+            project.chosen(tuple(arguments))  # raises for the unknown name
         return None
     for warning in project.warnings:
         output.warn(warning)
-    return project, tuple(words) if names is None else names
+    return project, tuple(arguments) if names is None else names
 
 
 def reject_environment_as_variable(bare_variables: Sequence[str], file: Path | None) -> None:
@@ -57,11 +57,11 @@ def reject_environment_as_variable(bare_variables: Sequence[str], file: Path | N
     path = (file or reader.find(Path())) if bare_variables else None
     if path is None:
         return
-    for word in bare_variables:
-        if environment := reader.environment_like(word, path, fuzzy=word not in os.environ):
+    for variable in bare_variables:
+        if environment := reader.environment_like(variable, path, fuzzy=variable not in os.environ):
             raise UsageError(
                 f"--env sets a variable, but {environment} is an environment of {path}",
-                hint=f"Use `--environment {environment}`, or for a variable `--env {word}=VALUE`.",
+                hint=f"Use `--environment {environment}`, or for a variable `--env {variable}=VALUE`.",
             )
 
 
@@ -82,35 +82,37 @@ def deployed_in(
     from funker.deploy.deployed_environment import functions_of
     from funker.spec.environments import read
 
-    if whole := whole_name(environment, file):
-        deployed = functions_of(whole, session.backend().deployed())
-        suffix, *others = sorted(
-            {own.suffix for each in deployed.values() if (own := read(each.labels))} or {""}
+    if qualified_name := whole_name(environment, file):
+        deployed = functions_of(qualified_name, session.backend().deployed())
+        suffix, *other_suffixes = sorted(
+            {label.suffix for spec in deployed.values() if (label := read(spec.labels))} or {""}
         )
-        if others:
+        if other_suffixes:
             hint = "Go to the project's directory, and set the variable in the suffix."
-            raise UsageError(f"{whole} exists with {suffix} and {others[0]}", hint=hint)
+            raise UsageError(
+                f"{qualified_name} exists with {suffix} and {other_suffixes[0]}", hint=hint
+            )
     else:
         deployed, suffix = _of_file(environment, file, session)
-    chosen = {}
+    selected = {}
     for name in names or sorted(deployed):
-        full = name if name in deployed else name + suffix
-        if full not in deployed:
+        full_name = name if name in deployed else name + suffix
+        if full_name not in deployed:
             hint = f"It has {', '.join(deployed) or 'none'}."
             raise FunctionNotFound(f"{environment} has no function {name}", hint=hint)
-        chosen[full] = deployed[full]
-    return chosen
+        selected[full_name] = deployed[full_name]
+    return selected
 
 
 def _of_file(
     environment: str, file: Path | None, session: Session
 ) -> tuple[dict[str, FunctionSpec], str]:
     """Return the deployed functions of an environment in the project's file, and their suffix."""
-    found = project_of(file, environment)
-    if found is None:
+    selection = project_of(file, environment)
+    if selection is None:
         hint = "Go to the project's directory, or add `--file`."
         raise UsageError("--environment needs a project, and there is no funker.yaml", hint=hint)
-    project, _ = found
+    project, _ = selection
     if not (project.suffix or project.context):
         problem = (
             f"{environment} has neither a suffix nor a context: its functions are production's"

@@ -39,9 +39,9 @@ def opened(address: str) -> Iterator[RoutedOrDirect]:
     """
     from funker.client.transport.fallback import RoutedOrDirect, open_transport
 
-    way = open_transport({**os.environ, "FUNKER_ROUTER": address})
-    assert isinstance(way, RoutedOrDirect)  # only without an address it isn't
+    transport = open_transport({**os.environ, "FUNKER_ROUTER": address})
+    assert isinstance(transport, RoutedOrDirect)  # always the case when an address is set
     try:
-        yield way
+        yield transport
     finally:
-        way.close()
+        transport.close()

@@ -60,18 +60,18 @@ class Session:
     @classmethod
     def of(cls, ctx: typer.Context) -> Session:
         """Create the session from the global options. Raises `UsageError`."""
-        given = ctx.find_root().params
-        context: str | None = given.get("context")
-        name: str | None = given.get("backend")
-        chosen = BackendName(name) if name else None
+        params = ctx.find_root().params
+        context: str | None = params.get("context")
+        name: str | None = params.get("backend")
+        backend_name = BackendName(name) if name else None
         if context and _is_typed(ctx, "context"):
-            if chosen is BackendName.LOCAL and _is_typed(ctx, "backend"):
+            if backend_name is BackendName.LOCAL and _is_typed(ctx, "backend"):
                 raise UsageError(
                     "--context and --backend local exclude each other",
                     hint="Only a swarm has docker contexts.",
                 )
-            chosen = BackendName.SWARM
-        return cls(context=context, backend=chosen)
+            backend_name = BackendName.SWARM
+        return cls(context=context, backend=backend_name)
 
     def prefer(self, context: str) -> None:
         """Use this Docker context, unless the user has selected a backend or a context."""
@@ -109,9 +109,9 @@ class Session:
         else:
             from funker.backends.local.temporary import temporary_controller
 
-            with temporary_controller(self.environ) as made:
+            with temporary_controller(self.environ) as controller:
                 yield ForegroundBackend(
-                    made.backend, made.variables, private=True, hurry=made.hurry
+                    controller.backend, controller.variables, private=True, hurry=controller.hurry
                 )
 
     def engine(self) -> Engine:

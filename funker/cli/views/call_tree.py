@@ -15,20 +15,21 @@ _WIDTH = 30
 def connected(records: Sequence[CallRecord], id: str) -> list[CallRecord]:
     """Return the records that belong to the same tree as the call `id`, in any order."""
     by_id = {record.id: record for record in records}
-    below: defaultdict[str, list[str]] = defaultdict(list)
+    children: defaultdict[str, list[str]] = defaultdict(list)
     for record in records:
-        below[record.parent or ""].append(record.id)
-    found = []
-    top = id
-    known = set()
-    while (parent := by_id[top].parent) in by_id and parent not in known:
-        known.add(top)
-        top = parent or ""
-    waiting = [top]
-    while waiting:
-        found.append(by_id[one := waiting.pop()])
-        waiting += [each for each in below[one] if each != top]
-    return found
+        children[record.parent or ""].append(record.id)
+    tree = []
+    root = id
+    visited = set()
+    while (parent := by_id[root].parent) in by_id and parent not in visited:
+        visited.add(root)
+        root = parent or ""
+    stack = [root]
+    while stack:
+        call_id = stack.pop()
+        tree.append(by_id[call_id])
+        stack += [child for child in children[call_id] if child != root]
+    return tree
 
 
 def drawn(records: Sequence[CallRecord], id: str) -> Iterator[str]:
@@ -37,17 +38,17 @@ def drawn(records: Sequence[CallRecord], id: str) -> Iterator[str]:
     The call `id` is marked with an asterisk. Children are sorted by start time.
     """
     ids = {record.id for record in records}
-    below: defaultdict[str, list[CallRecord]] = defaultdict(list)
+    children_by_parent: defaultdict[str, list[CallRecord]] = defaultdict(list)
     for record in sorted(records, key=_began):
         parent = record.parent or ""
-        below[parent if parent in ids else ""].append(record)
-    rows = [*_rows(below, "", "")]
-    first = min(map(_began, records))
-    last = max(_began(record) + record.took_ms / 1000 for record in records)
-    widest = max(len(prefix + record.function) for prefix, record in rows)
+        children_by_parent[parent if parent in ids else ""].append(record)
+    rows = [*_rows(children_by_parent, "", "")]
+    trace_start = min(map(_began, records))
+    trace_end = max(_began(record) + record.took_ms / 1000 for record in records)
+    name_width = max(len(prefix + record.function) for prefix, record in rows)
     for prefix, record in rows:
-        name = f"{prefix}{record.function}".ljust(widest)
-        bar = _bar(_began(record) - first, record, max(last - first, 0.001))
+        name = f"{prefix}{record.function}".ljust(name_width)
+        bar = _bar(_began(record) - trace_start, record, max(trace_end - trace_start, 0.001))
         mark = "*" if record.id == id else " "
         error = ""
         if record.outcome != "ok":
@@ -61,21 +62,21 @@ def _began(record: CallRecord) -> float:
 
 
 def _rows(
-    below: defaultdict[str, list[CallRecord]], parent: str, indent: str
+    children_by_parent: defaultdict[str, list[CallRecord]], parent: str, indent: str
 ) -> Iterator[tuple[str, CallRecord]]:
-    children = below.pop(parent, [])
+    children = children_by_parent.pop(parent, [])
     for record in children:
         is_last = record is children[-1]
         edge = "" if not parent else "└ " if is_last else "├ "
         yield indent + edge, record
-        deeper = "" if not parent else "  " if is_last else "│ "
-        yield from _rows(below, record.id, indent + deeper)
+        child_indent = "" if not parent else "  " if is_last else "│ "
+        yield from _rows(children_by_parent, record.id, indent + child_indent)
 
 
-def _bar(after_s: float, record: CallRecord, whole_s: float) -> str:
+def _bar(offset_s: float, record: CallRecord, total_s: float) -> str:
     """Draw a call's timeline bar: dots for the time in the queue, a line for the rest."""
-    scale = _WIDTH / whole_s
-    start = min(round(after_s * scale), _WIDTH - 1)
+    scale = _WIDTH / total_s
+    start = min(round(offset_s * scale), _WIDTH - 1)
     length = max(1, min(round(record.took_ms / 1000 * scale), _WIDTH - start))
     waiting = min(round((record.queue_ms or 0) / 1000 * scale), length - 1)
     return (" " * start + "·" * waiting + "━" * (length - waiting)).ljust(_WIDTH)

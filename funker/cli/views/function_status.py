@@ -51,7 +51,9 @@ class Live(NamedTuple):
     @property
     def failed(self) -> str:
         """The message about failed calls, or "" if there are none."""
-        return next((each.says for each in self.troubles if each.kind == "errors"), "")
+        return next(
+            (condition.says for condition in self.troubles if condition.kind == "errors"), ""
+        )
 
     @property
     def direct(self) -> bool:
@@ -69,18 +71,20 @@ class Live(NamedTuple):
         from funker.spec.canary import share_of
 
         function = self.function
-        marks = [each.says_here for each in self.troubles]
+        notes = [condition.says_here for condition in self.troubles]
         if self.cut_off:
-            marks = ["unreachable: no router"]
-        if share := share_of(function.labels):
-            marks.insert(0, f"gets {share:.0%} of the calls of {function_of_canary(function.name)}")
+            notes = ["unreachable: no router"]
+        if weight := share_of(function.labels):
+            notes.insert(
+                0, f"gets {weight:.0%} of the calls of {function_of_canary(function.name)}"
+            )
         if function.pinned:
-            marks.append(f"pinned at {function.wanted}")
+            notes.append(f"pinned at {function.wanted}")
         if self.outdated:
-            marks.append("outdated")
+            notes.append("outdated")
         if self.direct:
-            marks.append("called directly")
-        return "; ".join(marks) or "ok"
+            notes.append("called directly")
+        return "; ".join(notes) or "ok"
 
 
 class Seen(NamedTuple):
@@ -98,34 +102,43 @@ def look(backend: Backend, functions: Sequence[DeployedFunction]) -> Seen:
     from funker.backends.errors import NoController
 
     status = None
-    said = None
-    found = []
+    function_conditions = None
+    controller_conditions = []
     try:
         with backend.controller() as controller:
             status = RouterStatus.from_json(controller.query("status"))
-            said = _said(controller, status)
-        found = problems(status)
+            function_conditions = _said(controller, status)
+        controller_conditions = problems(status)
     except NoController:
         pass
     except FunkerError as error:  # the command can still list functions
-        found = [silent_router(error.message)]
+        controller_conditions = [silent_router(error.message)]
     if reason := backend.jobs_problem():  # the engine's diagnosis is more precise than the router's
-        found = [each for each in found if each.kind != "jobs"]
-        found.append(Problem("jobs", reason.message, reason.hint))
-    for each in found:
-        since = f" (for {output.age(each.age_s)})" if each.age_s else ""
-        output.warn(f"{each.says}{since}: {each.remedy}")
-    states = of(functions, status, said, _runtimes_without_replicas(backend, functions, status))
-    return Seen(status, found, _with_incomplete_deploys(backend, states))
+        controller_conditions = [
+            condition for condition in controller_conditions if condition.kind != "jobs"
+        ]
+        controller_conditions.append(Problem("jobs", reason.message, reason.hint))
+    for condition in controller_conditions:
+        duration = f" (for {output.age(condition.age_s)})" if condition.age_s else ""
+        output.warn(f"{condition.says}{duration}: {condition.remedy}")
+    states = of(
+        functions,
+        status,
+        function_conditions,
+        _runtimes_without_replicas(backend, functions, status),
+    )
+    return Seen(status, controller_conditions, _with_incomplete_deploys(backend, states))
 
 
 def _runtimes_without_replicas(
     backend: Backend, functions: Sequence[DeployedFunction], status: RouterStatus | None
 ) -> dict[str, str]:
     """Query the backend for the runtime versions of functions with no replica to report one."""
-    known = status.functions if status else {}
-    silent = {each.name for each in functions} - {name for name in known if known[name].replicas}
-    return backend.runtime_versions(silent) if silent else {}
+    statuses = status.functions if status else {}
+    without_replicas = {function.name for function in functions} - {
+        name for name in statuses if statuses[name].replicas
+    }
+    return backend.runtime_versions(without_replicas) if without_replicas else {}
 
 
 def _with_incomplete_deploys(backend: Backend, states: list[Live]) -> list[Live]:
@@ -143,9 +156,9 @@ def _with_incomplete_deploys(backend: Backend, states: list[Live]) -> list[Live]
     for state in states:
         if (name := state.function.name) in affected:
             _, pending = affected[name]
-            says = "incomplete: not updated" if name in pending else "incomplete environment"
-            trouble = Trouble("note", "incomplete", says)
-            marked.append(state._replace(troubles=[*state.troubles, trouble]))
+            message = "incomplete: not updated" if name in pending else "incomplete environment"
+            condition = Trouble("note", "incomplete", message)
+            marked.append(state._replace(troubles=[*state.troubles, condition]))
         else:
             marked.append(state)
     return marked
@@ -154,7 +167,7 @@ def _with_incomplete_deploys(backend: Backend, states: list[Live]) -> list[Live]
 def of(
     functions: Sequence[DeployedFunction],
     status: RouterStatus | None,
-    said: Mapping[str, Sequence[Trouble]] | None = None,
+    conditions: Mapping[str, Sequence[Trouble]] | None = None,
     runtimes: Mapping[str, str] = {},
 ) -> list[Live]:
     """Return the live state of each function.
@@ -164,15 +177,17 @@ def of(
     """
     from funker.images.runtime import is_outdated
 
-    known = status.functions if status else {}
-    if said is None:
-        states = {each.name: _state(each, known.get(each.name)) for each in functions}
-        said = troubles(states, facts=status.facts if status else ())
+    statuses = status.functions if status else {}
+    if conditions is None:
+        states = {
+            function.name: _state(function, statuses.get(function.name)) for function in functions
+        }
+        conditions = troubles(states, facts=status.facts if status else ())
     return [
         Live(
             function,
-            state := known.get(function.name),
-            said.get(function.name, ()),
+            state := statuses.get(function.name),
+            conditions.get(function.name, ()),
             is_outdated(state.replicas if state else (), runtimes.get(function.name, "")),
             cut_off=status is None and function.needs_router,
         )
@@ -198,12 +213,16 @@ def _said(controller: Controller, status: RouterStatus) -> dict[str, list[Troubl
         return None
     request = dashboard_api.functions()
     try:
-        told = request.result(controller.run(request.call(deadline=_PAGE_S)))
+        overview = request.result(controller.run(request.call(deadline=_PAGE_S)))
     except FunkerError as error:
         output.warn(f"functions aren't compared with their baselines: {error.message}")
         return None
-    for each in told["functions"]:
-        state = status.functions.get(each["name"])
-        if state is not None and each["calls"] > state.recent.calls:  # the router has just started
-            state.recent = state.recent.with_figures(each)
-    return {each["name"]: [*map(Trouble.from_json, each["troubles"])] for each in told["functions"]}
+    for function in overview["functions"]:
+        state = status.functions.get(function["name"])
+        # A router that has just started has counted fewer calls than the job service has stored.
+        if state is not None and function["calls"] > state.recent.calls:
+            state.recent = state.recent.with_figures(function)
+    return {
+        function["name"]: [*map(Trouble.from_json, function["troubles"])]
+        for function in overview["functions"]
+    }

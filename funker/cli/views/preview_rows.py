@@ -12,46 +12,53 @@ from funker.spec.environments import OwnNames, read
 SOON_S = 2 * 86_400
 
 
-def rows(found: Sequence[Live], now: float) -> list[dict[str, object]]:
+def rows(all_states: Sequence[Live], now: float) -> list[dict[str, object]]:
     """Return a summary row for each preview, including its functions' conditions."""
-    made = []
-    for own, states in _environments(found):
-        if own.branch:
-            functions = [each.function for each in states]
-            running = sum(f.running for f in functions)
-            wanted = sum(f.wanted for f in functions)
-            marks = [
-                f"{state.function.name}: {each.says}"
+    table_rows = []
+    for environment, states in _environments(all_states):
+        if environment.branch:
+            functions = [state.function for state in states]
+            running = sum(function.running for function in functions)
+            desired = sum(function.wanted for function in functions)
+            notes = [
+                f"{state.function.name}: {condition.says}"
                 for state in states
-                for each in state.troubles
-                if each.level in ("bad", "slow")
+                for condition in state.troubles
+                if condition.level in ("bad", "slow")
             ]
-            if any(each.kind == "incomplete" for state in states for each in state.troubles):
-                marks.append("incomplete")
-            marks = marks or ["ok" if wanted else "asleep"]
-            marks += [f"goes in {age(max(own.expires - now, 0))}"] if own.expires else []
+            if any(
+                condition.kind == "incomplete" for state in states for condition in state.troubles
+            ):
+                notes.append("incomplete")
+            notes = notes or ["ok" if desired else "asleep"]
+            if environment.expires:
+                notes.append(f"expires in {age(max(environment.expires - now, 0))}")
             row: dict[str, object] = dict.fromkeys(("median", "p95", "image", "age"), "-")
-            row |= {"name": own.whole_name, "replicas": f"{running}/{wanted}"}
-            calls = sum(each.recent.calls for each in states)
-            made.append(row | {"calls": calls, "status": "; ".join(marks)})
-    return made
+            row |= {"name": environment.whole_name, "replicas": f"{running}/{desired}"}
+            calls = sum(state.recent.calls for state in states)
+            table_rows.append(row | {"calls": calls, "status": "; ".join(notes)})
+    return table_rows
 
 
-def warnings(found: Sequence[Live], now: float) -> list[str]:
+def warnings(states: Sequence[Live], now: float) -> list[str]:
     return [
-        f"{own.whole_name} goes in {age(own.expires - now)}, unless it is deployed again"
-        for own, _ in _environments(found)
-        if now < own.expires < now + SOON_S
+        f"{environment.whole_name} expires in {age(environment.expires - now)} "
+        "unless it is redeployed"
+        for environment, _ in _environments(states)
+        if now < environment.expires < now + SOON_S
     ]
 
 
-def _environments(found: Sequence[Live]) -> list[tuple[OwnNames, list[Live]]]:
+def _environments(states: Sequence[Live]) -> list[tuple[OwnNames, list[Live]]]:
     """Group functions by environment. Each group comes with the label that expires last."""
     groups: dict[tuple[str, str], list[tuple[OwnNames, Live]]] = {}
-    for state in found:
-        if own := read(state.function.labels):
-            groups.setdefault((own.whole_name, own.suffix), []).append((own, state))
+    for state in states:
+        if label := read(state.function.labels):
+            groups.setdefault((label.whole_name, label.suffix), []).append((label, state))
     return [
-        (max((own for own, _ in pairs), key=lambda own: own.end), [state for _, state in pairs])
+        (
+            max((label for label, _ in pairs), key=lambda label: label.end),
+            [state for _, state in pairs],
+        )
         for _, pairs in sorted(groups.items())
     ]

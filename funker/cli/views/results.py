@@ -42,45 +42,45 @@ def print_parts(
     from funker.protocol.flow_control import WINDOW
     from funker.protocol.framing import PartReader
 
-    begun = transport.begin(call.replace(stream=WINDOW), body=body)
-    if not isinstance(begun, AnswerReader):
-        result = result_of(begun)
+    response = transport.begin(call.replace(stream=WINDOW), body=body)
+    if not isinstance(response, AnswerReader):
+        result = result_of(response)
         if result.items:
             for value in json.loads(result.body or b"[]"):
                 _print_part(value, form, is_item=True)
         else:
             print_answer(result.body or b"", result.content_type, form)
         return result.replica
-    if form is Format.TABLE and not begun.head.items and not sys.stdout.isatty():
+    if form is Format.TABLE and not response.head.items and not sys.stdout.isatty():
         # Don't decode, since later chunks may not be text.
-        pieces = PartReader()
-        for data in begun:
-            output.data_bytes(b"".join([piece for piece, _ in pieces.pieces(data)]))
-        return begun.head.replica
-    decoder = PartDecoder(begun.head)
-    last = None
+        reader = PartReader()
+        for data in response:
+            output.data_bytes(b"".join([piece for piece, _ in reader.pieces(data)]))
+        return response.head.replica
+    decoder = PartDecoder(response.head)
+    chunk = None
     try:
-        for data in begun:
-            for last in decoder.feed(data):
-                _print_part(last, form, is_item=begun.head.items)
+        for data in response:
+            for chunk in decoder.feed(data):
+                _print_part(chunk, form, is_item=response.head.items)
         decoder.end()
     finally:
-        if isinstance(last, str) and not last.endswith("\n") and sys.stdout.isatty():
+        if isinstance(chunk, str) and not chunk.endswith("\n") and sys.stdout.isatty():
             output.data("\n")
-    return begun.head.replica
+    return response.head.replica
 
 
-def _print_part(part: Any, form: Format, *, is_item: bool) -> None:
-    if isinstance(part, bytes):
+def _print_part(chunk: Any, form: Format, *, is_item: bool) -> None:
+    if isinstance(chunk, bytes):
         if form is not Format.TABLE or sys.stdout.isatty():
             raise UsageError(
                 "the response is binary",
                 hint="Leave out -o, and redirect the output to a file.",
             )
-        output.data_bytes(part)
+        output.data_bytes(chunk)
     elif form is Format.YAML:
-        output.data(f"---\n{as_yaml(part)}")
+        output.data(f"---\n{as_yaml(chunk)}")
     elif form is Format.TABLE and not is_item:
-        output.data(part)
+        output.data(chunk)
     else:
-        output.data(f"{json.dumps(part, ensure_ascii=False)}\n")
+        output.data(f"{json.dumps(chunk, ensure_ascii=False)}\n")
