@@ -1,27 +1,25 @@
 """The commands of `funker`.
 
-new        creates a directory with a small working function
-run, dev   run a function from its source, until the command ends
-deploy     deploys functions
-rollback   versions, diff, rollback
-rebuild    renews the runtime of deployed functions, without their sources
-project    config, init: a project's file
-import_stack
-           import: converts a stack file of OpenFaaS
-build      build, push: images of functions
-call       one call, or many
-jobs       submit, publish, jobs: calls that run later
-replay     runs a job's call again on this machine
-functions  ls, inspect, rm
-scale      sets the number of replicas
-job_steps  jobs steps, jobs signal
-logs       the output of functions
-calls      the latest calls and their outcomes
-nodes      the nodes and their replicas
-open_page  open: the dashboard or a web app in a browser
-invite     links with which colleagues sign in to web apps
-mcp        a key for a language model, and the line for its client
-secret     secrets for functions
-keys       keys, and what they may call and serve
-up         up, down: the controller
+new             new: creates a function from a template
+run, dev        run, dev: run a function from its source until the command exits
+deploy          deploy: deploys a function or a project
+rollback        versions, diff, rollback: version history
+rebuild         rebuild: upgrades the runtime of deployed functions, without their sources
+project         config, init: the project file
+import_stack    import: converts an OpenFaaS stack file
+build           build, push: function images
+call            call: a single call, or a load test
+jobs            submit, publish, jobs: background jobs, events and workflow steps
+replay          replay: runs a job's call again on this machine
+functions       ls, inspect, rm: deployed functions
+scale           scale: sets the number of replicas
+logs            logs: the output of functions
+calls           calls: call history and traces
+nodes           nodes: the nodes and their replicas
+open_dashboard  open: opens the dashboard or a web app in a browser
+invite          invite: sign-in links for web apps
+mcp             mcp: a key and client configuration for a language model
+secret          secret: secrets for functions
+keys            keys: API keys and their permissions
+up              up, down: start and stop the controller
 """

@@ -1,4 +1,4 @@
-"""`funker build` and `funker push`: build images of functions, and push them to a registry."""
+"""`funker build` and `funker push`: build function images and push them to a registry."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def build(
 
 
 def basename(reference: str) -> str:
-    """Return the function's name for an image: `add` for `ghcr.io/me/add:1`."""
+    """Return the default function name for an image: `add` for `ghcr.io/me/add:1`."""
     repository = reference.partition("@")[0].rpartition("/")[2]
     return repository.partition(":")[0]
 
@@ -111,7 +111,7 @@ def push(
 
 
 def opened(config: FunctionConfig, *, update: bool = False) -> Source:
-    """Return a function's source, and show how it is fetched."""
+    """Open a function's source, printing progress while it is fetched."""
     from funker.deploy.pipeline import open_source
     from funker.progress_log import shown_by
 

@@ -1,4 +1,4 @@
-"""`funker call`: makes one call, or many calls (`--repeat`) with statistics."""
+"""`funker call`: makes a single call, or many (`--repeat`) with latency statistics."""
 
 from __future__ import annotations
 
@@ -40,9 +40,9 @@ if TYPE_CHECKING:
     from funker.client.transport.base import Transport
     from funker.protocol.messages import Call
 
-#: Seconds of silence on stdin until the command says what it is waiting for.
+#: Seconds without input before the command prints that it is waiting for stdin.
 _STDIN_PATIENCE = 1.0
-#: Seconds for cancelled calls to end.
+#: Seconds to wait for a cancelled call to finish.
 CANCEL_S = 3.0
 
 
@@ -138,7 +138,7 @@ def call(
 
 
 def _new_call(name: str, sent: Payload, limits: Mapping[str, Any], *, idempotent: bool) -> Call:
-    """Return a call with the body in `sent`. `limits` has the given time limits in seconds."""
+    """Build a CALL message. `limits` has the timeout and deadline in seconds, if given."""
     from funker.client.call_encoding import request
 
     call = request(name, sent.body, sent.content_type, idempotent=idempotent, **limits)
@@ -159,7 +159,7 @@ def transport(
         return
     if address is None:
         backend = session.backend()
-        if is_reserved(name):  # backends don't list platform functions
+        if is_reserved(name):  # backends don't list built-in functions
             with backend.transport() as transport:
                 yield transport, name
             return
@@ -179,7 +179,7 @@ def transport(
 
 
 def payload(words: list[str], data: str | None, content_type: str | None) -> Payload:
-    """Return the body to send. Raises `UsageError` for arguments next to `-d`."""
+    """Build the request body. Raises `UsageError` if arguments are combined with `-d`."""
     typed = None if content_type is None else header_type(content_type)
     if data is not None:
         if words:
@@ -213,13 +213,13 @@ def _is_piped() -> bool:
     return True
 
 
-# -- many calls --------------------------------------------------------------------------------
+# -- repeated calls ----------------------------------------------------------------------------
 
 
 def _measured(
     once: Callable[[threading.Event], object], repeat: int, concurrency: int, form: Format
 ) -> list[Sample]:
-    """Make the calls and print the statistics, also after Ctrl-C."""
+    """Make the calls and print the statistics, even after Ctrl-C."""
     samples: list[Sample] = []
     started = time.monotonic()
     try:
@@ -247,13 +247,15 @@ def _exit_code(samples: list[Sample]) -> int:
 
 
 class Sample(NamedTuple):
+    """The latency of one call, and its error code ("" on success)."""
+
     seconds: float
     code: str
     error: CallError | None = None
 
 
 class Summary(NamedTuple):
-    """The figures of all calls. Times are in milliseconds; None without any answer."""
+    """Statistics of repeated calls. Latencies are in milliseconds, or None if no call succeeded."""
 
     ok: int
     errors: dict[str, int]
@@ -265,9 +267,9 @@ class Summary(NamedTuple):
 
 
 def summarise(samples: Sequence[Sample], *, elapsed: float) -> Summary:
-    """Return the counts, the answers per second, and the percentiles.
+    """Compute the counts, the throughput and the latency percentiles.
 
-    Percentiles only cover answered calls: quick refusals would make a function look fast.
+    Percentiles cover only successful calls: fast rejections would make a function look fast.
     """
     answered = sorted(sample.seconds * 1000 for sample in samples if not sample.code)
     failed = Counter(sample.code for sample in samples if sample.code)
@@ -306,10 +308,10 @@ def run(
     concurrency: int,
     finished: Callable[[Sample], None],
 ) -> None:
-    """Make `repeat` calls, `concurrency` at a time, and pass each to `finished` in this thread.
+    """Make `repeat` calls, `concurrency` at a time. Call `on_sample` for each, in this thread.
 
-    Ctrl-C sets the event that `call` gets, and waits until the open calls are cancelled. An error
-    other than a `CallError` ends the run and is raised here.
+    Ctrl-C sets the event that is passed to `call`, and waits for in-flight calls to be cancelled.
+    An error other than a `CallError` aborts the run and is re-raised here.
     """
     turns = itertools.count()  # next() is atomic
     done: queue.SimpleQueue[Sample | Exception] = queue.SimpleQueue()
@@ -319,7 +321,7 @@ def run(
         while next(turns) < repeat and not cancel.is_set():
             try:
                 done.put(sample(lambda: call(cancel)))
-            except Exception as error:  # noqa: BLE001  # handed to the thread that waits
+            except Exception as error:  # noqa: BLE001  # re-raised in the waiting thread
                 done.put(error)
                 return
 
@@ -341,7 +343,7 @@ def run(
 
 
 def as_lines(summary: Summary) -> list[str]:
-    """Format the figures for people."""
+    """Format the statistics as human-readable lines."""
     total = summary.ok + sum(summary.errors.values())
     lines = [f"answered   {summary.ok} of {total} ({summary.calls_per_s:g} a second)"]
     times = [

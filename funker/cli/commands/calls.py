@@ -1,4 +1,4 @@
-"""`funker calls`."""
+"""`funker calls`: call history, traces and per-minute metrics."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from funker.cli.session import Session
 from funker.cli.views.call_tree import drawn
 from funker.protocol.call_record import CallRecord
 
-#: The engine allows no longer name.
+#: Maximum length of a function name (Docker's limit for service names).
 NAME = 63
 
 _COLUMNS = columns_of(
@@ -43,7 +43,7 @@ _MINUTE_COLUMNS = {
     "MEDIAN": "median",
     "95%": "p95",
 }
-#: Seconds for which minutes are counted one by one.
+#: Default range of `--by-minute`, in seconds: the longest range with one-minute resolution.
 _RECENT_S = 3 * 3600.0
 
 
@@ -150,14 +150,14 @@ def _show_tree(session: Session, name: str | None, id: str, way: str | None, for
 
 
 def _computed(cpu_us: int | None) -> str:
-    """Many calls need less than a millisecond."""
+    """Format CPU time. Short times get a decimal, since many calls use under a millisecond."""
     if cpu_us is None or cpu_us >= 10_000:
         return milliseconds(None if cpu_us is None else cpu_us / 1000)
     return f"{cpu_us / 1000:.1f}ms"
 
 
 def _named(function: str) -> str:
-    """Shorten a function's name, and escape control characters: callers choose the name."""
+    """Truncate a function name and escape control characters. The name is untrusted input."""
     name = function if function.isprintable() else ascii(function)[1:-1]
     return name if len(name) <= NAME else f"{name[: NAME - 1]}…"
 

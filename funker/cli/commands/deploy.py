@@ -190,7 +190,7 @@ def deploy(
             hint = "Write the options into funker.yaml instead."
             raise UsageError("--keep isn't for functions of a project", hint=hint)
         _check_pruning(project, names, prune=prune)
-        prune = prune or (project.is_preview and not names)  # nothing there is worth keeping
+        prune = prune or (project.is_preview and not names)  # a preview's orphans are disposable
         session.prefer(project.context)
         backend = session.backend(subnet=subnet)
         about = who(message, project.path)
@@ -226,7 +226,7 @@ def deploy(
 
 
 def _left_out(project: Project, chosen: Sequence[Wanted]) -> list[str]:
-    """Return the names of the project's functions that aren't chosen."""
+    """Return the names of the project's functions that aren't selected."""
     names = {function.name for function in chosen}
     return [function.name for function in project.functions if function.name not in names]
 
@@ -247,7 +247,7 @@ def _deployer(
     is_named: bool = True,
     is_guarded: bool = True,
 ) -> Deployer:
-    """Raises `NoController` for a canary: only a controller can decide about the new version."""
+    """Create the deployer. Raises `NoController` for a canary, which needs a controller."""
     from funker.cli.call_body import from_words
     from funker.deploy.deployer import Deployer
     from funker.deploy.smoke_tests import check
@@ -269,7 +269,7 @@ def _deployer(
 def _function_to_deploy(
     words: Sequence[str], settings: Mapping[str, Any], *, image: str | None, flags: FunctionOptions
 ) -> Wanted:
-    """Return the function on the command line, with the settings in its directory's own file.
+    """Return the function named on the command line, merged with its directory's settings file.
 
     Raises `UsageError`, `SpecError`, `FileError`.
     """
@@ -293,7 +293,7 @@ def _function_to_deploy(
 
 
 def _origin(words: Sequence[str], *, image: str | None, flags: FunctionOptions) -> dict[str, str]:
-    """Return the config's source or image, and the name. Raises `UsageError`."""
+    """Return the config fields `name` and either `source` or `image`. Raises `UsageError`."""
     if image is not None:
         for name in ("runtime", "command"):
             if name in flags.given:
@@ -316,7 +316,7 @@ def _origin(words: Sequence[str], *, image: str | None, flags: FunctionOptions) 
 
 
 def _with_last_deploy(deployer: Deployer, wanted: Wanted, *, keep: bool) -> Wanted:
-    """With `keep`, add the options of the last deploy. Else warn about options that are lost."""
+    """Merge in the last deploy's options if `keep` is set, and warn about options that are lost."""
     from funker.project import last_applied
     from funker.spec import FunctionConfig
     from funker.spec.export import settled
@@ -340,7 +340,7 @@ def _with_last_deploy(deployer: Deployer, wanted: Wanted, *, keep: bool) -> Want
 
 
 def _introduce_environment(project: Project, urls: Sequence[str]) -> None:
-    """Print on stderr how long an environment stays, and where to look at it."""
+    """Print an environment's expiry date and URLs on stderr."""
     assert project.own_names is not None
     name = project.own_names.environment
     end = time.localtime(project.own_names.expires)
@@ -353,7 +353,7 @@ def _introduce_environment(project: Project, urls: Sequence[str]) -> None:
 def _introduce(
     deployment: Deployment, config: FunctionConfig, source: Source | None, backend: Backend
 ) -> None:
-    """Print the result on stderr, and how to call the function."""
+    """Print the result of the deploy and example calls on stderr."""
     if config.port is not None:
         output.note(f"{done(deployment, config)}. Open it:")
         output.note(f"  {over_http(config, backend)}")

@@ -1,4 +1,4 @@
-"""`funker dev`: runs functions, and deploys each again when its source changes."""
+"""`funker dev`: runs functions and redeploys each one when its source changes (hot reload)."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _FIRST_LOOK_MS = 500
 
 
 class _Edited(NamedTuple):
-    """A function, and how to read its source again."""
+    """A watched function, with its source path and a callable that rereads the source."""
 
     function: Foreground
     path: Path
@@ -94,7 +94,7 @@ def _wanted(
     file: Path | None,
     environment: str | None,
 ) -> list[Wanted]:
-    """Return the function, or the project's functions that have a source, with one replica each.
+    """Return the function, or the project's functions that have a source. Default: one replica.
 
     Raises `UsageError`, `SpecError`, `FileError`.
     """
@@ -121,7 +121,7 @@ def _wanted(
 
 
 def _local(src: str) -> Path:
-    """Raises `UsageError` for a git address."""
+    """Return the path to watch. Raises `UsageError` for a git URL."""
     from funker.images.source.address import is_git
 
     if not Path(src).exists() and is_git(src):
@@ -135,16 +135,16 @@ def _local(src: str) -> Path:
 def _versions(
     edited: Sequence[_Edited], first: Sequence[Source]
 ) -> Iterator[tuple[Foreground, Source]]:
-    """Yield each function's source at first, and again after each relevant change."""
+    """Yield each function with its initial source, and again whenever the source changes."""
     from watchfiles import watch
 
     last: list[object] = list(first)
     for one, source in zip(edited, first, strict=True):
         yield one.function, source
     changes = watch(
-        # Editors replace files, so watch the directory.
+        # Editors replace files instead of modifying them, so watch the parent directory.
         *{one.path if one.path.is_dir() else one.path.resolve().parent for one in edited},
-        watch_filter=None,  # the content shows whether a change matters
+        watch_filter=None,  # comparing the sources filters out irrelevant changes
         debounce=_BURST_MS,
         step=_QUIET_MS,
         rust_timeout=_FIRST_LOOK_MS,
@@ -170,8 +170,7 @@ def _versions(
 
 
 def _deploy(function: Foreground, source: Source) -> bool:
-    """Deploy the source, and return whether the function is up. Raise errors that no edit can
-    fix."""
+    """Deploy the source and return whether that succeeded. Raises errors that no edit can fix."""
     from funker.backends.errors import NoController, Unsupported
 
     try:
@@ -194,7 +193,7 @@ def _deploy(function: Foreground, source: Source) -> bool:
 
 
 def _show_calls(function: Foreground) -> None:
-    """Show calls in a thread, since deploys take long."""
+    """Print finished calls from a background thread, since deploys block the main thread."""
 
     def show() -> None:
         try:

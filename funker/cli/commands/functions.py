@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from funker.backends.models import DeployedFunction
 
 _COLUMNS = columns_of("name", "replicas", "status", "image", "age")
-#: The columns with a controller. Unknown values are a dash.
+#: The table's columns when a controller is running. Unknown values are shown as a dash.
 _LIVE_COLUMNS = {
     "NAME": "name",
     "REPLICAS": "replicas",
@@ -40,13 +40,13 @@ _LIVE_COLUMNS = {
     "95%": "p95",
     "STATUS": "status",
 }
-#: Further columns of `-o wide`.
+#: Additional columns for `-o wide`.
 _WIDE_COLUMNS = columns_of("url", "image", "age")
-#: Characters of a line in the table. Most terminals have more.
+#: Maximum line length of the table, in characters. Most terminals are wider.
 _WIDTH = 100
 _CUT_OFF = "no router answers, so calls wait in vain: `funker up` starts one, or says what is wrong"
 _COUNTS = ("free", "busy", "starting", "queued", "calls", "errors")
-#: Further fields of a controller's status, as in docs/internals/protocol.md.
+#: The other status fields in that output. See docs/internals/protocol.md.
 _TOLD = (
     "inflight",
     "arrivals",
@@ -79,7 +79,7 @@ def list_functions(
     form = options.chosen(format, json, default=default, has_wide=True)
     backend = backend_of(ctx)
     functions = backend.functions()
-    if form is Format.NAME:  # for loops and completions, which need no status
+    if form is Format.NAME:  # for scripts and shell completion, which need no status
         output.data("".join(f"{function.name}\n" for function in functions))
         return
     is_table = form in (Format.TABLE, Format.WIDE)
@@ -172,7 +172,7 @@ def remove(
     backend = session.backend()
     functions = backend.functions()
     stacks = {function.name: function.stack for function in functions}
-    # Find all functions before removing the first.
+    # Resolve all names before removing anything.
     found = list(dict.fromkeys(choose(name, stacks) for name in names))
     output.confirm(f"Remove {', '.join(found)}", yes=yes)
     contents = deployed_environment.contents_of(backend, leaving)
@@ -214,7 +214,7 @@ def _remove_by_key(key: str, whole: str, session: Session) -> None:
 
 
 def advice_lines(item: Mapping[str, Any]) -> list[str]:
-    """Return the warnings of `inspect`, then its advice with the lines to paste."""
+    """Return the warnings of `inspect`, followed by its advice with the snippets to paste."""
     advice = {each["problem"]: each["lines"] for each in item.get("advice", ())}
     others = [warning for warning in item.get("warnings", ()) if warning not in advice]
     return [
@@ -231,7 +231,7 @@ def _where(lines: str) -> str:
 
 
 def _merged(item: Mapping[str, object], state: Live) -> dict[str, object]:
-    """Return the backend's details with the live state."""
+    """Merge the backend's details of a function with its live status."""
     status = state.status or FunctionStatus()
     warnings = [*cast("list[str]", item.get("warnings", []))]
     failing = (status.failing or "").splitlines()
@@ -256,7 +256,7 @@ def _merged(item: Mapping[str, object], state: Live) -> dict[str, object]:
 
 
 def _circle(state: Live) -> str:
-    """Say what helps functions that wait for each other. Empty: the function isn't one of them."""
+    """Describe the deadlock that the function is part of, with a hint. Empty if there is none."""
     says = next((each.says for each in state.troubles if each.kind == "circle"), "")
     if not says:
         return ""
@@ -267,7 +267,7 @@ def _circle(state: Live) -> str:
 
 
 def _crash_loop(state: Live) -> str:
-    """Describe the function's crash loop. Empty: there is none."""
+    """Describe the function's crash loop. Empty if there is none."""
     if state.status is None or state.status.crash_loop is None:
         return ""
     logs = f"`funker logs {state.function.name}` shows each crash"
@@ -275,14 +275,14 @@ def _crash_loop(state: Live) -> str:
 
 
 def _failed(state: Live) -> str:
-    """Say which calls have failed. Empty: none."""
+    """Describe the function's failed calls. Empty if there are none."""
     if not state.failed:
         return ""
     return f"{state.failed}; `funker calls {state.function.name} --failed` lists them"
 
 
 def _warnings(found: Sequence[Live]) -> list[str]:
-    """Return the warnings that don't fit into the table, each once."""
+    """Return the warnings that don't fit into the table, without duplicates."""
     lines = []
     for state in found:
         name = state.function.name
@@ -351,7 +351,7 @@ def _row(state: Live, *, now: float) -> dict[str, object]:
 
 
 def _fields(state: Live) -> dict[str, object]:
-    """Return the fields for programs. Without a controller, the live ones are null."""
+    """Return the fields for JSON and YAML output. Without a controller, live fields are null."""
     function = state.function
     known = state.status.to_json() if state.status else {}
     return {

@@ -1,4 +1,4 @@
-"""`funker import`: converts a stack file of OpenFaaS into one for `docker stack deploy`."""
+"""`funker import`: converts an OpenFaaS stack file into one for `docker stack deploy`."""
 
 from __future__ import annotations
 
@@ -86,13 +86,13 @@ def import_stack(
 
 def _with_runtime(function: FunctionConfig, adopt: Callable[..., Prepared]) -> FunctionConfig:
     made = adopt(function.image, function.name)
-    # A stack file can't use an ID.
+    # A stack file can't refer to an image by ID, only by digest reference or name.
     image = made.image if "@" in made.image else made.image_name
     return function.changed(image=image)
 
 
 def _read(path: Path) -> dict[str, Any]:
-    """Read a YAML file with all values as text. Raises `UsageError`, `FileError`."""
+    """Read a YAML file, with all values as strings. Raises `UsageError` or `FileError`."""
     from funker.project.yaml_document import Document
     from funker.spec.parse.interpolation import substituted
 

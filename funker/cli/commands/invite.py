@@ -1,4 +1,4 @@
-"""`funker invite`: links with which a colleague signs in to web apps."""
+"""`funker invite`: creates single-use sign-in links for private web apps."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from funker.backends.base import Backend
     from funker.backends.models import DeployedFunction
 
-#: Seconds for which a link works.
+#: Seconds for which a sign-in link is valid.
 LINK_S = 7 * 86_400
 
 
@@ -89,7 +89,7 @@ def web_apps(backend: Backend) -> list[DeployedFunction]:
 
 
 def url_of(app: DeployedFunction, backend: Backend) -> str:
-    """Return the address that is best for a browser. Raises `UsageError`."""
+    """Return the app's preferred URL for browsers. Raises `UsageError` if it has none."""
     from funker.spec.function_url import urls_of
     from funker.spec.route import Address
 
@@ -100,11 +100,11 @@ def url_of(app: DeployedFunction, backend: Backend) -> str:
 
 
 def door_of(app: DeployedFunction, backend: Backend) -> str:
-    """Return the address at which people sign in. Raises `UsageError`."""
+    """Return the URL of the app's sign-in endpoint. Raises `UsageError`."""
     url = url_of(app, backend)
     if not (url.startswith("https:") or ".localhost:" in url):
         hint = "Browsers keep the cookie only with HTTPS, or at a name that ends in `.localhost`."
-        if app.http.get("host"):  # a proxy of the operator may have HTTPS
+        if app.http.get("host"):  # the operator's own reverse proxy may terminate TLS
             output.warn(f"the link needs HTTPS in front of the gateway. {hint}")
             return f"https://{app.http['host']}{app.http.get('path', '')}/.funker/sign-in"
         raise UsageError(f"{app.name} needs a host name of its own: `--http-host`", hint=hint)
@@ -112,7 +112,7 @@ def door_of(app: DeployedFunction, backend: Backend) -> str:
 
 
 def codes(backend: Backend, key: Key, number: int, lasts: float) -> Sequence[str]:
-    """Return codes, each of which signs the key's owner in once."""
+    """Create `count` single-use sign-in codes for a key."""
     request = dashboard_api.invite_to_app(key.token, lifetime_s=lasts)
     with backend.controller() as controller:
         return [request.result(controller.run(request.call()))["code"] for _ in range(number)]

@@ -1,4 +1,4 @@
-"""`funker keys`: keys, and which functions they may call and serve."""
+"""`funker keys`: manages API keys and their permissions to call and serve functions."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _COLUMNS = columns_of("name", "call", "serve", "expires")
 
 
 def _names(ctx: typer.Context, incomplete: str) -> list[str]:
-    """Complete the names of keys for the shell."""
+    """Complete key names for the shell."""
     try:
         keys = Session.of(ctx).backend().keys()
     except FunkerError:
@@ -110,7 +110,7 @@ def create(
         text = as_data({**_fields(made.key), "file": made.file, "token": made.token}, form)
         try:
             output.data(text or made.file)
-        except OSError as error:  # also a closed pipe, which other commands ignore
+        except OSError as error:  # includes a broken pipe, which other commands ignore
             output.discard_stdout()
             hint = f"The old key {name} stays valid." if replace else "No key was created."
             raise FunkerError(f"can't write the key: {error.strerror}", hint=hint) from None
@@ -122,7 +122,7 @@ def create(
             backend, name, call=call or [], serve=serve or [], lasts=lasts or 0.0, deliver=deliver
         )
     _warn_of_function(backend, made.key)
-    if as_data({}, form):  # the token was part of the data
+    if as_data({}, form):  # JSON and YAML output already contains the token
         return
     output.note(
         f"The key {name} works now. Save its file for FUNKER_KEY_FILE: it is shown only once."
@@ -131,7 +131,7 @@ def create(
 
 
 def _warn_of_function(backend: Backend, key: Key) -> None:
-    """Warn if a key has a function's name, under which jobs know the function's own key."""
+    """Warn if a key is named after a function: jobs identify a function's key by that name."""
     try:
         is_function = backend.find(key.name).name == key.name
     except FunkerError:  # the secret must still be printed
@@ -144,7 +144,7 @@ def _warn_of_function(backend: Backend, key: Key) -> None:
 
 
 def _for_this_project(call: list[str]) -> list[str]:
-    """Limit a key for previews to the project in this directory."""
+    """Restrict a preview permission to the project in the current directory."""
     from funker.project.yaml_document import FileError
     from funker.spec.parse.values import parse_patterns
 
@@ -190,7 +190,7 @@ def remove(
             remove_key(backend, name)
             removed.append(name)
             output.data(f"{name}\n")
-    finally:  # only now: a slow jobs' process must not delay a revocation
+    finally:  # after all removals: a slow job service must not delay a revocation
         for name in removed:
             _warn_of_jobs(backend, name)
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from funker.backends.base import Backend
     from funker.backends.models import LogLine
 
-#: Seconds by which a node's clock may be ahead of the controller's.
+#: Tolerated clock skew between a node and the controller, in seconds.
 CLOCKS_S = 60.0
 
 
@@ -108,7 +108,7 @@ def _show_call(
 
 
 def _printed(backend: Backend, name: str, id: str, record: CallRecord | None) -> list[LogLine]:
-    """Return a call's lines in the log. Raises `UsageError` if `id` fits several calls."""
+    """Return the log lines of a call. Raises `UsageError` if the id prefix is ambiguous."""
     since = None
     if record and record.at is not None and record.run_ms is not None:
         taken = (record.queue_ms or 0) + (record.start_ms or 0) + record.run_ms
@@ -126,7 +126,7 @@ def _printed(backend: Backend, name: str, id: str, record: CallRecord | None) ->
 
 
 def _remembered(record: CallRecord) -> list[LogLine]:
-    """Return the end of a call's output, which the controller remembers."""
+    """Return the tail of a call's output that is stored in its call record."""
     from funker.backends.models import LogLine
 
     return [
@@ -151,7 +151,7 @@ def as_object(line: LogLine) -> str:
 
 
 def print_line(line: LogLine, text: str) -> None:
-    """Print a line's text to stdout or stderr, like the replica."""
+    """Print the text to the stream that the replica wrote the line to: stdout or stderr."""
     if line.stream == "stderr":
         output.note(text)
     else:

@@ -1,4 +1,4 @@
-"""`funker mcp`: gives a language model a key for some functions."""
+"""`funker mcp`: creates a key with which a language model calls functions as MCP tools."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from funker.cli.output import Format, as_data
 from funker.cli.session import Session
 from funker.protocol.key_permissions import covers
 
+#: The heading printed above each client's configuration.
 _CLIENTS = {
     "claude": "Claude Code: run",
     "vscode": "VS Code: run",
@@ -73,11 +74,11 @@ def mcp(
         example = " ".join([name for name in functions if functions[name]][:2]) or "NAME"
         hint = f"`funker mcp {example}`, for example, or `funker mcp '*'` for all functions."
         raise UsageError("say what the model may call", hint=hint)
-    # A short name of a stack's function is no pattern for its key.
+    # Key patterns match only full names, so resolve the short names of stack functions.
     call = tuple(each if {*each} & {*"*?"} else backend.find(each).name for each in call)
     if others := [name for name in functions if covers(call, name) and not functions[name]]:
         output.warn(f"no tools: {', '.join(others)}. They need `--description` or `--parameter`")
-    # Some clients look for `localhost` only at ::1.
+    # Some clients resolve `localhost` only to ::1.
     url = f"{page_address(backend)}/mcp".replace("//localhost:", "//127.0.0.1:")
     lasts = parse_duration(expires, field="expires", most=MAX_LIFE_S)
     made = new_key(backend, "model-", call, lasts)

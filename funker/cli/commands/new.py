@@ -1,4 +1,4 @@
-"""`funker new`: creates a directory with a small working function."""
+"""`funker new`: creates a function directory from a template."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ def handle(name: str = "world") -> str:
 '''
 
 
-#: Web apps. `funker deploy` prints their URL.
+#: Templates that are web apps. They get no example call, since `funker deploy` prints their URL.
 _APPS = ("express", "fastapi")
-#: Example arguments. The functions in other languages turn Markdown into HTML.
+#: Arguments of the example call, by language. The other templates convert Markdown to HTML.
 _CALLS = {"bash": "name=Ada", "java": "name=Ada"}
 
 
 class Language(StrEnum):
-    """The languages and web frameworks with a first function, in `examples/languages`."""
+    """The languages and web frameworks that have a template in `examples/languages`."""
 
     BASH = "bash"
     EXPRESS = "express"

@@ -1,4 +1,4 @@
-"""`funker nodes`: the nodes, and what runs there."""
+"""`funker nodes`: lists the nodes and what runs on them."""
 
 from __future__ import annotations
 

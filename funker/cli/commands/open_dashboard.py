@@ -60,7 +60,7 @@ def open_page(
 
 
 def _of_app(name: str, backend: Backend) -> str:
-    """Return the address of a function. For an app that isn't public, the address signs in."""
+    """Return an app's URL if it is public, or else a single-use sign-in link."""
     app = backend.find(name)
     if app.spec.public:
         return invite.url_of(app, backend)
@@ -69,7 +69,7 @@ def _of_app(name: str, backend: Backend) -> str:
         raise UsageError(f"{app.name} is no web app, so nobody can sign in there", hint=hint)
     door = invite.door_of(app, backend)
     host = app.http.get("host")
-    # The app's pages call their neighbours by paths.
+    # The app's frontend may call other functions that are routed by path on the same host.
     beside = [each.name for each in backend.functions() if host and each.http.get("host") == host]
     (code,) = invite.codes(
         backend, new_key(backend, _PREFIX, [app.name, *beside], _LASTS_S).key, 1, _CODE_S
@@ -90,7 +90,7 @@ def _of_page(backend: Backend) -> str:
 
 
 def page_address(backend: Backend) -> str:
-    """Return the page's address without a path. Raises `UsageError`."""
+    """Return the dashboard's base URL. Raises `UsageError` if the gateway isn't running."""
     from funker.spec.route import Address
 
     gateway = backend.gateway()
@@ -114,7 +114,7 @@ def page_address(backend: Backend) -> str:
 
 
 def _is_here(address: str) -> bool:
-    """Whether an address belongs to this machine: then a socket can have it."""
+    """Whether an IP address belongs to this machine, tested by binding a socket to it."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family) as probe:
         try:
@@ -125,7 +125,7 @@ def _is_here(address: str) -> bool:
 
 
 def new_key(backend: Backend, prefix: str, call: Sequence[str], lasts: float) -> NewKey:
-    """Create a key for this user, and remove the expired keys that were generated alike."""
+    """Create a key named after the current user, and remove expired keys with the same prefix."""
     from funker.deploy.keys import create_key
 
     known = backend.keys()
@@ -138,7 +138,7 @@ def new_key(backend: Backend, prefix: str, call: Sequence[str], lasts: float) ->
 
 
 def _code(backend: Backend) -> str:
-    """Create a key for the page, and return the code that gives the page its token."""
+    """Create a dashboard key, and return the code that the browser exchanges for its token."""
     made = new_key(backend, _PREFIX, ("*", JOBS, FLEET), _LASTS_S)
     request = dashboard_api.invite(made.token)
     with backend.controller() as controller:
@@ -146,16 +146,16 @@ def _code(backend: Backend) -> str:
 
 
 def _user() -> str:
-    """Return the user's name, as far as a key can have it."""
+    """Return the current user's name, sanitized for use in a key name."""
     try:
         name = getpass.getuser()
-    except (KeyError, OSError):  # the user of a container may have no name
+    except (KeyError, OSError):  # a container's UID may have no passwd entry
         name = ""
     return "".join(one if one.isascii() and one.isalnum() else "-" for one in name)[:20] or "user"
 
 
 def _has_browser() -> bool:
-    """Whether a browser can open a window. Otherwise `webbrowser` may start one in the terminal."""
+    """Whether a graphical browser is available. If not, `webbrowser` may start a text browser."""
     return sys.platform != "linux" or any(
         os.environ.get(name) for name in ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")
     )

@@ -1,5 +1,4 @@
-"""`funker config` and `funker init`: show a project's file with all defaults, and write a first
-one."""
+"""`funker config` and `funker init`: show the resolved project file, and create a new one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`funker rebuild`: renews the runtime of deployed functions, without their sources."""
+"""`funker rebuild`: upgrades the runtime of deployed functions, without their sources."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def rebuild(
         try:
             with output.progress():
                 done = renew_runtime(session, name, registry=registry)
-        except FunkerError as error:  # only this function failed
+        except FunkerError as error:  # continue with the other functions
             output.fail(error)
             code = code or error.exit_code
             continue
@@ -63,7 +63,7 @@ def _known(session: Session, *, only_outdated: bool) -> list[str]:
         return [function.name for function in functions]
     states = function_status.look(backend, functions).functions
     silent = {each.function.name for each in states if not (each.status and each.status.replicas)}
-    # Without a replica and without the image here, only the rebuild's pull can tell.
+    # With neither a replica nor a local image, the version is unknown until the rebuild pulls it.
     unknown = silent - backend.runtime_versions(silent).keys()
     found = sorted(unknown | {each.function.name for each in states if each.outdated})
     if not found:

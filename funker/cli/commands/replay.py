@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from funker.backends.base import Backend
     from funker.spec import FunctionConfig
 
-#: Long, since a person watches and can press Ctrl-C.
+#: Default timeout of a replay. It is long because the user is watching and can press Ctrl-C.
 _TIMEOUT = "1h"
 
 
@@ -63,7 +63,7 @@ def replay(
 def config_of(
     backend: Backend, job: jobs_admin_api.ReplayInput, env: list[str], timeout: str
 ) -> FunctionConfig:
-    """Return the job's function with a new name. Raises `SpecError`, `ImageMissing`."""
+    """Return the job's function config under a new name. Raises `SpecError` or `ImageMissing`."""
     from funker.backends.errors import ImageMissing
     from funker.spec import FunctionConfig, parse_env
     from funker.spec.web_defaults import with_server_defaults
@@ -100,11 +100,12 @@ def config_of(
 
 
 def _deploy(function: foreground.Foreground, job: jobs_admin_api.ReplayInput) -> None:
-    """Raises `ImageMissing` if the job's image is gone."""
+    """Deploy the job's image. Raises `ImageMissing` if it no longer exists."""
     from funker.backends.errors import ImageMissing, Unsupported
 
     try:
-        function.deploy(None, show=lambda line: output.note(line.text))  # stdout: the answer
+        # Logs go to stderr, because stdout is reserved for the result.
+        function.deploy(None, show=lambda line: output.note(line.text))
     except (ImageMissing, Unsupported) as error:
         raise ImageMissing(
             f"the image of the job {job['id']} is gone: {job['image']}",

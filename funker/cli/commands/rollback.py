@@ -1,4 +1,4 @@
-"""`funker versions`, `funker diff` and `funker rollback`: earlier versions of a function."""
+"""`funker versions`, `funker diff` and `funker rollback`: a function's version history."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from funker.spec.versions import Version
 
 _COLUMNS = columns_of("version", "age", "by", "commit", "image", "note")
-#: Characters of a line in the table.
+#: Maximum line length of the table, in characters.
 _WIDTH = 120
 
 
@@ -111,7 +111,7 @@ def rollback(
 
 
 def _give_up(backend: Backend, name: str, message: str | None) -> list[str]:
-    """Remove the function's canaries, and return their names."""
+    """Abort and remove the function's canaries, and return their names."""
     from funker.spec.canary import read_canary
 
     canaries = canaries_of([backend.find(name).name], backend.functions())

@@ -1,4 +1,4 @@
-"""`funker run`: runs a function from its source until the command ends."""
+"""`funker run`: runs a function from its source until the command exits."""
 
 from __future__ import annotations
 
@@ -66,15 +66,14 @@ def run(
 
 
 def _serve(function: Foreground, *, restart: bool) -> int:
-    """Wait for a call and return its exit code. With `restart`, wait forever."""
+    """Wait for one call and return its exit code. With `restart`, serve until interrupted."""
     from funker.backends.errors import NoController
 
     try:
         for record in function.calls():
             foreground.show_call(record)
-            if (
-                record.replica and not restart
-            ):  # otherwise the call failed before it reached a replica
+            # A call without a replica failed before it reached the function, and doesn't count.
+            if record.replica and not restart:
                 return exit_codes.outcome_code(record.outcome)
     except NoController:
         if not restart:
@@ -85,7 +84,7 @@ def _serve(function: Foreground, *, restart: bool) -> int:
 
 
 def _call(function: Foreground, sent: Payload) -> None:
-    """Make one call and print the answer. Raises `CallError`."""
+    """Make one call and print the result. Raises `CallError`."""
     from funker.client.transport.base import invoke
 
     with function.backend.transport(function.name) as transport:

@@ -1,4 +1,4 @@
-"""`funker scale`: sets the number of replicas, or returns to scaling with the load."""
+"""`funker scale`: sets the number of replicas, or resumes autoscaling."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from funker.backends.models import DeployedFunction
 
 _USAGE = "Usage: funker scale NAME=N [NAME=auto]..."
-#: Stands for scaling with the load.
+#: The value that resumes autoscaling, in place of a number.
 _AUTO = "auto"
 
 
@@ -69,7 +69,7 @@ def _summary(function: DeployedFunction, count: int | None) -> str:
 
 
 def pairs(words: list[str]) -> list[tuple[str, int | None]]:
-    """Parse `add=3 sub=auto` or `add 3`. None stands for auto. Raises `UsageError`."""
+    """Parse `add=3 sub=auto` or `add 3`. A count of None means auto. Raises `UsageError`."""
     if len(words) == 2 and "=" not in words[0] and "=" not in words[1]:
         words = ["=".join(words)]
     found: dict[str, int | None] = {}

@@ -20,20 +20,22 @@ from funker.cli.session import backend_of
 if TYPE_CHECKING:
     from funker.backends.base import Backend
 
-#: By variable: a pattern of valid values, and an example. Caddy reads the first two from a file in
-#: which spaces and braces have a meaning. NAME.localhost is the address of a function.
+#: A validation regex and an example, by variable. The first two values end up in a Caddyfile, where
+#: spaces and braces are syntax. NAME.localhost is reserved for functions.
 _VALID = {
     "FUNKER_EMAIL": (r"[^\s@{}]+@[^\s@{}]+\.[^\s@{}]+", "ada@example.com"),
     "FUNKER_ACME": (r"https?://[^\s{}]+", "https://ca.example.com/acme/directory"),
     "FUNKER_PAGE_HOST": (r"(?ai)(?!.*\.localhost$)[\w.-]+", "funker.example.com"),
     "FUNKER_PREVIEW_HOST": (r"[a-z0-9-]+(\.[a-z0-9-]+)*", "preview.example.com"),
 }
+#: Matches the email addresses that Let's Encrypt rejects.
 _is_refused = re.compile(r".+@example\.(com|net|org)").fullmatch
-_TYPES = {"text": str, "count": int, "switch": bool, "flag": bool}  # of rows with an option
+#: The Python type of an option, by the `unit` of its setting.
+_TYPES = {"text": str, "count": int, "switch": bool, "flag": bool}
 
 
 class ControllerOptions:
-    """The controller's settings on a command line."""
+    """The controller settings given on the command line."""
 
     @staticmethod
     def parameters() -> list[inspect.Parameter]:
@@ -44,7 +46,7 @@ class ControllerOptions:
         ]
 
     def __init__(self, **given: Any) -> None:
-        #: By variable.
+        #: The given settings, by environment variable name.
         self.given = {
             row.variable: str(int(value) if isinstance(value, bool) else value)
             for row in CONTROLLER_SETTINGS.values()
@@ -109,8 +111,7 @@ def up(
 
 
 def _check(given: Mapping[str, str]) -> None:
-    """Raise `UsageError` for options that exclude each other, and for invalid values of options or
-    of their variables."""
+    """Raise `UsageError` for conflicting options, or an invalid value of an option or variable."""
     if "FUNKER_REGISTRY" in given:
         if "FUNKER_IMAGE" in given:
             raise UsageError(
@@ -153,6 +154,6 @@ def down(
 
 
 def tell(lines: list[str], form: Format, *, nothing: str) -> None:
-    """Print the changes, one on each line."""
+    """Print the changes one per line, or `if_unchanged` if there are none."""
     text = "".join(f"{line}\n" for line in lines or [nothing])
     output.data(as_data({"changes": lines}, form) or text)

@@ -1,1 +1,1 @@
-"""`funker submit`, `funker publish` and the group `funker jobs`."""
+"""`funker submit`, `funker publish` and the `funker jobs` command group."""

@@ -1,4 +1,4 @@
-"""`funker submit`, `funker publish` and `funker jobs`: calls that run later."""
+"""`funker submit`, `funker publish` and `funker jobs`: background jobs and events."""
 
 from __future__ import annotations
 
@@ -34,14 +34,17 @@ app = typer.Typer(
 
 T = TypeVar("T")
 
-#: Digits of a job's id.
+#: Number of hex digits in a full job id.
 DIGITS = 32
 
 _COLUMNS = columns_of("id", "function", "state", "attempt", "due", "age", "error")
 _SCHEDULES = {
-    "FUNCTION": "function", "SCHEDULE": "schedule", "LAST": "last_at", "STATE": "last_state",
+    "FUNCTION": "function",
+    "SCHEDULE": "schedule",
+    "LAST": "last_at",
+    "STATE": "last_state",
     "NEXT": "next_at",
-}  # fmt: skip
+}
 
 Id = Annotated[str, typer.Argument(metavar="ID", help="The job: its id, or its idempotency key.")]
 Ids = Annotated[list[str] | None, typer.Argument(metavar="ID", help="The jobs.")]
@@ -278,7 +281,7 @@ def result(
     seconds = None if timeout is None else parse_duration(timeout, field="timeout")
     job = Job(whole_id(ctx, way, id), ask=lambda request: ask(ctx, way, request))
     value = job.result(seconds)
-    is_text = isinstance(value, str)  # printed like the answer of `funker call`
+    is_text = isinstance(value, str)  # printed as `funker call` prints a text response
     content_type, body = (TEXT, value.encode()) if is_text else encode_value(value)
     print_answer(body, content_type, form)
 
@@ -357,7 +360,7 @@ def _change(
     function: str,
     change: Callable[[list[str], str], int],
 ) -> None:
-    """Apply `change` to the jobs with these IDs, or to a function's, and print their number."""
+    """Apply `change` to the given jobs, or to a function's failed jobs, and print the count."""
     if not ids and not function:
         raise UsageError("the job's id is missing", hint="Give ids, or `--function NAME`.")
     ids = [whole_id(ctx, way, id) for id in ids]
@@ -379,9 +382,9 @@ def _row(job: Mapping[str, Any], *, now: float) -> dict[str, Any]:
 
 
 def whole_id(ctx: typer.Context, way: str | None, id: str) -> str:
-    """Complete the first digits of a recent job's id, unless they are a job's idempotency key.
+    """Expand an id prefix to the full id of a recent job. An idempotency key takes precedence.
 
-    Raises `UsageError` if they fit several jobs.
+    Raises `UsageError` if the prefix is ambiguous.
     """
     if len(id) >= DIGITS:
         return id
@@ -397,7 +400,7 @@ def whole_id(ctx: typer.Context, way: str | None, id: str) -> str:
 
 
 def _job_with_key(ctx: typer.Context, way: str | None, key: str) -> jobs_api.JobStatus | None:
-    """Raises `UsageError` if several jobs have the key."""
+    """Return the job with this idempotency key, or None. Raises `UsageError` if several have it."""
     try:
         return ask(ctx, way, jobs_api.status(key))
     except UsageError as error:
@@ -407,9 +410,9 @@ def _job_with_key(ctx: typer.Context, way: str | None, key: str) -> jobs_api.Job
 
 
 def _of_function(ctx: typer.Context, way: str | None, name: str, get: Callable[[str], T]) -> T:
-    """Call `get` with the name, and if that finds nothing, with the full name.
+    """Call `get` with a function name, and retry with the full name if the result is empty.
 
-    Removed functions need the full name. Raises `FunctionNotFound`.
+    A removed function is found only by its full name. Raises `FunctionNotFound`.
     """
     found = get(name)
     if name and not found and (full_name := _full_name(ctx, name, way)) != name:
@@ -418,8 +421,10 @@ def _of_function(ctx: typer.Context, way: str | None, name: str, get: Callable[[
 
 
 def _full_name(ctx: typer.Context, name: str, way: str | None) -> str:
-    """Raises `FunctionNotFound`, unless only a router knows the functions. Then the job fails
-    later."""
+    """Resolve a function name through the backend. Raises `FunctionNotFound`.
+
+    With `--router` the name isn't checked, and the job fails later if the function doesn't exist.
+    """
     if "://" in name or is_reserved(name) or router_address.address(way):
         return name
     return str(ctx.obj.backend().find(name).name)
@@ -439,7 +444,7 @@ def _time(text: str) -> str:
 
 @functools.cache
 def _expect_process(backend: Backend) -> None:
-    """Raises a `BackendError` if the jobs' process isn't running. Cached for the command."""
+    """Raise `BackendError` if the job service isn't running. Success is cached."""
     if problem := backend.jobs_problem():
         raise problem
 
@@ -456,5 +461,5 @@ def ask(ctx: typer.Context, way: str | None, request: BuiltinRequest[T]) -> T:
         except FunctionError as error:
             if error.traceback:
                 raise
-            # The request was wrong; no function of the user's has failed.
+            # Without a traceback, the request was invalid. No user function has failed.
             raise UsageError(error.message, hint=error.hint) from None

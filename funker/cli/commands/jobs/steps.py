@@ -16,7 +16,7 @@ from funker.client import jobs_api
 from funker.client.call_encoding import encode_value
 from funker.protocol import arguments
 
-#: Characters of an answer in the table.
+#: Maximum number of characters of a step's result in the table.
 _SHOWN = 60
 
 
