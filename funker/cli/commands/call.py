@@ -185,7 +185,7 @@ def payload(words: list[str], data: str | None, content_type: str | None) -> Pay
         if words:
             raise UsageError(
                 f"{words[0]!r} and -d exclude each other",
-                hint="Send either arguments or a whole body.",
+                hint="Send either arguments or a raw body.",
             )
         if data in ("-", "@-"):
             return from_body(sys.stdin.buffer, content_type=typed)
@@ -345,7 +345,7 @@ def run(
 def as_lines(summary: Summary) -> list[str]:
     """Format the statistics as human-readable lines."""
     total = summary.ok + sum(summary.errors.values())
-    lines = [f"answered   {summary.ok} of {total} ({summary.calls_per_s:g} a second)"]
+    lines = [f"succeeded  {summary.ok} of {total} ({summary.calls_per_s:g} a second)"]
     times = [
         f"{name.removesuffix('_ms')} {value:.1f}"
         for name, value in summary._asdict().items()

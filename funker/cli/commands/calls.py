@@ -40,8 +40,8 @@ _MINUTE_COLUMNS = {
     "TIME": "at",
     "CALLS": "calls",
     "ERRORS": "errors",
-    "MEDIAN": "median",
-    "95%": "p95",
+    "P50": "median",
+    "P95": "p95",
 }
 #: Default range of `--by-minute`, in seconds: the longest range with one-minute resolution.
 _RECENT_S = 3 * 3600.0

@@ -154,7 +154,7 @@ def deploy(
 
         engines = {"--canary": canary, "--dry-run": dry_run, "--prune": prune, "--keep": keep}
         if needed := [flag for flag, value in engines.items() if value]:
-            hint = "Leave it out, or deploy with the engine of the swarm."
+            hint = "Leave it out, or deploy with access to the swarm's Docker engine."
             raise UsageError(f"{needed[0]} and --key exclude each other", hint=hint)
         chosen = (
             found[0].chosen(found[1])

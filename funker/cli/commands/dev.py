@@ -183,9 +183,9 @@ def _deploy(function: Foreground, source: Source) -> bool:
             raise
         output.fail(error)
         serving = (
-            "the last good version answers calls"
+            "the last working version keeps serving"
             if function.serves
-            else "nothing answers calls yet"
+            else "no version is serving yet"
         )
         output.note(f"{function.name}: {serving}; waiting for a change")
         return False

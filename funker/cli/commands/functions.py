@@ -36,15 +36,16 @@ _LIVE_COLUMNS = {
     "NAME": "name",
     "REPLICAS": "replicas",
     "CALLS/5MIN": "calls",
-    "MEDIAN": "median",
-    "95%": "p95",
+    "P50": "median",
+    "P95": "p95",
     "STATUS": "status",
 }
 #: Additional columns for `-o wide`.
 _WIDE_COLUMNS = columns_of("url", "image", "age")
 #: Maximum line length of the table, in characters. Most terminals are wider.
 _WIDTH = 100
-_CUT_OFF = "no router answers, so calls wait in vain: `funker up` starts one, or says what is wrong"
+_CUT_OFF = "no router is reachable, so calls can't be served: `funker up` starts or diagnoses it"
+#: Counters from the router's function status that are included in JSON and YAML output.
 _COUNTS = ("free", "busy", "starting", "queued", "calls", "errors")
 #: The other status fields in that output. See docs/internals/protocol.md.
 _TOLD = (
@@ -202,7 +203,7 @@ def _remove_by_key(key: str, whole: str, session: Session) -> None:
 
     if whole.count("/") < 2:
         hint = "Name one like `--environment shop/preview/42`."
-        raise UsageError("a key only removes whole previews", hint=hint)
+        raise UsageError("a key can only remove entire previews", hint=hint)
     by_key = KeyDeployer(key, workshop=session.workshop, environ=session.environ)
     with contextlib.closing(by_key):
         done = by_key.remove_preview(whole)
@@ -237,7 +238,7 @@ def _merged(item: Mapping[str, object], state: Live) -> dict[str, object]:
     failing = (status.failing or "").splitlines()
     more = (
         _CUT_OFF if state.cut_off else "",
-        f"the function can't answer calls: {failing[0]}" if failing else "",
+        f"the function can't serve calls: {failing[0]}" if failing else "",
         status.problem if status.problem not in warnings else "",
         state.remedy,
         _crash_loop(state),
@@ -302,7 +303,7 @@ def _warnings(found: Sequence[Live]) -> list[str]:
         if state.direct:
             lines.append(
                 f"{name}: its replicas don't join the controller, so callers reach them "
-                f"directly; `funker inspect {name}` says more"
+                f"directly; `funker inspect {name}` shows details"
             )
     if any(state.cut_off for state in found):
         lines.append(_CUT_OFF)

@@ -105,5 +105,5 @@ def _read(path: Path) -> dict[str, Any]:
     for name in dict.fromkeys(missing):
         output.warn(f"{path}: the variable {name} isn't set and counts as empty")
     if not isinstance(content, dict):
-        raise UsageError(f"{path} has no fields", hint="Give a stack file of OpenFaaS.")
+        raise UsageError(f"{path} has no fields", hint="Give an OpenFaaS stack file.")
     return content

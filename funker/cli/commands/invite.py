@@ -61,7 +61,10 @@ def invite(
     patterns = parse_patterns(call or (key.call if key else ()), field="call")
     apps = [each for each in web_apps(backend) if covers(patterns, each.name)]
     if not apps:
-        hint = "Name one with `--call`. Only apps with `--port` and without `--public` have a door."
+        hint = (
+            "Name one with `--call`. Only private web apps (`--port` without `--public`) have a "
+            "sign-in page."
+        )
         raise UsageError(f"there is no web app for {name} to sign in to", hint=hint)
     doors = [door_of(each, backend) for each in apps]
     if key is not None and key.is_expired(time.time()):

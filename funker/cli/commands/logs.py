@@ -64,7 +64,7 @@ def logs(
     if one is not None:
         others = {"--follow": follow, "--since": since, "--timestamps": timestamps}
         for flag in (flag for flag, value in others.items() if value):
-            hint = "--call always prints the whole output."
+            hint = "--call always prints the complete output."
             raise UsageError(f"--call and {flag} exclude each other", hint=hint)
         _show_call(session, name, one, way, tail=last, json=json)
         return

@@ -73,7 +73,7 @@ def mcp(
     if not (call := parse_patterns(patterns or (), field="call")):
         example = " ".join([name for name in functions if functions[name]][:2]) or "NAME"
         hint = f"`funker mcp {example}`, for example, or `funker mcp '*'` for all functions."
-        raise UsageError("say what the model may call", hint=hint)
+        raise UsageError("name the functions that the model may call", hint=hint)
     # Key patterns match only full names, so resolve the short names of stack functions.
     call = tuple(each if {*each} & {*"*?"} else backend.find(each).name for each in call)
     if others := [name for name in functions if covers(call, name) and not functions[name]]:
@@ -89,7 +89,7 @@ def mcp(
     output.data(as_data(fields, form) or (f"{lines[client]}\n" if client else everything))
     later = ", also those deployed later" if "*" in "".join(call) else ""
     output.note(f"For {expires}, the key {name} may call {', '.join(call)}{later}.")
-    output.note(f"`funker calls` shows what the model does, and `funker keys rm {name}` ends it.")
+    output.note(f"`funker calls` shows the model's calls, and `funker keys rm {name}` revokes it.")
 
 
 def _lines(url: str, token: str) -> dict[str, str]:

@@ -14,21 +14,22 @@ from funker.cli import output
 from funker.cli.exit_codes import UsageError
 
 _HANDLER = '''\
-"""The function `{name}`. Each call runs in a fresh container and gets one answer."""
+"""The function `{name}`. Each call runs in a fresh container and returns one result."""
 
 
 def handle(name: str = "world") -> str:
-    """`funker call {name} name=Ada` answers: Hello, Ada!
+    """`funker call {name} name=Ada` returns: Hello, Ada!
 
-    Arguments arrive as keywords. Return what JSON can hold, or `str`, or `bytes`; raise to fail.
+    Arguments are passed by keyword. Return a JSON-serializable value, `str` or `bytes`. Raise an
+    exception to fail the call.
     """
     return f"Hello, {{name}}!"
 
 
-# Files that may stand beside this one:
+# Optional files next to this one:
 #   requirements.txt   Python packages, installed with pip
-#   packages.txt       system packages, one a line, installed with apt-get
-#   .dockerignore      what must not go into the image
+#   packages.txt       system packages, one per line, installed with apt-get
+#   .dockerignore      files to exclude from the image
 #   Dockerfile         your own image instead of all this (FROM funker-python)
 '''
 

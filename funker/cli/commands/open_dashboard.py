@@ -66,7 +66,7 @@ def _of_app(name: str, backend: Backend) -> str:
         return invite.url_of(app, backend)
     if not app.spec.port:
         hint = f"Call it with `funker call {name}`, or deploy it with `--public`."
-        raise UsageError(f"{app.name} is no web app, so nobody can sign in there", hint=hint)
+        raise UsageError(f"{app.name} isn't a web app, so it has no sign-in page", hint=hint)
     door = invite.door_of(app, backend)
     host = app.http.get("host")
     # The app's frontend may call other functions that are routed by path on the same host.

@@ -89,7 +89,7 @@ def config_of(
     if not image:
         raise ImageMissing(
             f"the image of the job {job['id']} isn't on record",
-            hint=f"`funker jobs retry {job['id']}` runs the job in the present version.",
+            hint=f"`funker jobs retry {job['id']}` runs the job in the current version.",
         )
     return FunctionConfig(
         name=f"{name[:40]}-replay-{secrets.token_hex(3)}",
@@ -109,5 +109,5 @@ def _deploy(function: foreground.Foreground, job: jobs_admin_api.ReplayInput) ->
     except (ImageMissing, Unsupported) as error:
         raise ImageMissing(
             f"the image of the job {job['id']} is gone: {job['image']}",
-            hint=f"`funker jobs retry {job['id']}` runs the job in the present version.",
+            hint=f"`funker jobs retry {job['id']}` runs the job in the current version.",
         ) from error

@@ -127,7 +127,7 @@ def _row(version: Version, *, now: float, is_given_up: bool) -> dict[str, Any]:
     if version.repeats:
         notes.insert(0, f"back to {version.repeats}")
     if is_given_up:
-        notes.insert(0, "given up")
+        notes.insert(0, "rolled back")
     spec = version.spec
     return {
         "version": version.number,

@@ -312,7 +312,9 @@ def retry(
     def retry_jobs(job_ids: list[str], function: str) -> int:
         result = ask(ctx, way, jobs_admin_api.retry(job_ids, function=function))
         if taken_over := result.get("taken_over"):
-            output.note(f"Jobs whose key no longer exists now run with your rights: {taken_over}.")
+            output.note(
+                f"Jobs whose key no longer exists now run with your permissions: {taken_over}."
+            )
         return result["retried"]
 
     _change(ctx, way, ids or [], function, retry_jobs)
