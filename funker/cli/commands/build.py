@@ -65,15 +65,15 @@ def build(
             raise UsageError("--image needs a port", hint=hint)
         config = FunctionConfig(image=image, name=name or path or basename(image), port=port)
         with output.progress():
-            made = backend_of(ctx).adopt(image, config.name, port=config.port, base=base)
+            prepared = backend_of(ctx).adopt(image, config.name, port=config.port, base=base)
     elif path is None:
         raise UsageError("the source is missing", hint="Usage: funker build SRC")
     else:
         source = opened(FunctionConfig(source=path, **flags), update=update)
         with output.progress():
-            made = backend_of(ctx).prepare(source, base=base, tag=tag)
-    built = {"image": made.image_name, "digest": made.image, "platform": made.platform}
-    output.data(render_one(built, form, key="image"))
+            prepared = backend_of(ctx).prepare(source, base=base, tag=tag)
+    fields = {"image": prepared.image_name, "digest": prepared.image, "platform": prepared.platform}
+    output.data(render_one(fields, form, key="image"))
 
 
 def basename(reference: str) -> str:
@@ -103,9 +103,9 @@ def push(
     backend = backend_of(ctx)
     from funker.spec import FunctionConfig
 
-    found = opened(FunctionConfig(source=source)) if is_source(source) else None
+    local_source = opened(FunctionConfig(source=source)) if is_source(source) else None
     with output.progress():
-        image = backend.prepare(found, base=base).image if found else source
+        image = backend.prepare(local_source, base=base).image if local_source else source
         pushed = backend.push(image, registry)
     output.data(render_one({"image": pushed}, form, key="image"))
 

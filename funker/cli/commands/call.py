@@ -69,7 +69,7 @@ def call(
         str | None,
         typer.Option(metavar="HOST:PORT", help="Call this replica directly, without Docker."),
     ] = None,
-    way: options.Router = None,
+    router: options.Router = None,
     stream: Annotated[
         bool,
         typer.Option("--stream", help="Stream the response: print each chunk as it arrives."),
@@ -103,21 +103,23 @@ def call(
     from funker.spec.parse.values import parse_duration
 
     form = options.chosen(format, json, default=Format.TABLE)
-    sent = payload(arguments or [], data, content_type)
-    given = options.given(timeout=timeout, deadline=deadline)
-    limits = {flag: parse_duration(text, field=flag) for flag, text in given.items()}
+    request_body = payload(arguments or [], data, content_type)
+    durations = options.given(timeout=timeout, deadline=deadline)
+    limits = {flag: parse_duration(text, field=flag) for flag, text in durations.items()}
     if stream and repeat is not None:
         raise UsageError("--stream and --repeat exclude each other")
-    with transport(ctx.obj, name, address, way) as (ways, full_name):
-        new_call = partial(_new_call, full_name, sent, limits, idempotent=idempotent)
+    with transport(ctx.obj, name, address, router) as (connection, full_name):
+        new_call = partial(_new_call, full_name, request_body, limits, idempotent=idempotent)
         if repeat is None:
             result = None
             try:
-                made = new_call()
+                call_message = new_call()
                 if stream:
-                    replica = results.print_parts(ways, made, form, body=sent.rest)
+                    replica = results.print_parts(
+                        connection, call_message, form, body=request_body.rest
+                    )
                 else:
-                    outcome = ways.begin(made, body=sent.rest)
+                    outcome = connection.begin(call_message, body=request_body.rest)
                     assert isinstance(outcome, Result | Error)  # streaming wasn't requested
                     result = result_of(outcome)
                     replica = result.replica
@@ -126,36 +128,46 @@ def call(
                     output.note(f"call {error.id} of {full_name}")
                 raise
             if verbose:
-                output.note(f"call {made.id} of {full_name}, answered by {replica or 'a replica'}")
+                output.note(
+                    f"call {call_message.id} of {full_name}, served by {replica or 'a replica'}"
+                )
             if result is not None:
                 results.print_answer(result.body or b"", result.content_type, form)
             return
-        sent.at_once()
+        request_body.at_once()
         samples = _measured(
-            lambda cancel: result_of(ways.run(new_call(), cancel=cancel)), repeat, concurrency, form
+            lambda cancel: result_of(connection.run(new_call(), cancel=cancel)),
+            repeat,
+            concurrency,
+            form,
         )
     raise typer.Exit(_exit_code(samples))
 
 
-def _new_call(name: str, sent: Payload, limits: Mapping[str, Any], *, idempotent: bool) -> Call:
+def _new_call(
+    name: str, request_body: Payload, limits: Mapping[str, Any], *, idempotent: bool
+) -> Call:
     """Build a CALL message. `limits` has the timeout and deadline in seconds, if given."""
     from funker.client.call_encoding import request
 
-    call = request(name, sent.body, sent.content_type, idempotent=idempotent, **limits)
-    return call.replace(upload=sent.rest is not None, firm="deadline" in limits)
+    call = request(
+        name, request_body.body, request_body.content_type, idempotent=idempotent, **limits
+    )
+    return call.replace(upload=request_body.rest is not None, firm="deadline" in limits)
 
 
 @contextlib.contextmanager
 def transport(
     session: Session, name: str, address: str | None, way: str | None
 ) -> Iterator[tuple[Transport, str]]:
-    """Yield a connection, and the function's name there. `way` is the option `--router`.
+    """Yield a transport, and the function name to use with it.
 
-    A replica's address comes first, then a router's, then the backend's own connection.
+    In order of precedence: the replica at `address`, the router at `router` (the `--router`
+    option), the backend's own transport.
     """
-    if address is None and (router := router_address.address(way)):
-        with router_address.opened(router) as ways:
-            yield ways, name
+    if address is None and (endpoint := router_address.address(router)):
+        with router_address.opened(endpoint) as routed:
+            yield routed, name
         return
     if address is None:
         backend = session.backend()
@@ -178,26 +190,26 @@ def transport(
         direct.close()
 
 
-def payload(words: list[str], data: str | None, content_type: str | None) -> Payload:
+def payload(arguments: list[str], data: str | None, content_type: str | None) -> Payload:
     """Build the request body. Raises `UsageError` if arguments are combined with `-d`."""
-    typed = None if content_type is None else header_type(content_type)
+    explicit_type = None if content_type is None else header_type(content_type)
     if data is not None:
-        if words:
+        if arguments:
             raise UsageError(
-                f"{words[0]!r} and -d exclude each other",
+                f"{arguments[0]!r} and -d exclude each other",
                 hint="Send either arguments or a raw body.",
             )
         if data in ("-", "@-"):
-            return from_body(sys.stdin.buffer, content_type=typed)
-        return from_data(data, content_type=typed)
-    if words:
-        built = from_words(words)
-        return built._replace(content_type=typed or built.content_type)
+            return from_body(sys.stdin.buffer, content_type=explicit_type)
+        return from_data(data, content_type=explicit_type)
+    if arguments:
+        json_body = from_words(arguments)
+        return json_body._replace(content_type=explicit_type or json_body.content_type)
     if _is_piped():
-        sent = from_body(sys.stdin.buffer, content_type=typed)
-        if sent.body or sent.rest:
-            return sent
-    return from_bytes(b"", content_type=typed) if typed else NOTHING
+        piped_body = from_body(sys.stdin.buffer, content_type=explicit_type)
+        if piped_body.body or piped_body.rest:
+            return piped_body
+    return from_bytes(b"", content_type=explicit_type) if explicit_type else NOTHING
 
 
 def _is_piped() -> bool:
@@ -217,7 +229,7 @@ def _is_piped() -> bool:
 
 
 def _measured(
-    once: Callable[[threading.Event], object], repeat: int, concurrency: int, form: Format
+    make_call: Callable[[threading.Event], object], repeat: int, concurrency: int, form: Format
 ) -> list[Sample]:
     """Make the calls and print the statistics, even after Ctrl-C."""
     samples: list[Sample] = []
@@ -229,21 +241,23 @@ def _measured(
                 samples.append(sample)
                 show(f"{len(samples)} of {repeat} calls")
 
-            run(once, repeat=repeat, concurrency=concurrency, finished=finished)
+            run(make_call, repeat=repeat, concurrency=concurrency, finished=finished)
     finally:
         summary = summarise(samples, elapsed=time.monotonic() - started)
-        first = next((sample.error for sample in samples if sample.error), None)
-        if first is not None:
-            output.fail(first)
+        first_error = next((sample.error for sample in samples if sample.error), None)
+        if first_error is not None:
+            output.fail(first_error)
         lines = "".join(f"{line}\n" for line in as_lines(summary))
         output.data(as_data(summary._asdict(), form) or lines)
     return samples
 
 
 def _exit_code(samples: list[Sample]) -> int:
-    """Return 0 if all calls were answered, the exit code that all failures share, or else 1."""
+    """Return 0 if all calls succeeded, the exit code common to all failures, or else 1."""
     codes = {sample.error.exit_code for sample in samples if sample.error}
-    return codes.pop() if len(codes) == 1 else int(bool(codes))
+    if len(codes) == 1:
+        return codes.pop()
+    return 1 if codes else 0
 
 
 class Sample(NamedTuple):
@@ -271,16 +285,16 @@ def summarise(samples: Sequence[Sample], *, elapsed: float) -> Summary:
 
     Percentiles cover only successful calls: fast rejections would make a function look fast.
     """
-    answered = sorted(sample.seconds * 1000 for sample in samples if not sample.code)
+    latencies_ms = sorted(sample.seconds * 1000 for sample in samples if not sample.code)
     failed = Counter(sample.code for sample in samples if sample.code)
     return Summary(
-        ok=len(answered),
+        ok=len(latencies_ms),
         errors=dict(sorted(failed.items())),
-        calls_per_s=round(len(answered) / elapsed, 2) if elapsed > 0 else 0.0,
-        p50_ms=percentile(answered, 50),
-        p90_ms=percentile(answered, 90),
-        p99_ms=percentile(answered, 99),
-        max_ms=percentile(answered, 100),
+        calls_per_s=round(len(latencies_ms) / elapsed, 2) if elapsed > 0 else 0.0,
+        p50_ms=percentile(latencies_ms, 50),
+        p90_ms=percentile(latencies_ms, 90),
+        p99_ms=percentile(latencies_ms, 99),
+        max_ms=percentile(latencies_ms, 100),
     )
 
 
@@ -313,16 +327,16 @@ def run(
     Ctrl-C sets the event that is passed to `call`, and waits for in-flight calls to be cancelled.
     An error other than a `CallError` aborts the run and is re-raised here.
     """
-    turns = itertools.count()  # next() is atomic
-    done: queue.SimpleQueue[Sample | Exception] = queue.SimpleQueue()
+    counter = itertools.count()  # next() is atomic
+    outcomes: queue.SimpleQueue[Sample | Exception] = queue.SimpleQueue()
     cancel = threading.Event()
 
     def caller() -> None:
-        while next(turns) < repeat and not cancel.is_set():
+        while next(counter) < repeat and not cancel.is_set():
             try:
-                done.put(sample(lambda: call(cancel)))
+                outcomes.put(sample(lambda: call(cancel)))
             except Exception as error:  # noqa: BLE001  # re-raised in the waiting thread
-                done.put(error)
+                outcomes.put(error)
                 return
 
     callers = [
@@ -332,7 +346,7 @@ def run(
         thread.start()
     try:
         for _ in range(repeat):
-            outcome = done.get()
+            outcome = outcomes.get()
             if isinstance(outcome, Exception):
                 raise outcome
             finished(outcome)
@@ -346,13 +360,13 @@ def as_lines(summary: Summary) -> list[str]:
     """Format the statistics as human-readable lines."""
     total = summary.ok + sum(summary.errors.values())
     lines = [f"succeeded  {summary.ok} of {total} ({summary.calls_per_s:g} a second)"]
-    times = [
+    percentiles = [
         f"{name.removesuffix('_ms')} {value:.1f}"
         for name, value in summary._asdict().items()
         if name.endswith("_ms") and value is not None
     ]
-    if times:
-        lines.append(f"ms         {'   '.join(times)}")
+    if percentiles:
+        lines.append(f"ms         {'   '.join(percentiles)}")
     if summary.errors:
         counts = "   ".join(f"{code} {count}" for code, count in summary.errors.items())
         lines.append(f"failed     {counts}")

@@ -92,14 +92,14 @@ def calls(
             help="Show a function's call count, errors and latency (p50, p95) per minute.",
         ),
     ] = False,
-    way: options.Router = None,
+    router: options.Router = None,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
     """List recent calls with their outcome and latency, newest first."""
     form = options.chosen(format, json, default=Format.TABLE)
     if tree is not None:
-        _show_tree(ctx.obj, name, tree, way, form)
+        _show_tree(ctx.obj, name, tree, router, form)
         return
     now = time.time()
     start = 0.0 if since is None else options.moment(since, now=now)
@@ -108,43 +108,45 @@ def calls(
             raise UsageError("the function's name is missing", hint="funker calls NAME --by-minute")
         if failed or sort is not Order.TIME or after:
             raise UsageError("--by-minute counts all calls", hint="Leave out the other options.")
-        with asking(ctx.obj, name, way) as history:
+        with asking(ctx.obj, name, router) as history:
             minutes = history.minutes(since=start or now - _RECENT_S)[:last]
         if form is Format.TABLE:
-            minutes = [_minute(each) for each in minutes]
+            minutes = [_minute(rollup) for rollup in minutes]
         output.data(render(minutes, form, columns=_MINUTE_COLUMNS, key="at"))
         return
-    with asking(ctx.obj, name, way) as history:
+    with asking(ctx.obj, name, router) as history:
         id = after and history.find(after).id
         slowest = sort is Order.DURATION
-        found = history.calls(
+        history_records = history.calls(
             since=start, failed=failed, limit=last, slowest=slowest, after=id or ""
         )
         history.tell_gaps()
     if form is Format.TABLE:
-        records = [_row(record, now=now) for record in found]
+        records = [_row(record, now=now) for record in history_records]
     else:
-        records = [record.to_json() for record in found]
+        records = [record.to_json() for record in history_records]
     output.data(render(records, form, columns=_COLUMNS, key="id"))
 
 
-def _show_tree(session: Session, name: str | None, id: str, way: str | None, form: Format) -> None:
-    with asking(session, name, way) as history:
+def _show_tree(
+    session: Session, name: str | None, id: str, router: str | None, form: Format
+) -> None:
+    with asking(session, name, router) as history:
         call = history.find(id)
         records = history.tree(call.id) or [call]
-        contents = history.contents(call.id) if form is Format.TABLE else {}
+        payload_sample = history.contents(call.id) if form is Format.TABLE else {}
     if form is not Format.TABLE:
-        found = [record.to_json() for record in records]
-        output.data(render(found, form, columns=_COLUMNS, key="id"))
+        items = [record.to_json() for record in records]
+        output.data(render(items, form, columns=_COLUMNS, key="id"))
         return
     output.data("".join(f"{line}\n" for line in drawn(records, call.id)))
-    texts = {
-        "input": contents.get("input") or contents.get("query"),
-        "answer": contents.get("answer"),
-        "traceback": contents.get("traceback"),
+    sections = {
+        "input": payload_sample.get("input") or payload_sample.get("query"),
+        "response": payload_sample.get("answer"),
+        "traceback": payload_sample.get("traceback"),
         "output": call.output,
     }
-    for title, text in texts.items():
+    for title, text in sections.items():
         if text:
             output.data(f"\n{title}:\n{indent(text.rstrip(), '  ')}\n")
 
@@ -162,13 +164,13 @@ def _named(function: str) -> str:
     return name if len(name) <= NAME else f"{name[: NAME - 1]}…"
 
 
-def _minute(each: Mapping[str, Any]) -> dict[str, object]:
+def _minute(rollup: Mapping[str, Any]) -> dict[str, object]:
     return {
-        "at": datetime.fromtimestamp(each["at"]).astimezone().strftime("%Y-%m-%d %H:%M"),
-        "calls": each["calls"],
-        "errors": each["errors"],
-        "median": milliseconds(each["median_ms"]),
-        "p95": milliseconds(each["p95_ms"]),
+        "at": datetime.fromtimestamp(rollup["at"]).astimezone().strftime("%Y-%m-%d %H:%M"),
+        "calls": rollup["calls"],
+        "errors": rollup["errors"],
+        "median": milliseconds(rollup["median_ms"]),
+        "p95": milliseconds(rollup["p95_ms"]),
     }
 
 

@@ -141,51 +141,56 @@ def deploy(
     """
     form = options.chosen(format, json, default=Format.TABLE)
     session: Session = ctx.obj
-    words = [word for word in (path, *(name or ())) if word is not None]
+    arguments = [word for word in (path, *(name or ())) if word is not None]
     reject_environment_as_variable(flags.bare_variables, file)
     settings = flags.settings() | ({"checks": check} if check else {})
-    found = None if image else project_of(file, environment, words, settings)
-    if found is None and (prune or environment):
+    selection = None if image else project_of(file, environment, arguments, settings)
+    if selection is None and (prune or environment):
         flag = "--prune" if prune else "--environment"
         hint = "Run this in the project's directory, or add `--file`. `funker init` writes one."
         raise UsageError(f"{flag} needs a project, and there is no funker.yaml", hint=hint)
     if key:
         from funker.deploy.remote import KeyDeployer
 
-        engines = {"--canary": canary, "--dry-run": dry_run, "--prune": prune, "--keep": keep}
-        if needed := [flag for flag, value in engines.items() if value]:
+        engine_only_flags = {
+            "--canary": canary,
+            "--dry-run": dry_run,
+            "--prune": prune,
+            "--keep": keep,
+        }
+        if conflicting := [flag for flag, value in engine_only_flags.items() if value]:
             hint = "Leave it out, or deploy with access to the swarm's Docker engine."
-            raise UsageError(f"{needed[0]} and --key exclude each other", hint=hint)
-        chosen = (
-            found[0].chosen(found[1])
-            if found
-            else [_function_to_deploy(words, settings, image=image, flags=flags)]
+            raise UsageError(f"{conflicting[0]} and --key exclude each other", hint=hint)
+        functions = (
+            selection[0].chosen(selection[1])
+            if selection
+            else [_function_to_deploy(arguments, settings, image=image, flags=flags)]
         )
-        place = str(found[0].path) if found else chosen[0].config.source
-        about = who(message, Path(place) if place else None)
-        by_key = KeyDeployer(
+        source_path = str(selection[0].path) if selection else functions[0].config.source
+        metadata = who(message, Path(source_path) if source_path else None)
+        key_deployer = KeyDeployer(
             key,
             workshop=session.workshop,
             environ=session.environ,
-            about=about,
-            is_named=not found or bool(found[1]),
+            about=metadata,
+            is_named=not selection or bool(selection[1]),
             update=update,
         )
-        with contextlib.closing(by_key):
-            left_out = _left_out(found[0], chosen) if found else []
-            code = deploy_all_by_key(by_key, chosen, form, left_out=left_out)
-            if found and found[0].is_preview and not code:
-                kept = [each.name for each in found[0].functions]
-                told = by_key.remove_preview(found[0].label, kept)
-                for gone in told["removed"]:
-                    output.note(f"{gone} removed")
-                _introduce_environment(found[0], told["urls"])
+        with contextlib.closing(key_deployer):
+            left_out = _left_out(selection[0], functions) if selection else []
+            code = deploy_all_by_key(key_deployer, functions, form, left_out=left_out)
+            if selection and selection[0].is_preview and not code:
+                names_to_keep = [function.name for function in selection[0].functions]
+                result = key_deployer.remove_preview(selection[0].label, names_to_keep)
+                for removed_name in result["removed"]:
+                    output.note(f"{removed_name} removed")
+                _introduce_environment(selection[0], result["urls"])
         raise typer.Exit(code)
     from funker.spec.canary import parse_share
 
-    share = 0.0 if canary is None else parse_share(canary)
-    if found is not None:
-        project, names = found
+    weight = 0.0 if canary is None else parse_share(canary)
+    if selection is not None:
+        project, names = selection
         if keep:
             hint = "Write the options into funker.yaml instead."
             raise UsageError("--keep isn't for functions of a project", hint=hint)
@@ -193,41 +198,43 @@ def deploy(
         prune = prune or (project.is_preview and not names)  # a preview's orphans are disposable
         session.prefer(project.context)
         backend = session.backend(subnet=subnet)
-        about = who(message, project.path)
-        deployer = _deployer(backend, about, share, update=update, is_named=bool(names))
-        left = deployer.orphans(project) if prune else []
-        chosen = project.chosen(names)
-        deployer.together = {*left, *(function.name for function in chosen)}
+        metadata = who(message, project.path)
+        deployer = _deployer(backend, metadata, weight, update=update, is_named=bool(names))
+        orphans = deployer.orphans(project) if prune else []
+        functions = project.chosen(names)
+        deployer.together = {*orphans, *(function.name for function in functions)}
         if dry_run:
-            raise typer.Exit(preview(deployer, chosen, left, form))
-        code = deploy_all(deployer, chosen, left, form, left_out=_left_out(project, chosen))
-        if (own := project.own_names) and (own.branch or own.expires) and not code:
+            raise typer.Exit(preview(deployer, functions, orphans, form))
+        code = deploy_all(
+            deployer, functions, orphans, form, left_out=_left_out(project, functions)
+        )
+        if (label := project.own_names) and (label.branch or label.expires) and not code:
             from funker.deploy.deployed_environment import urls
 
             _introduce_environment(project, urls(backend, project.label))
-        raise typer.Exit(watch(backend, deployer.canaries, share) if deployer.canaries else code)
-    wanted = _function_to_deploy(words, settings, image=image, flags=flags)
-    place = wanted.config.source
-    source = build.opened(wanted.config, update=update) if place else None
+        raise typer.Exit(watch(backend, deployer.canaries, weight) if deployer.canaries else code)
+    desired = _function_to_deploy(arguments, settings, image=image, flags=flags)
+    source_path = desired.config.source
+    source = build.opened(desired.config, update=update) if source_path else None
     backend = session.backend(subnet=subnet)
-    about = who(message, Path(place) if place else None)
-    deployer = _deployer(backend, about, share, is_guarded=False)
-    wanted = _with_last_deploy(deployer, wanted, keep=keep)
+    metadata = who(message, Path(source_path) if source_path else None)
+    deployer = _deployer(backend, metadata, weight, is_guarded=False)
+    desired = _with_last_deploy(deployer, desired, keep=keep)
     if dry_run:
-        raise typer.Exit(preview(deployer, [wanted], [], form))
+        raise typer.Exit(preview(deployer, [desired], [], form))
     with output.progress():
-        deployment = deployer.deploy(wanted, source)
+        deployment = deployer.deploy(desired, source)
     for warning in deployment.warnings:
         output.warn(warning)
     output.data(render_one(asdict(deployment), form, key="name"))
     if deployer.canaries:
-        raise typer.Exit(watch(backend, deployer.canaries, share))
-    _introduce(deployment, wanted.config, source, backend)
+        raise typer.Exit(watch(backend, deployer.canaries, weight))
+    _introduce(deployment, desired.config, source, backend)
 
 
-def _left_out(project: Project, chosen: Sequence[Wanted]) -> list[str]:
+def _left_out(project: Project, selected: Sequence[Wanted]) -> list[str]:
     """Return the names of the project's functions that aren't selected."""
-    names = {function.name for function in chosen}
+    names = {function.name for function in selected}
     return [function.name for function in project.functions if function.name not in names]
 
 
@@ -240,8 +247,8 @@ def _check_pruning(project: Project, names: Sequence[str], *, prune: bool) -> No
 
 def _deployer(
     backend: Backend,
-    about: About,
-    share: float,
+    metadata: About,
+    weight: float,
     *,
     update: bool = False,
     is_named: bool = True,
@@ -252,89 +259,95 @@ def _deployer(
     from funker.deploy.deployer import Deployer
     from funker.deploy.smoke_tests import check
 
-    if share:
+    if weight:
         with backend.controller():
             pass
     return Deployer(
         backend,
-        about=about,
+        about=metadata,
         update=update,
         is_named=is_named,
         is_guarded=is_guarded,
-        share=share,
-        check=functools.partial(check, read=lambda words: from_words(words).body),
+        share=weight,
+        check=functools.partial(check, read=lambda arguments: from_words(arguments).body),
     )
 
 
 def _function_to_deploy(
-    words: Sequence[str], settings: Mapping[str, Any], *, image: str | None, flags: FunctionOptions
+    arguments: Sequence[str],
+    settings: Mapping[str, Any],
+    *,
+    image: str | None,
+    flags: FunctionOptions,
 ) -> Wanted:
     """Return the function named on the command line, merged with its directory's settings file.
 
     Raises `UsageError`, `SpecError`, `FileError`.
     """
-    if len(words) > (1 if image else 2):
+    if len(arguments) > (1 if image else 2):
         raise UsageError(
-            f"{words[0]!r} and --image exclude each other" if image else "too many arguments",
+            f"{arguments[0]!r} and --image exclude each other" if image else "too many arguments",
             hint="With --image, give only the function's name."
             if image
             else "Usage: funker deploy SRC [NAME]",
         )
-    origin = _origin(words, image=image, flags=flags)
+    origin = _origin(arguments, image=image, flags=flags)
     from funker.project.merge import merged
     from funker.project.reader import Wanted, of_directory
     from funker.spec import FunctionConfig
     from funker.spec.export import settled
 
-    own = {} if image else of_directory(origin["source"], os.environ, warn=output.warn)
-    settings = merged(own, settings)
+    file_settings = {} if image else of_directory(origin["source"], os.environ, warn=output.warn)
+    settings = merged(file_settings, settings)
     config = FunctionConfig(**{**settled(settings), **origin})
     return Wanted(config.name, config, settings)
 
 
-def _origin(words: Sequence[str], *, image: str | None, flags: FunctionOptions) -> dict[str, str]:
+def _origin(
+    arguments: Sequence[str], *, image: str | None, flags: FunctionOptions
+) -> dict[str, str]:
     """Return the config fields `name` and either `source` or `image`. Raises `UsageError`."""
     if image is not None:
         for name in ("runtime", "command"):
             if name in flags.given:
                 raise UsageError(f"--{name} and --image exclude each other")
-        return {"image": image, "name": words[0] if words else build.basename(image)}
+        return {"image": image, "name": arguments[0] if arguments else build.basename(image)}
     from funker.images.source.git import default_name
     from funker.project.reader import own_file
 
-    words = words or (["."] if own_file(".") else [])
-    if not words:
+    arguments = arguments or (["."] if own_file(".") else [])
+    if not arguments:
         hint = "Usage: funker deploy SRC [NAME]"
         raise UsageError("the source is missing", hint=hint)
-    path = words[0]
+    path = arguments[0]
     if not projects.is_source(path) and ("/" in path or ":" in path):
         raise UsageError(
             f"no such directory: {path}",
             hint=f"To deploy an existing image: funker deploy --image {path} NAME",
         )
-    return {"source": path, "name": words[1] if len(words) > 1 else default_name(path)}
+    return {"source": path, "name": arguments[1] if len(arguments) > 1 else default_name(path)}
 
 
-def _with_last_deploy(deployer: Deployer, wanted: Wanted, *, keep: bool) -> Wanted:
+def _with_last_deploy(deployer: Deployer, desired: Wanted, *, keep: bool) -> Wanted:
     """Merge in the last deploy's options if `keep` is set, and warn about options that are lost."""
     from funker.project import last_applied
     from funker.spec import FunctionConfig
     from funker.spec.export import settled
 
-    before = deployer.before.get(wanted.name)
-    if before is None:
-        return wanted
-    earlier = last_applied.read(before.labels, before.env)
-    settings = last_applied.together(earlier, wanted.settings) if keep else wanted.settings
-    if lost := last_applied.lost(earlier, settings):
+    deployed = deployer.before.get(desired.name)
+    if deployed is None:
+        return desired
+    last_settings = last_applied.read(deployed.labels, deployed.env)
+    settings = last_applied.together(last_settings, desired.settings) if keep else desired.settings
+    if lost := last_applied.lost(last_settings, settings):
         hint = "This deploy's options exclude them" if keep else "`--keep` keeps them"
         flags = ", ".join(lost)
-        output.warn(f"{wanted.name} loses options of its last deploy: {flags}. {hint}")
+        output.warn(f"{desired.name} loses options of its last deploy: {flags}. {hint}")
     if not keep:
-        return wanted
-    config = wanted.config
+        return desired
+    config = desired.config
     origin = {"name": config.name, "source": config.source, "image": config.image}
-    return wanted._replace(
+    return desired._replace(
         settings=settings, config=FunctionConfig(**{**settled(settings), **origin})
     )
 
@@ -343,9 +356,10 @@ def _introduce_environment(project: Project, urls: Sequence[str]) -> None:
     """Print an environment's expiry date and URLs on stderr."""
     assert project.own_names is not None
     name = project.own_names.environment
-    end = time.localtime(project.own_names.expires)
-    goes = f", and goes on {end.tm_mday} {time.strftime('%B', end)} unless it is deployed again"
-    output.note(f"{name} is up{goes if project.own_names.expires else ''}.")
+    expires_at = time.localtime(project.own_names.expires)
+    date = f"{expires_at.tm_mday} {time.strftime('%B', expires_at)}"
+    expiry = f", and expires on {date} unless it is redeployed"
+    output.note(f"{name} is up{expiry if project.own_names.expires else ''}.")
     for url in urls:
         output.note(f"  {url}")
 
@@ -359,9 +373,9 @@ def _introduce(
         output.note(f"  {over_http(config, backend)}")
         return
     output.note(f"{done(deployment, config)}. Call it:")
-    shown = example(deployment.name, source)
-    output.note(f"  {shown.command}")
-    where = f"on the network {deployment.network}" if deployment.network else "on this machine"
-    output.note(f"  {shown.python}   # in Python, {where}")
+    example_call = example(deployment.name, source)
+    output.note(f"  {example_call.command}")
+    context = f"on the network {deployment.network}" if deployment.network else "on this machine"
+    output.note(f"  {example_call.python}   # in Python, {context}")
     if config.public:
         output.note(f"  {over_http(config, backend)}")

@@ -24,10 +24,12 @@ if TYPE_CHECKING:
     from funker.images.source.reader import Source
     from funker.project.reader import Wanted
 
-#: Milliseconds without a change until a burst of changes counts as over, and the longest burst.
+#: Debounce interval: milliseconds without a change after which a batch of changes is complete.
 #: Editors write a file in several steps, and `git switch` changes many files.
-_QUIET_MS, _BURST_MS = 100, 1_600
-#: Milliseconds until the first look, which finds changes from before the watch.
+_QUIET_MS = 100
+#: Maximum milliseconds for which changes are collected into one batch.
+_BURST_MS = 1_600
+#: Milliseconds until the initial check, which detects changes made before the watcher started.
 _FIRST_LOOK_MS = 500
 
 
@@ -63,22 +65,25 @@ def dev(
     from funker.deploy.pipeline import open_source
 
     reject_environment_as_variable(flags.bare_variables, file)
-    wanted = _wanted(src, name, flags, file, environment)
-    configs = [one.config for one in wanted]
-    reading = [(_local(str(config.source)), partial(open_source, config)) for config in configs]
-    first = [read() for _, read in reading]
+    desired_functions = _wanted(src, name, flags, file, environment)
+    configs = [desired.config for desired in desired_functions]
+    readers = [(_local(str(config.source)), partial(open_source, config)) for config in configs]
+    initial_sources = [read() for _, read in readers]
     session: Session = ctx.obj
-    with foreground.opened(session, configs, first, join=True) as functions:
-        for function, one, source in zip(functions, wanted, first, strict=True):
-            function.give(one, source)
-        edited = [
-            _Edited(function, *about) for function, about in zip(functions, reading, strict=True)
+    with foreground.opened(session, configs, initial_sources, join=True) as functions:
+        for function, desired, source in zip(
+            functions, desired_functions, initial_sources, strict=True
+        ):
+            function.give(desired, source)
+        watched = [
+            _Edited(function, *path_and_reader)
+            for function, path_and_reader in zip(functions, readers, strict=True)
         ]
         for function in functions:
             _show_calls(function)
-        for function, source in _versions(edited, first):
+        for function, source in _versions(watched, initial_sources):
             was_up = function.serves
-            with located(wanted[functions.index(function)]):
+            with located(desired_functions[functions.index(function)]):
                 if not _deploy(function, source):
                     continue
             if was_up:
@@ -102,22 +107,25 @@ def _wanted(
 
     if src is not None:
         return [Wanted(name or "", foreground.config(src, name, flags), {})]
-    found = project_of(file, environment, (), flags.settings())
-    if found is None:
+    selection = project_of(file, environment, (), flags.settings())
+    if selection is None:
         from funker.project.reader import own_file
 
         if own_file("."):
             return [Wanted(name or "", foreground.config(".", name, flags), {})]
         hint = "Usage: funker dev SRC. For a project of several functions, run `funker init`."
         raise UsageError("the source is missing", hint=hint)
-    functions = found[0].functions
-    if made := [one.name for one in functions if one.config.source is None]:
-        output.warn(f"left out, because they have images instead of sources: {', '.join(made)}")
+    functions = selection[0].functions
+    if image_only := [function.name for function in functions if function.config.source is None]:
+        output.warn(
+            f"left out, because they have images instead of sources: {', '.join(image_only)}"
+        )
     if not (flags.scales or flags.given.get("replicas")):
         functions = tuple(
-            one._replace(config=one.config.changed(scale=None, replicas=1)) for one in functions
+            function._replace(config=function.config.changed(scale=None, replicas=1))
+            for function in functions
         )
-    return [one for one in functions if one.config.source is not None]
+    return [function for function in functions if function.config.source is not None]
 
 
 def _local(src: str) -> Path:
@@ -133,40 +141,40 @@ def _local(src: str) -> Path:
 
 
 def _versions(
-    edited: Sequence[_Edited], first: Sequence[Source]
+    watched: Sequence[_Edited], initial_sources: Sequence[Source]
 ) -> Iterator[tuple[Foreground, Source]]:
     """Yield each function with its initial source, and again whenever the source changes."""
     from watchfiles import watch
 
-    last: list[object] = list(first)
-    for one, source in zip(edited, first, strict=True):
-        yield one.function, source
+    last_seen: list[object] = list(initial_sources)
+    for entry, source in zip(watched, initial_sources, strict=True):
+        yield entry.function, source
     changes = watch(
         # Editors replace files instead of modifying them, so watch the parent directory.
-        *{one.path if one.path.is_dir() else one.path.resolve().parent for one in edited},
+        *{entry.path if entry.path.is_dir() else entry.path.resolve().parent for entry in watched},
         watch_filter=None,  # comparing the sources filters out irrelevant changes
         debounce=_BURST_MS,
         step=_QUIET_MS,
         rust_timeout=_FIRST_LOOK_MS,
         yield_on_timeout=True,
-        recursive=any(one.path.is_dir() for one in edited),
+        recursive=any(entry.path.is_dir() for entry in watched),
     )
-    looked = False
+    has_checked = False
     for change in changes:
-        if looked and not change:
+        if has_checked and not change:
             continue
-        looked = True
-        for index, one in enumerate(edited):
+        has_checked = True
+        for index, entry in enumerate(watched):
             try:
-                source = one.read()
+                source = entry.read()
             except FunkerError as error:
-                if error.message != last[index]:
+                if error.message != last_seen[index]:
                     output.fail(error)
-                last[index] = error.message
+                last_seen[index] = error.message
                 continue
-            if source != last[index]:
-                last[index] = source
-                yield one.function, source
+            if source != last_seen[index]:
+                last_seen[index] = source
+                yield entry.function, source
 
 
 def _deploy(function: Foreground, source: Source) -> bool:
@@ -178,8 +186,8 @@ def _deploy(function: Foreground, source: Source) -> bool:
     except (NoController, Unsupported):
         raise
     except FunkerError as error:
-        mendable = error.exit_code in (exit_codes.USAGE, exit_codes.FUNCTION_FAILED)
-        if not (mendable or function.serves):
+        is_fixable = error.exit_code in (exit_codes.USAGE, exit_codes.FUNCTION_FAILED)
+        if not (is_fixable or function.serves):
             raise
         output.fail(error)
         serving = (

@@ -86,27 +86,32 @@ def list_functions(
     is_table = form in (Format.TABLE, Format.WIDE)
     if is_table:
         output.note(f"backend: {backend.name} ({backend.place})")
-    status, problems, found = function_status.look(backend, functions)
+    status, problems, states = function_status.look(backend, functions)
     urls = {} if form is Format.TABLE else _urls(functions, backend)
     if not is_table:
-        about = {"controller": [each.to_json() for each in problems]}
-        items = [{**_fields(state), "urls": urls[state.function.name], **about} for state in found]
+        controller_fields = {"controller": [problem.to_json() for problem in problems]}
+        items = [
+            {**_fields(state), "urls": urls[state.function.name], **controller_fields}
+            for state in states
+        ]
         output.data(render(items, form, columns={}))
         return
     now = time.time()
-    for warning in (*_warnings(found), *preview_rows.warnings(found, now)):
+    for warning in (*_warnings(states), *preview_rows.warnings(states, now)):
         output.warn(warning)
-    shown = [each for each in found if form is Format.WIDE or not is_preview(each.function.labels)]
-    rows = [_row(state, now=now) for state in shown]
-    rows += preview_rows.rows(found, now) if form is Format.TABLE else []
+    visible_states = [
+        state for state in states if form is Format.WIDE or not is_preview(state.function.labels)
+    ]
+    rows = [_row(state, now=now) for state in visible_states]
+    rows += preview_rows.rows(states, now) if form is Format.TABLE else []
     columns = _COLUMNS if status is None else _LIVE_COLUMNS
     if form is Format.WIDE:
         rows = [{**row, "url": next(iter(urls[str(row["name"])]), None)} for row in rows]
         # The status comes last, because errors can be long.
         columns = {**columns, **_WIDE_COLUMNS}
         columns["STATUS"] = columns.pop("STATUS")
-    is_cut = form is Format.TABLE and status is not None
-    output.data(render(rows, form, columns=columns, width=_WIDTH if is_cut else None))
+    is_truncated = form is Format.TABLE and status is not None
+    output.data(render(rows, form, columns=columns, width=_WIDTH if is_truncated else None))
 
 
 def inspect(
@@ -160,11 +165,11 @@ def remove(
     if key:
         _remove_by_key(key, "" if names else whole_name(environment or "", file), session)
         return
-    leaving = {}
-    is_whole = not names
+    environment_functions = {}
+    is_entire_environment = not names
     if environment is not None:
-        leaving = deployed_in(environment, file, session, names or ())
-        names = [*leaving]
+        environment_functions = deployed_in(environment, file, session, names or ())
+        names = [*environment_functions]
         if not names:
             output.note(f"{environment} has no functions")
             return
@@ -174,17 +179,21 @@ def remove(
     functions = backend.functions()
     stacks = {function.name: function.stack for function in functions}
     # Resolve all names before removing anything.
-    found = list(dict.fromkeys(choose(name, stacks) for name in names))
-    output.confirm(f"Remove {', '.join(found)}", yes=yes)
-    contents = deployed_environment.contents_of(backend, leaving)
-    for warning in deployed_environment.clean_up(backend, leaving) if is_whole else ():
+    full_names = list(dict.fromkeys(choose(name, stacks) for name in names))
+    output.confirm(f"Remove {', '.join(full_names)}", yes=yes)
+    contents = deployed_environment.contents_of(backend, environment_functions)
+    for warning in (
+        deployed_environment.clean_up(backend, environment_functions)
+        if is_entire_environment
+        else ()
+    ):
         output.warn(warning)
-    found += [name for name in canaries_of(found, functions) if name not in found]
+    full_names += [name for name in canaries_of(full_names, functions) if name not in full_names]
     labels = {function.name: function.labels for function in functions}
     removed = {}
     code = exit_codes.OK
     with output.progress():
-        for name, error in side_by_side(found, backend.remove):
+        for name, error in side_by_side(full_names, backend.remove):
             if error is None:
                 removed[name] = labels[name]
                 output.data(f"{name}\n")
@@ -192,31 +201,31 @@ def remove(
                 output.fail(error)
                 code = code or error.exit_code
     pending_deploys.forget(backend, removed)
-    deployed_environment.cancel_jobs(backend, leaving)
+    deployed_environment.cancel_jobs(backend, environment_functions)
     if contents:
         backend.clear_contents(contents)
     raise typer.Exit(code)
 
 
-def _remove_by_key(key: str, whole: str, session: Session) -> None:
+def _remove_by_key(key: str, environment_name: str, session: Session) -> None:
     from funker.deploy.remote import KeyDeployer
 
-    if whole.count("/") < 2:
+    if environment_name.count("/") < 2:
         hint = "Name one like `--environment shop/preview/42`."
         raise UsageError("a key can only remove entire previews", hint=hint)
-    by_key = KeyDeployer(key, workshop=session.workshop, environ=session.environ)
-    with contextlib.closing(by_key):
-        done = by_key.remove_preview(whole)
-    for warning in done["warnings"]:
+    key_deployer = KeyDeployer(key, workshop=session.workshop, environ=session.environ)
+    with contextlib.closing(key_deployer):
+        result = key_deployer.remove_preview(environment_name)
+    for warning in result["warnings"]:
         output.warn(warning)
-    output.data("".join(f"{name}\n" for name in done["removed"]))
-    if not done["removed"]:
-        output.note(f"{whole} has no functions")
+    output.data("".join(f"{name}\n" for name in result["removed"]))
+    if not result["removed"]:
+        output.note(f"{environment_name} has no functions")
 
 
 def advice_lines(item: Mapping[str, Any]) -> list[str]:
     """Return the warnings of `inspect`, followed by its advice with the snippets to paste."""
-    advice = {each["problem"]: each["lines"] for each in item.get("advice", ())}
+    advice = {entry["problem"]: entry["lines"] for entry in item.get("advice", ())}
     others = [warning for warning in item.get("warnings", ()) if warning not in advice]
     return [
         *others,
@@ -236,7 +245,7 @@ def _merged(item: Mapping[str, object], state: Live) -> dict[str, object]:
     status = state.status or FunctionStatus()
     warnings = [*cast("list[str]", item.get("warnings", []))]
     failing = (status.failing or "").splitlines()
-    more = (
+    live_warnings = (
         _CUT_OFF if state.cut_off else "",
         f"the function can't serve calls: {failing[0]}" if failing else "",
         status.problem if status.problem not in warnings else "",
@@ -249,20 +258,22 @@ def _merged(item: Mapping[str, object], state: Live) -> dict[str, object]:
         status.hint,
         "the runtime is outdated: deploy the function again" if state.outdated else "",
     )
-    warnings += filter(None, more)
+    warnings += filter(None, live_warnings)
     live = state.status and state.status.to_json()
     signature = read_signature(state.function.labels).to_json()
-    known = {"signature": signature, "outdated": state.outdated, "live": live}
-    return {**item, **known, "warnings": warnings}
+    live_fields = {"signature": signature, "outdated": state.outdated, "live": live}
+    return {**item, **live_fields, "warnings": warnings}
 
 
 def _circle(state: Live) -> str:
     """Describe the deadlock that the function is part of, with a hint. Empty if there is none."""
-    says = next((each.says for each in state.troubles if each.kind == "circle"), "")
-    if not says:
+    message = next(
+        (condition.says for condition in state.troubles if condition.kind == "circle"), ""
+    )
+    if not message:
         return ""
     return (
-        f"{says}: more replicas only postpone that. Let a function answer without waiting, for "
+        f"{message}: more replicas only postpone that. Let a function return without waiting, for "
         "example with `funker.submit` instead of `funker.call`"
     )
 
@@ -282,13 +293,13 @@ def _failed(state: Live) -> str:
     return f"{state.failed}; `funker calls {state.function.name} --failed` lists them"
 
 
-def _warnings(found: Sequence[Live]) -> list[str]:
+def _warnings(states: Sequence[Live]) -> list[str]:
     """Return the warnings that don't fit into the table, without duplicates."""
     lines = []
-    for state in found:
+    for state in states:
         name = state.function.name
         status = state.status or FunctionStatus()
-        more = (
+        live_warnings = (
             status.problem,
             status.hint,
             state.remedy,
@@ -297,29 +308,30 @@ def _warnings(found: Sequence[Live]) -> list[str]:
             _failed(state),
             state.saturated,
         )
-        lines += [f"{name}: {text}" for text in (*state.function.warnings, *more) if text]
-        if circle := _circle(state):
-            lines.append(circle)
+        lines += [f"{name}: {text}" for text in (*state.function.warnings, *live_warnings) if text]
+        if deadlock := _circle(state):
+            lines.append(deadlock)
         if state.direct:
             lines.append(
                 f"{name}: its replicas don't join the controller, so callers reach them "
                 f"directly; `funker inspect {name}` shows details"
             )
-    if any(state.cut_off for state in found):
+    if any(state.cut_off for state in states):
         lines.append(_CUT_OFF)
     waiting = [
         state.function.name
-        for state in found
-        if not state.function.wanted and any(each.kind == "schedule" for each in state.troubles)
+        for state in states
+        if not state.function.wanted
+        and any(condition.kind == "schedule" for condition in state.troubles)
     ]
     if waiting:
         lines.append(
             f"scheduled runs wait for stopped functions: {', '.join(waiting)}; "
             f"`funker scale {waiting[0]}=1` starts one"
         )
-    old = [state.function.name for state in found if state.outdated]
-    if old:
-        lines.append(f"outdated runtime: {', '.join(old)}; deploy these functions again")
+    outdated = [state.function.name for state in states if state.outdated]
+    if outdated:
+        lines.append(f"outdated runtime: {', '.join(outdated)}; deploy these functions again")
     return list(dict.fromkeys(lines))
 
 
@@ -354,7 +366,7 @@ def _row(state: Live, *, now: float) -> dict[str, object]:
 def _fields(state: Live) -> dict[str, object]:
     """Return the fields for JSON and YAML output. Without a controller, live fields are null."""
     function = state.function
-    known = state.status.to_json() if state.status else {}
+    live_fields = state.status.to_json() if state.status else {}
     return {
         "name": function.name,
         "image": function.image,
@@ -364,10 +376,10 @@ def _fields(state: Live) -> dict[str, object]:
         "updated": _iso(function.updated),
         "stack": function.stack,
         "warnings": list(function.warnings),
-        "troubles": [each.to_json() for each in state.troubles],
+        "troubles": [condition.to_json() for condition in state.troubles],
         "outdated": state.outdated,
         **function.policies(),
-        **{key: known.get(key) for key in (*_COUNTS, *_TOLD)},
+        **{key: live_fields.get(key) for key in (*_COUNTS, *_TOLD)},
     }
 
 

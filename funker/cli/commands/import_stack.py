@@ -60,15 +60,15 @@ def import_stack(
     from funker.spec.openfaas import read_stack
 
     stack = read_stack(_read(path), lambda name: _read(path.parent / name))
-    for instead, fields in stack.left_out.items():
-        output.warn(f"{', '.join(fields)}: {instead}")
+    for advice, fields in stack.left_out.items():
+        output.warn(f"{', '.join(fields)}: {advice}")
     if isolation is None:
         output.note(
             "each call will start its function's watchdog; `--isolation none` keeps it "
             "running, like OpenFaaS"
         )
-    own = {"public": public, "isolation": isolation or "container"}
-    functions = [function.changed(**own) for function in stack.functions]
+    overrides = {"public": public, "isolation": isolation or "container"}
+    functions = [function.changed(**overrides) for function in stack.functions]
     if not no_build:
         backend = backend_of(ctx)
         with output.progress():
@@ -85,9 +85,9 @@ def import_stack(
 
 
 def _with_runtime(function: FunctionConfig, adopt: Callable[..., Prepared]) -> FunctionConfig:
-    made = adopt(function.image, function.name)
+    prepared = adopt(function.image, function.name)
     # A stack file can't refer to an image by ID, only by digest reference or name.
-    image = made.image if "@" in made.image else made.image_name
+    image = prepared.image if "@" in prepared.image else prepared.image_name
     return function.changed(image=image)
 
 
@@ -98,10 +98,10 @@ def _read(path: Path) -> dict[str, Any]:
 
     missing: list[str] = []
 
-    def filled_in(text: str) -> str:
+    def interpolate(text: str) -> str:
         return substituted(text, os.environ, bare=False, missing=missing.append)
 
-    content = Document(path, change=filled_in).content
+    content = Document(path, change=interpolate).content
     for name in dict.fromkeys(missing):
         output.warn(f"{path}: the variable {name} isn't set and counts as empty")
     if not isinstance(content, dict):

@@ -54,41 +54,47 @@ def invite(
     from funker.spec.parse.values import MAX_LIFE_S, parse_duration, parse_patterns
 
     form = options.chosen(format, json, default=Format.TABLE)
-    lasts = parse_duration(expires, field="expires", most=MAX_LIFE_S)
+    lifetime_s = parse_duration(expires, field="expires", most=MAX_LIFE_S)
     backend = backend_of(ctx)
-    known = backend.keys()
-    key = next((each for each in known if each.name == name), None)
+    existing_keys = backend.keys()
+    key = next((existing for existing in existing_keys if existing.name == name), None)
     patterns = parse_patterns(call or (key.call if key else ()), field="call")
-    apps = [each for each in web_apps(backend) if covers(patterns, each.name)]
+    apps = [app for app in web_apps(backend) if covers(patterns, app.name)]
     if not apps:
         hint = (
             "Name one with `--call`. Only private web apps (`--port` without `--public`) have a "
             "sign-in page."
         )
         raise UsageError(f"there is no web app for {name} to sign in to", hint=hint)
-    doors = [door_of(each, backend) for each in apps]
+    sign_in_urls = [door_of(app, backend) for app in apps]
     if key is not None and key.is_expired(time.time()):
         backend.remove_key(name)
         key = None
-    key = key or create_key(backend, name, call=patterns, serve=(), lasts=lasts).key
-    if other := next((each.name for each in apps if not key.may_call(each.name)), None):
+    key = key or create_key(backend, name, call=patterns, serve=(), lasts=lifetime_s).key
+    if forbidden_app := next((app.name for app in apps if not key.may_call(app.name)), None):
         hint = f"Remove the key with `funker keys rm {name}`, and invite {name} to all apps again."
-        raise UsageError(f"the key {name} exists, and may not call {other}", hint=hint)
+        raise UsageError(f"the key {name} exists, and may not call {forbidden_app}", hint=hint)
     links = [
-        {"name": app.name, "url": f"{door}#{code}"}
-        for app, door, code in zip(apps, doors, codes(backend, key, len(apps), LINK_S), strict=True)
+        {"name": app.name, "url": f"{url}#{code}"}
+        for app, url, code in zip(
+            apps, sign_in_urls, codes(backend, key, len(apps), LINK_S), strict=True
+        )
     ]
     if form is Format.TABLE:
         output.data("".join(f"{link['url']}\n" for link in links))
-        ends = f" for {age(key.expires - time.time())}" if key.expires else ""
-        output.note(f"Each link works once, within 7 days. {name} has access{ends}.")
+        duration = f" for {age(key.expires - time.time())}" if key.expires else ""
+        output.note(f"Each link works once, within 7 days. {name} has access{duration}.")
     else:
         output.data(render(links, form, columns=columns_of("name", "url")))
 
 
 def web_apps(backend: Backend) -> list[DeployedFunction]:
     """Return the web apps that aren't public."""
-    return [each for each in backend.functions() if each.spec.port and not each.spec.public]
+    return [
+        function
+        for function in backend.functions()
+        if function.spec.port and not function.spec.public
+    ]
 
 
 def url_of(app: DeployedFunction, backend: Backend) -> str:
@@ -114,8 +120,8 @@ def door_of(app: DeployedFunction, backend: Backend) -> str:
     return f"{url}/.funker/sign-in"
 
 
-def codes(backend: Backend, key: Key, number: int, lasts: float) -> Sequence[str]:
+def codes(backend: Backend, key: Key, count: int, lifetime_s: float) -> Sequence[str]:
     """Create `count` single-use sign-in codes for a key."""
-    request = dashboard_api.invite_to_app(key.token, lifetime_s=lasts)
+    request = dashboard_api.invite_to_app(key.token, lifetime_s=lifetime_s)
     with backend.controller() as controller:
-        return [request.result(controller.run(request.call()))["code"] for _ in range(number)]
+        return [request.result(controller.run(request.call()))["code"] for _ in range(count)]

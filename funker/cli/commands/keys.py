@@ -55,11 +55,14 @@ def keys(
     """
     # Earlier releases had only these options, and scripts use them.
     if ctx.invoked_subcommand is None:
-        (shared if show else init)(ctx, format, json)
+        if show:
+            shared(ctx, format, json)
+        else:
+            init(ctx, format, json)
     elif show:
         raise UsageError("--show client is now a command: `funker keys shared`")
-    elif given := options.given(format=format, json=json or None):
-        ctx.default_map = {ctx.invoked_subcommand: given}
+    elif output_options := options.given(format=format, json=json or None):
+        ctx.default_map = {ctx.invoked_subcommand: output_options}
 
 
 @app.command()
@@ -102,32 +105,39 @@ def create(
     from funker.deploy.keys import create_key, replace_key
     from funker.spec.parse.values import MAX_LIFE_S, parse_duration
 
-    lasts = parse_duration(expires, field="expires", most=MAX_LIFE_S) if expires else None
+    lifetime_s = parse_duration(expires, field="expires", most=MAX_LIFE_S) if expires else None
     backend = backend_of(ctx)
     call = call and _for_this_project(call)
 
-    def deliver(made: NewKey) -> None:
-        text = as_data({**_fields(made.key), "file": made.file, "token": made.token}, form)
+    def deliver(new_key: NewKey) -> None:
+        text = as_data({**_fields(new_key.key), "file": new_key.file, "token": new_key.token}, form)
         try:
-            output.data(text or made.file)
+            output.data(text or new_key.file)
         except OSError as error:  # includes a broken pipe, which other commands ignore
             output.discard_stdout()
             hint = f"The old key {name} stays valid." if replace else "No key was created."
             raise FunkerError(f"can't write the key: {error.strerror}", hint=hint) from None
 
     if replace:
-        made = replace_key(backend, name, call=call, serve=serve, lasts=lasts, deliver=deliver)
-    else:
-        made = create_key(
-            backend, name, call=call or [], serve=serve or [], lasts=lasts or 0.0, deliver=deliver
+        new_key = replace_key(
+            backend, name, call=call, serve=serve, lasts=lifetime_s, deliver=deliver
         )
-    _warn_of_function(backend, made.key)
+    else:
+        new_key = create_key(
+            backend,
+            name,
+            call=call or [],
+            serve=serve or [],
+            lasts=lifetime_s or 0.0,
+            deliver=deliver,
+        )
+    _warn_of_function(backend, new_key.key)
     if as_data({}, form):  # JSON and YAML output already contains the token
         return
     output.note(
         f"The key {name} works now. Save its file for FUNKER_KEY_FILE: it is shown only once."
     )
-    output.note(f"Its token for HTTP: {made.token}")
+    output.note(f"Its token for HTTP: {new_key.token}")
 
 
 def _warn_of_function(backend: Backend, key: Key) -> None:
@@ -156,7 +166,7 @@ def _for_this_project(call: list[str]) -> list[str]:
         output.warn(f"the key is for the previews of all projects. For one: {PREVIEW}:shop")
         return call
     output.note(f"The key is for the previews of {project}.")
-    return [f"{each}:{project}" if each == PREVIEW else each for each in patterns]
+    return [f"{pattern}:{project}" if pattern == PREVIEW else pattern for pattern in patterns]
 
 
 @app.command("ls")
@@ -198,11 +208,13 @@ def remove(
 def _warn_of_jobs(backend: Backend, name: str) -> None:
     from funker.deploy.keys import dependent_jobs
 
-    rescue = f"`funker jobs transfer --from {name} --to KEY`"
+    transfer_command = f"`funker jobs transfer --from {name} --to KEY`"
     try:
         count, oldest = dependent_jobs(backend, name)
     except FunkerError as error:
-        output.warn(f"can't list the jobs of {name}: {error.message}. {rescue} saves them")
+        output.warn(
+            f"can't list the jobs of {name}: {error.message}. {transfer_command} saves them"
+        )
         return
     if not count:
         return
@@ -211,7 +223,9 @@ def _warn_of_jobs(backend: Backend, name: str) -> None:
         lines.append(f"  and {count - len(oldest)} more")
     subject = "1 job depends" if count == 1 else f"{count} jobs depend"
     output.warn("\n".join([f"{subject} on the key {name}, and will fail without it:", *lines]))
-    output.note(f"To finish them, run {rescue}, and `funker jobs retry` for those that are dead.")
+    output.note(
+        f"To finish them, run {transfer_command}, and `funker jobs retry` for those that are dead."
+    )
 
 
 @app.command()
@@ -250,20 +264,24 @@ def shared(ctx: typer.Context, format: options.Output = None, json: options.Json
 def _fields(key: Key) -> dict[str, object]:
     from funker.spec.parse.values import date_and_time
 
-    ends = date_and_time(key.expires).isoformat(timespec="seconds")
+    expires_at = date_and_time(key.expires).isoformat(timespec="seconds")
     return {
         "name": key.name,
         "call": list(key.call),
         "serve": list(key.serve),
-        "expires": ends if key.expires else None,
+        "expires": expires_at if key.expires else None,
     }
 
 
 def _row(key: Key) -> dict[str, str]:
-    left = key.expires - time.time()
+    remaining_s = key.expires - time.time()
     return {
         "name": key.name,
         "call": ",".join(key.call) or "-",
         "serve": ",".join(key.serve) or "-",
-        "expires": "never" if not key.expires else f"in {age(left)}" if left > 0 else "expired",
+        "expires": "never"
+        if not key.expires
+        else f"in {age(remaining_s)}"
+        if remaining_s > 0
+        else "expired",
     }

@@ -40,13 +40,13 @@ def logs(
     timestamps: Annotated[
         bool, typer.Option("-t", "--timestamps", help="Show timestamps.")
     ] = False,
-    one: Annotated[
+    call_id: Annotated[
         str | None,
         typer.Option(
             "--call", metavar="ID", help="Show the logs and the outcome of this call or job."
         ),
     ] = None,
-    way: options.Router = None,
+    router: options.Router = None,
     format: options.BareOutput = None,
     json: Annotated[
         bool, typer.Option("--json", help="Print a JSON object for each line.")
@@ -61,12 +61,12 @@ def logs(
     last = lines_wanted(tail)
     start = None if since is None else options.moment(since, now=time.time())
     session: Session = ctx.obj
-    if one is not None:
-        others = {"--follow": follow, "--since": since, "--timestamps": timestamps}
-        for flag in (flag for flag, value in others.items() if value):
+    if call_id is not None:
+        incompatible_flags = {"--follow": follow, "--since": since, "--timestamps": timestamps}
+        for flag in (flag for flag, value in incompatible_flags.items() if value):
             hint = "--call always prints the complete output."
             raise UsageError(f"--call and {flag} exclude each other", hint=hint)
-        _show_call(session, name, one, way, tail=last, json=json)
+        _show_call(session, name, call_id, router, tail=last, json=json)
         return
     for line in session.backend().logs(name, follow=follow, tail=last, since=start):
         if json:
@@ -76,29 +76,29 @@ def logs(
 
 
 def _show_call(
-    session: Session, name: str, id: str, way: str | None, *, tail: int | None, json: bool
+    session: Session, name: str, id: str, router: str | None, *, tail: int | None, json: bool
 ) -> None:
     """Print a call's output on stdout, and its outcome on stderr."""
     from funker.backends.errors import NoController
 
     record: CallRecord | None = None
-    problem: FunkerError | None = None
+    lookup_error: FunkerError | None = None
     try:
-        with call_history.asking(session, name, way) as history:
+        with call_history.asking(session, name, router) as history:
             record = history.find(id)
     except (NoController, RouterUnavailable, call_history.Forgotten) as error:
-        if router_address.address(way):
+        if router_address.address(router):
             raise
-        problem = error
+        lookup_error = error
     lines: list[LogLine] = []
-    if not router_address.address(way):
+    if not router_address.address(router):
         try:
             lines = _printed(session.backend(), name, id.lower(), record)
         except FunctionNotFound:  # the log was removed with the function
             if record is None:
                 raise
-    if problem and not lines:
-        raise problem
+    if lookup_error and not lines:
+        raise lookup_error
     if record and not lines:
         lines = _remembered(record)
     for line in lines if tail is None else lines[max(0, len(lines) - tail) :]:
@@ -111,17 +111,17 @@ def _printed(backend: Backend, name: str, id: str, record: CallRecord | None) ->
     """Return the log lines of a call. Raises `UsageError` if the id prefix is ambiguous."""
     since = None
     if record and record.at is not None and record.run_ms is not None:
-        taken = (record.queue_ms or 0) + (record.start_ms or 0) + record.run_ms
-        since = record.at - taken / 1000 - CLOCKS_S
-    wanted = record.id if record else id
+        duration_ms = (record.queue_ms or 0) + (record.start_ms or 0) + record.run_ms
+        since = record.at - duration_ms / 1000 - CLOCKS_S
+    id_prefix = record.id if record else id
     lines = [
         line
         for line in backend.logs(name, since=since)
-        if line.call and line.call.startswith(wanted)
+        if line.call and line.call.startswith(id_prefix)
     ]
-    found = {line.call for line in lines}
-    if len(found) > 1:
-        raise UsageError(f"--call: {id} fits {len(found)} calls", hint="Give more digits.")
+    call_ids = {line.call for line in lines}
+    if len(call_ids) > 1:
+        raise UsageError(f"--call: {id} matches {len(call_ids)} calls", hint="Give more digits.")
     return lines
 
 
@@ -161,8 +161,8 @@ def print_line(line: LogLine, text: str) -> None:
 def one_line(line: LogLine, *, timestamps: bool) -> str:
     """Format a line like `docker service logs`: time, replica and node, then the text."""
     source = f"{line.replica}@{line.node}" if line.node else line.replica
-    head = f"{line.time} " if timestamps and line.time else ""
-    return f"{head}{source}    | {line.text}" if source else f"{head}{line.text}"
+    prefix = f"{line.time} " if timestamps and line.time else ""
+    return f"{prefix}{source}    | {line.text}" if source else f"{prefix}{line.text}"
 
 
 def lines_wanted(text: str) -> int | None:

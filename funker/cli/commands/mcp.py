@@ -69,41 +69,45 @@ def mcp(
         return
     form = options.chosen(format, json, default=Format.TABLE)
     backend = session.backend()
-    functions = {each.name: read(each.labels).is_tool for each in backend.functions()}
+    functions = {function.name: read(function.labels).is_tool for function in backend.functions()}
     if not (call := parse_patterns(patterns or (), field="call")):
         example = " ".join([name for name in functions if functions[name]][:2]) or "NAME"
         hint = f"`funker mcp {example}`, for example, or `funker mcp '*'` for all functions."
         raise UsageError("name the functions that the model may call", hint=hint)
     # Key patterns match only full names, so resolve the short names of stack functions.
-    call = tuple(each if {*each} & {*"*?"} else backend.find(each).name for each in call)
-    if others := [name for name in functions if covers(call, name) and not functions[name]]:
-        output.warn(f"no tools: {', '.join(others)}. They need `--description` or `--parameter`")
+    call = tuple(
+        pattern if {*pattern} & {*"*?"} else backend.find(pattern).name for pattern in call
+    )
+    if non_tools := [name for name in functions if covers(call, name) and not functions[name]]:
+        output.warn(f"no tools: {', '.join(non_tools)}. They need `--description` or `--parameter`")
     # Some clients resolve `localhost` only to ::1.
     url = f"{page_address(backend)}/mcp".replace("//localhost:", "//127.0.0.1:")
-    lasts = parse_duration(expires, field="expires", most=MAX_LIFE_S)
-    made = new_key(backend, "model-", call, lasts)
-    name = made.key.name
-    lines = _lines(url, made.token)
-    everything = "".join(f"# {_CLIENTS[each]}\n{line}\n\n" for each, line in lines.items())
-    fields = {"name": name, "url": url, "token": made.token, "clients": lines}
-    output.data(as_data(fields, form) or (f"{lines[client]}\n" if client else everything))
-    later = ", also those deployed later" if "*" in "".join(call) else ""
-    output.note(f"For {expires}, the key {name} may call {', '.join(call)}{later}.")
+    lifetime_s = parse_duration(expires, field="expires", most=MAX_LIFE_S)
+    created = new_key(backend, "model-", call, lifetime_s)
+    name = created.key.name
+    configs = _lines(url, created.token)
+    all_configs = "".join(
+        f"# {_CLIENTS[client_name]}\n{config}\n\n" for client_name, config in configs.items()
+    )
+    fields = {"name": name, "url": url, "token": created.token, "clients": configs}
+    output.data(as_data(fields, form) or (f"{configs[client]}\n" if client else all_configs))
+    wildcard_note = ", also those deployed later" if "*" in "".join(call) else ""
+    output.note(f"For {expires}, the key {name} may call {', '.join(call)}{wildcard_note}.")
     output.note(f"`funker calls` shows the model's calls, and `funker keys rm {name}` revokes it.")
 
 
 def _lines(url: str, token: str) -> dict[str, str]:
-    there = {"url": url, "headers": {"Authorization": f"Bearer {token}"}}
-    program = {
+    http_server = {"url": url, "headers": {"Authorization": f"Bearer {token}"}}
+    stdio_server = {
         "command": sys.executable,
         "args": ["-m", "funker.cli.main", "mcp", "--stdio"],
         "env": {"FUNKER_MCP_URL": url, "FUNKER_TOKEN": token},
     }
-    config = quote(base64.b64encode(json.dumps(there).encode()), safe="")
+    config = quote(base64.b64encode(json.dumps(http_server).encode()), safe="")
     return {
         "claude": f"claude mcp add --transport http funker {url} "
         f"--header 'Authorization: Bearer {token}'",
-        "vscode": f"code --add-mcp {shlex.quote(json.dumps({'name': 'funker', **there}))}",
+        "vscode": f"code --add-mcp {shlex.quote(json.dumps({'name': 'funker', **http_server}))}",
         "cursor": f"cursor://anysphere.cursor-deeplink/mcp/install?name=funker&config={config}",
-        "claude-desktop": json.dumps({"mcpServers": {"funker": program}}),
+        "claude-desktop": json.dumps({"mcpServers": {"funker": stdio_server}}),
     }

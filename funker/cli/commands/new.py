@@ -78,24 +78,26 @@ def new(
     name = check_name(directory.resolve().name)
     files = {"handler.py": _HANDLER.format(name=name).encode()}
     if language is not None:
-        place = packaged.directory("languages") / language
+        template_dir = packaged.directory("languages") / language
         files = {
-            str(file.relative_to(place)): file.read_bytes()
-            for file in sorted(place.rglob("*"))
+            str(file.relative_to(template_dir)): file.read_bytes()
+            for file in sorted(template_dir.rglob("*"))
             if file.is_file() and "__pycache__" not in file.parts
         }
-    taken = next((place for place in (directory / file for file in files) if place.exists()), None)
+    existing = next(
+        (target for target in (directory / file for file in files) if target.exists()), None
+    )
     if directory.exists() and not directory.is_dir():
-        taken = directory
-    if taken is not None:
+        existing = directory
+    if existing is not None:
         raise UsageError(
-            f"{taken} exists", hint="Choose another name: existing files are never overwritten."
+            f"{existing} exists", hint="Choose another name: existing files are never overwritten."
         )
     try:
         for file, content in files.items():
             (directory / file).parent.mkdir(parents=True, exist_ok=True)
-            with (directory / file).open("xb") as made:
-                made.write(content)
+            with (directory / file).open("xb") as stream:
+                stream.write(content)
     except OSError as error:
         raise UsageError(f"can't write {error.filename}: {error.strerror}") from error
     output.data("".join(f"{directory / file}\n" for file in files))

@@ -10,7 +10,7 @@ from funker.cli import options, output
 from funker.cli.output import Format, columns_of
 from funker.cli.session import backend_of
 
-_COLUMNS = columns_of("name", "state", "role", "functions", "controller", "lacks")
+_COLUMNS = {**columns_of("name", "state", "role", "functions", "controller"), "MISSING": "lacks"}
 
 
 def nodes(ctx: typer.Context, format: options.Output = None, json: options.Json = False) -> None:
@@ -20,7 +20,10 @@ def nodes(ctx: typer.Context, format: options.Output = None, json: options.Json 
     if form is Format.TABLE:
         for item in items:
             counts = item["functions"].items()
-            item["functions"] = ", ".join(n if c == 1 else f"{n} ({c})" for n, c in counts) or None
+            item["functions"] = (
+                ", ".join(name if count == 1 else f"{name} ({count})" for name, count in counts)
+                or None
+            )
             for column in ("controller", "lacks"):
                 item[column] = ", ".join(item[column]) or None
     output.data(output.render(items, form, columns=_COLUMNS))

@@ -29,9 +29,11 @@ if TYPE_CHECKING:
     from funker.backends.base import Backend
     from funker.deploy.keys import NewKey
 
-#: The beginning of the names of the page's keys, and the seconds for which a key is valid.
-_PREFIX, _LASTS_S = "page-", 12 * 3600
-#: Seconds for which the address of an app signs in.
+#: Name prefix of the keys generated for browser sessions.
+_PREFIX = "page-"
+#: Lifetime of a browser session's key, in seconds.
+_LASTS_S = 12 * 3600
+#: Seconds for which a web app's sign-in link is valid.
 _CODE_S = 60
 
 
@@ -67,14 +69,18 @@ def _of_app(name: str, backend: Backend) -> str:
     if not app.spec.port:
         hint = f"Call it with `funker call {name}`, or deploy it with `--public`."
         raise UsageError(f"{app.name} isn't a web app, so it has no sign-in page", hint=hint)
-    door = invite.door_of(app, backend)
+    sign_in_url = invite.door_of(app, backend)
     host = app.http.get("host")
     # The app's frontend may call other functions that are routed by path on the same host.
-    beside = [each.name for each in backend.functions() if host and each.http.get("host") == host]
+    same_host = [
+        function.name
+        for function in backend.functions()
+        if host and function.http.get("host") == host
+    ]
     (code,) = invite.codes(
-        backend, new_key(backend, _PREFIX, [app.name, *beside], _LASTS_S).key, 1, _CODE_S
+        backend, new_key(backend, _PREFIX, [app.name, *same_host], _LASTS_S).key, 1, _CODE_S
     )
-    return f"{door}#now={code}"
+    return f"{sign_in_url}#now={code}"
 
 
 def _of_page(backend: Backend) -> str:
@@ -103,11 +109,11 @@ def page_address(backend: Backend) -> str:
         )
     if host:
         return urls_of("", Address(host), gateway, https=https)[0]
-    where, _, port = gateway.rpartition(":")
-    if not _is_here(where.strip("[]")):
+    gateway_host, _, port = gateway.rpartition(":")
+    if not _is_here(gateway_host.strip("[]")):
         output.note(
-            f"The dashboard is only reachable from {where} itself. Forward it with "
-            f"`ssh -L {port}:localhost:{port} {where}`, or give it a host name with "
+            f"The dashboard is only reachable from {gateway_host} itself. Forward it with "
+            f"`ssh -L {port}:localhost:{port} {gateway_host}`, or give it a host name with "
             "`funker up --dashboard-host HOST`."
         )
     return f"http://localhost:{port}"
@@ -124,23 +130,22 @@ def _is_here(address: str) -> bool:
     return True
 
 
-def new_key(backend: Backend, prefix: str, call: Sequence[str], lasts: float) -> NewKey:
+def new_key(backend: Backend, prefix: str, call: Sequence[str], lifetime_s: float) -> NewKey:
     """Create a key named after the current user, and remove expired keys with the same prefix."""
     from funker.deploy.keys import create_key
 
-    known = backend.keys()
-    for key in known:
+    for key in backend.keys():  # noqa: SIM118  # a backend is not a dict
         is_generated = re.fullmatch(rf"{prefix}.+-[0-9a-f]{{6}}", key.name)
         if is_generated and key.is_expired(time.time()):
             backend.remove_key(key.name)
     name = f"{prefix}{_user()}-{secrets.token_hex(3)}"
-    return create_key(backend, name, call=call, serve=(), lasts=lasts)
+    return create_key(backend, name, call=call, serve=(), lasts=lifetime_s)
 
 
 def _code(backend: Backend) -> str:
     """Create a dashboard key, and return the code that the browser exchanges for its token."""
-    made = new_key(backend, _PREFIX, ("*", JOBS, FLEET), _LASTS_S)
-    request = dashboard_api.invite(made.token)
+    created = new_key(backend, _PREFIX, ("*", JOBS, FLEET), _LASTS_S)
+    request = dashboard_api.invite(created.token)
     with backend.controller() as controller:
         return request.result(controller.run(request.call()))["code"]
 
@@ -151,7 +156,9 @@ def _user() -> str:
         name = getpass.getuser()
     except (KeyError, OSError):  # a container's UID may have no passwd entry
         name = ""
-    return "".join(one if one.isascii() and one.isalnum() else "-" for one in name)[:20] or "user"
+    return (
+        "".join(char if char.isascii() and char.isalnum() else "-" for char in name)[:20] or "user"
+    )
 
 
 def _has_browser() -> bool:

@@ -49,16 +49,16 @@ def config(
     Defaults, environments and variables are applied.
     """
     if schema:
-        from funker.project.file_schema import schema as form
+        from funker.project.file_schema import schema as project_schema
 
-        output.data(as_json(form()))
+        output.data(as_json(project_schema()))
         return
-    found = project_of(file, environment, (), options.given(registry=registry, base=base))
-    if found is None:
+    selection = project_of(file, environment, (), options.given(registry=registry, base=base))
+    if selection is None:
         hint = "`funker init` writes one."
         raise UsageError("there is no funker.yaml here or in a directory above", hint=hint)
-    project, _ = found
-    wanted = project.chosen(tuple(names or ()))
+    project, _ = selection
+    functions = project.chosen(tuple(names or ()))
     if compose:
         session: Session = ctx.obj
         session.prefer(project.context)
@@ -68,16 +68,16 @@ def config(
         backend = session.backend()
         with output.progress():
             deployer = Deployer(backend)
-            made = [deployer.with_image(one) for one in wanted]
-        for function in made:
+            configs = [deployer.with_image(function) for function in functions]
+        for function in configs:
             if any(mount.tmpfs_mode is not None for mount in function.mounts):
                 output.warn(f"{function.name}: stack files have no `tmpfs-mode`, so it is left out")
-        output.data(stack_file(made))
+        output.data(stack_file(configs))
         return
     from funker.spec.export import written
 
     content: dict[str, Any] = {"name": project.name} if project.name else {}
-    content["functions"] = {one.name: written(one.config) for one in wanted}
+    content["functions"] = {function.name: written(function.config) for function in functions}
     output.data(as_json(content) if json else as_yaml(content))
 
 
@@ -113,5 +113,5 @@ def init(
     output.data(f"{file}\n")
     names = content["functions"]
     output.note(f"{len(names)} function{'' if len(names) == 1 else 's'}: {', '.join(names)}. Next:")
-    where = "" if directory.absolute() == Path.cwd() else f" -f {os.fspath(file)}"
-    output.note(f"  funker deploy{where} --dry-run")
+    file_option = "" if directory.absolute() == Path.cwd() else f" -f {os.fspath(file)}"
+    output.note(f"  funker deploy{file_option} --dry-run")

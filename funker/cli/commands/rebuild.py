@@ -41,18 +41,18 @@ def rebuild(
     for name in names or _known(session, only_outdated=outdated):
         try:
             with output.progress():
-                done = renew_runtime(session, name, registry=registry)
+                deployment = renew_runtime(session, name, registry=registry)
         except FunkerError as error:  # continue with the other functions
             output.fail(error)
             code = code or error.exit_code
             continue
-        if done is None:
+        if deployment is None:
             output.note(f"{name} has the current runtime")
             continue
-        for warning in done.warnings:
+        for warning in deployment.warnings:
             output.warn(warning)
-        output.data(f"{done.name}\n")
-        output.note(f"{done.name} {done.outcome}: {done.image}")
+        output.data(f"{deployment.name}\n")
+        output.note(f"{deployment.name} {deployment.outcome}: {deployment.image}")
     raise typer.Exit(code)
 
 
@@ -62,10 +62,12 @@ def _known(session: Session, *, only_outdated: bool) -> list[str]:
     if not only_outdated:
         return [function.name for function in functions]
     states = function_status.look(backend, functions).functions
-    silent = {each.function.name for each in states if not (each.status and each.status.replicas)}
+    without_replicas = {
+        state.function.name for state in states if not (state.status and state.status.replicas)
+    }
     # With neither a replica nor a local image, the version is unknown until the rebuild pulls it.
-    unknown = silent - backend.runtime_versions(silent).keys()
-    found = sorted(unknown | {each.function.name for each in states if each.outdated})
-    if not found:
+    unknown = without_replicas - backend.runtime_versions(without_replicas).keys()
+    names = sorted(unknown | {state.function.name for state in states if state.outdated})
+    if not names:
         output.note("no function is outdated")
-    return found
+    return names

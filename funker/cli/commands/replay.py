@@ -72,7 +72,7 @@ def config_of(
     image = job["image"]
     settings: dict[str, Any] = {"timeout": timeout}
     try:
-        present = backend.find(name)
+        deployed = backend.find(name)
     except FunctionNotFound:
         output.warn(
             f"{name} was removed: the call runs without its variables and secrets (set "
@@ -80,10 +80,10 @@ def config_of(
         )
         variables = parse_env(env, warn=output.warn)
     else:
-        variables = {**present.spec.env, **parse_env(env, warn=output.warn)}
+        variables = {**deployed.spec.env, **parse_env(env, warn=output.warn)}
         variables.pop("FUNKER_KEY_FILE", None)  # a deploy gives the function a key of its own
         settings |= {
-            field: getattr(present.spec, field)
+            field: getattr(deployed.spec, field)
             for field in ("secrets", "limit_cpu", "limit_memory", "port", "user", "cap_add")
         }
     if not image:

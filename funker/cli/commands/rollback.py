@@ -35,16 +35,20 @@ def versions(
     doesn't create one.
     """
     form = options.chosen(format, json, default=Format.TABLE)
-    found = backend_of(ctx).versions(name)
+    history = backend_of(ctx).versions(name)
     from funker.spec.versions import given_up
 
-    bad = given_up(found)
+    rolled_back = given_up(history)
     now = time.time()
     if form is Format.TABLE:
-        rows = [_row(each, now=now, is_given_up=each.number in bad) for each in found]
+        rows = [
+            _row(version, now=now, is_given_up=version.number in rolled_back) for version in history
+        ]
         output.data(render(rows, form, columns=_COLUMNS, width=_WIDTH))
         return
-    items = [{**each.to_json(), "given_up": each.number in bad} for each in found]
+    items = [
+        {**version.to_json(), "given_up": version.number in rolled_back} for version in history
+    ]
     output.data(render(items, form, columns={}, key="number"))
 
 
@@ -60,17 +64,17 @@ def diff(
     ] = None,
 ) -> None:
     """Show the differences between two versions of a function."""
-    found = backend_of(ctx).versions(name)
+    history = backend_of(ctx).versions(name)
     from funker.deploy.deployer import compared
     from funker.spec.versions import rollback_target
 
-    new = rollback_target(name, found, after or (found[0].number if found else None))
-    older = [each.number for each in found if each.number < new.number]
-    old = rollback_target(name, found, before or (older[0] if older else None))
+    new = rollback_target(name, history, after or (history[0].number if history else None))
+    older = [version.number for version in history if version.number < new.number]
+    old = rollback_target(name, history, before or (older[0] if older else None))
     assert old.spec is not None
     assert new.spec is not None
-    for path, was, now in compared(old.spec, new.spec):
-        output.data(f"{path}: {shown(was)} → {shown(now)}\n")
+    for path, old_value, new_value in compared(old.spec, new.spec):
+        output.data(f"{path}: {shown(old_value)} → {shown(new_value)}\n")
 
 
 def rollback(
@@ -116,8 +120,8 @@ def _give_up(backend: Backend, name: str, message: str | None) -> list[str]:
 
     canaries = canaries_of([backend.find(name).name], backend.functions())
     for canary in canaries:
-        if tried := read_canary(backend.deployed()[canary].labels):
-            backend.reject(tried.spec, who(message or "taken back"))
+        if canary_info := read_canary(backend.deployed()[canary].labels):
+            backend.reject(canary_info.spec, who(message or "canary aborted"))
         backend.remove(canary)
     return canaries
 

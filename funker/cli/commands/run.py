@@ -49,15 +49,15 @@ def run(
     """
     if restart and data is not None:
         raise UsageError("--call and -r exclude each other", hint="--call makes only one call.")
-    sent = None if data is None else call_body.from_data(data).at_once()
+    request_body = None if data is None else call_body.from_data(data).at_once()
     config = foreground.config(src, name, flags)
     source = build.opened(config, update=update)
     with foreground.opened(ctx.obj, [config], [source], join=False) as (function,):
-        if not restart and sent is None:
+        if not restart and request_body is None:
             function.require_controller()
-        if sent is not None:  # stdout is for the answer
+        if request_body is not None:  # stdout is reserved for the result
             function.deploy(source, show=lambda line: output.note(line.text))
-            _call(function, sent)
+            _call(function, request_body)
             return
         function.deploy(source, show=lambda line: print_line(line, line.text))
         function.introduce(source)
@@ -83,10 +83,10 @@ def _serve(function: Foreground, *, restart: bool) -> int:
     raise AssertionError("this event is never set")
 
 
-def _call(function: Foreground, sent: Payload) -> None:
+def _call(function: Foreground, request_body: Payload) -> None:
     """Make one call and print the result. Raises `CallError`."""
     from funker.client.transport.base import invoke
 
     with function.backend.transport(function.name) as transport:
-        result = invoke(transport, function.name, sent.body, sent.content_type)
+        result = invoke(transport, function.name, request_body.body, request_body.content_type)
     print_answer(result.body or b"", result.content_type, Format.TABLE)

@@ -36,13 +36,14 @@ def scale(
     """
     from funker.backends.errors import NoPolicy
 
-    wanted = pairs(words)
+    requested = pairs(words)
     backend = backend_of(ctx)
-    found = [(backend.find(name), count) for name, count in wanted]  # before changing the first
-    for function, count in found:
+    # Resolve all names before changing anything.
+    targets = [(backend.find(name), count) for name, count in requested]
+    for function, count in targets:
         if count is None and function.spec.scale is None:
             raise NoPolicy(function.name, stack=function.stack)
-    for function, count in found:
+    for function, count in targets:
         if count is None:
             backend.unpin(function.name)
         else:
@@ -68,18 +69,18 @@ def _summary(function: DeployedFunction, count: int | None) -> str:
     return f"{text}, and pinned there; `funker scale {function.name}=auto` unpins it"
 
 
-def pairs(words: list[str]) -> list[tuple[str, int | None]]:
+def pairs(arguments: list[str]) -> list[tuple[str, int | None]]:
     """Parse `add=3 sub=auto` or `add 3`. A count of None means auto. Raises `UsageError`."""
-    if len(words) == 2 and "=" not in words[0] and "=" not in words[1]:
-        words = ["=".join(words)]
-    found: dict[str, int | None] = {}
-    for word in words:
-        name, equals, text = word.partition("=")
+    if len(arguments) == 2 and "=" not in arguments[0] and "=" not in arguments[1]:
+        arguments = ["=".join(arguments)]
+    counts: dict[str, int | None] = {}
+    for argument in arguments:
+        name, equals, text = argument.partition("=")
         if not name or not equals:
-            raise UsageError(f"{word!r} has no number of replicas", hint=_USAGE)
+            raise UsageError(f"{argument!r} has no number of replicas", hint=_USAGE)
         if text != _AUTO and not (text.isascii() and text.isdigit()):
             raise UsageError(f"{name}: {text!r} isn't a number of replicas", hint=_USAGE)
-        if name in found:
+        if name in counts:
             raise UsageError(f"{name} is given twice", hint=_USAGE)
-        found[name] = None if text == _AUTO else int(text)
-    return list(found.items())
+        counts[name] = None if text == _AUTO else int(text)
+    return list(counts.items())

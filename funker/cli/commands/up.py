@@ -45,12 +45,12 @@ class ControllerOptions:
             if row.option
         ]
 
-    def __init__(self, **given: Any) -> None:
+    def __init__(self, **values: Any) -> None:
         #: The given settings, by environment variable name.
         self.given = {
             row.variable: str(int(value) if isinstance(value, bool) else value)
             for row in CONTROLLER_SETTINGS.values()
-            if (value := given.get(row.option)) not in (None, "")
+            if (value := values.get(row.option)) not in (None, "")
         }
 
 
@@ -82,47 +82,51 @@ def up(
     Options persist from one `up` to the next until you turn them off or add --reset.
     """
     form = options.chosen(format, json, default=Format.TABLE)
-    given = settings.given
-    _check(given)
-    if "FUNKER_EMAIL" in given or "FUNKER_ACME" in given:
-        given.setdefault("FUNKER_HTTPS", "1")
-    email = given.get("FUNKER_EMAIL", "")
-    if given.get("FUNKER_HTTPS") == "1" and "FUNKER_ACME" not in given and _is_refused(email):
+    variables = settings.given
+    _check(variables)
+    if "FUNKER_EMAIL" in variables or "FUNKER_ACME" in variables:
+        variables.setdefault("FUNKER_HTTPS", "1")
+    email = variables.get("FUNKER_EMAIL", "")
+    if (
+        variables.get("FUNKER_HTTPS") == "1"
+        and "FUNKER_ACME" not in variables
+        and _is_refused(email)
+    ):
         output.warn(f"Let's Encrypt refuses {email}, and then no function gets a certificate")
     backend = backend_of(ctx)
-    if host := given.get("FUNKER_PAGE_HOST"):
+    if host := variables.get("FUNKER_PAGE_HOST"):
         _require_free(host, backend)
-        given["FUNKER_PAGE_HOST"] = host.lower()
+        variables["FUNKER_PAGE_HOST"] = host.lower()
 
     from funker.backends.errors import JobsOnSeveralNodes
 
     try:
         with output.progress():
-            lines = backend.up(given, reset=reset)
-    except JobsOnSeveralNodes as several:
-        node = output.ask("Continue with the jobs of which node", several.nodes)
+            changes = backend.up(variables, reset=reset)
+    except JobsOnSeveralNodes as error:
+        node = output.ask("Continue with the jobs of which node", error.nodes)
         if not node:
             raise
         with output.progress():
-            lines = backend.up({**given, "FUNKER_JOBS_ON": node}, reset=reset)
-    tell(lines, form, nothing="The controller is up already; nothing was changed.")
-    if not lines and (address := backend.gateway()):
+            changes = backend.up({**variables, "FUNKER_JOBS_ON": node}, reset=reset)
+    tell(changes, form, nothing="The controller is up already; nothing was changed.")
+    if not changes and (address := backend.gateway()):
         output.note(f"Functions have URLs: http://{address}/function/NAME")
 
 
-def _check(given: Mapping[str, str]) -> None:
+def _check(variables: Mapping[str, str]) -> None:
     """Raise `UsageError` for conflicting options, or an invalid value of an option or variable."""
-    if "FUNKER_REGISTRY" in given:
-        if "FUNKER_IMAGE" in given:
+    if "FUNKER_REGISTRY" in variables:
+        if "FUNKER_IMAGE" in variables:
             raise UsageError(
                 "--image and --registry exclude each other", hint="Push the image yourself."
             )
-        if "FUNKER_WITH_REGISTRY" in given:
+        if "FUNKER_WITH_REGISTRY" in variables:
             raise UsageError(
                 "--with-registry and --registry exclude each other", hint="Choose one registry."
             )
     for variable, (pattern, example) in _VALID.items():
-        value = given.get(variable) or os.environ.get(variable)
+        value = variables.get(variable) or os.environ.get(variable)
         if value and not re.fullmatch(pattern, value):
             flag = CONTROLLER_SETTINGS[variable].flag
             raise UsageError(f"{flag}: {value} isn't valid", hint=f"Write it like {example}.")
@@ -153,7 +157,7 @@ def down(
     tell(lines, form, nothing="The controller isn't up; nothing was changed.")
 
 
-def tell(lines: list[str], form: Format, *, nothing: str) -> None:
+def tell(changes: list[str], form: Format, *, nothing: str) -> None:
     """Print the changes one per line, or `if_unchanged` if there are none."""
-    text = "".join(f"{line}\n" for line in lines or [nothing])
-    output.data(as_data({"changes": lines}, form) or text)
+    text = "".join(f"{line}\n" for line in changes or [nothing])
+    output.data(as_data({"changes": changes}, form) or text)

@@ -127,22 +127,22 @@ def submit(
             metavar="KEY", help="Cancel earlier jobs with the same key that haven't started."
         ),
     ] = None,
-    way: options.Router = None,
+    router: options.Router = None,
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
     """Submit a background job and print its id."""
     form = options.chosen(format, json, default=Format.NAME)
-    sent = payload(arguments or [], data, content_type).at_once()
+    request_body = payload(arguments or [], data, content_type).at_once()
     request = jobs_api.submit(
-        _full_name(ctx, name, way),
-        sent.body,
-        sent.content_type,
+        _full_name(ctx, name, router),
+        request_body.body,
+        request_body.content_type,
         delay=delay,
         at=None if at is None else _time(at),
         priority=priority,
         idempotency_key=idempotency_key,
-        callback=_full_name(ctx, callback, way) if callback else None,
+        callback=_full_name(ctx, callback, router) if callback else None,
         retries=retries,
         timeout=timeout,
         idempotent=idempotent,
@@ -150,7 +150,7 @@ def submit(
         at_once=concurrency_limit,
         debounce=debounce,
     )
-    output.data(render_one(ask(ctx, way, request), form, key="id"))
+    output.data(render_one(ask(ctx, router, request), form, key="id"))
 
 
 def publish(
@@ -168,7 +168,7 @@ def publish(
             help="Publish the event to the functions of this environment.",
         ),
     ] = "",
-    way: options.Router = None,
+    router: options.Router = None,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
@@ -176,13 +176,13 @@ def publish(
     from funker.client.events import described
 
     form = options.chosen(format, json, default=Format.TABLE)
-    sent = payload(arguments or [], data, content_type).at_once()
-    event = described(type, sent.body, {"datacontenttype": sent.content_type})
-    (published,) = ask(ctx, way, jobs_api.publish([event], environment=environment))
-    found = [{"function": name, "id": id} for name, id in published["jobs"].items()]
-    if not found:
+    request_body = payload(arguments or [], data, content_type).at_once()
+    event = described(type, request_body.body, {"datacontenttype": request_body.content_type})
+    (published,) = ask(ctx, router, jobs_api.publish([event], environment=environment))
+    created_jobs = [{"function": name, "id": id} for name, id in published["jobs"].items()]
+    if not created_jobs:
         output.warn(f"no function subscribes to {type}")
-    output.data(render(found, form, columns=columns_of("function", "id"), key="id"))
+    output.data(render(created_jobs, form, columns=columns_of("function", "id"), key="id"))
 
 
 @app.command("ls")
@@ -211,7 +211,7 @@ def list_jobs(
             "--schedules", help="Show schedules instead, each with its last and next run."
         ),
     ] = False,
-    way: options.Router = None,
+    router: options.Router = None,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
@@ -220,45 +220,48 @@ def list_jobs(
 
     def fetch(function: str) -> Sequence[Mapping[str, Any]]:
         if schedules:
-            return ask(ctx, way, jobs_admin_api.schedules(function=function))
+            return ask(ctx, router, jobs_admin_api.schedules(function=function))
         request = jobs_admin_api.ls(function=function, state=state, search=search, limit=limit)
-        return ask(ctx, way, request)
+        return ask(ctx, router, request)
 
-    found = _of_function(ctx, way, name or "", fetch)
+    rows = _of_function(ctx, router, name or "", fetch)
     columns, key = (_SCHEDULES, "function") if schedules else (_COLUMNS, "id")
     if form is Format.TABLE and schedules:
-        found = [{**each, "next_at": each.get("says") or each["next_at"]} for each in found]
+        rows = [
+            {**schedule, "next_at": schedule.get("says") or schedule["next_at"]}
+            for schedule in rows
+        ]
     elif form is Format.TABLE:
-        found = [_row(job, now=time.time()) for job in found]
-    output.data(render(found, form, columns=columns, key=key))
+        rows = [_row(job, now=time.time()) for job in rows]
+    output.data(render(rows, form, columns=columns, key=key))
 
 
 @app.command()
 def run(
     ctx: typer.Context,
     name: options.Function,
-    way: options.Router = None,
+    router: options.Router = None,
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
     """Trigger a scheduled function now. Runs it without arguments and prints the job's id."""
     form = options.chosen(format, json, default=Format.NAME)
-    request = jobs_api.submit(_full_name(ctx, name, way), NOTHING.body, NOTHING.content_type)
-    output.data(render_one(ask(ctx, way, request), form, key="id"))
+    request = jobs_api.submit(_full_name(ctx, name, router), NOTHING.body, NOTHING.content_type)
+    output.data(render_one(ask(ctx, router, request), form, key="id"))
 
 
 @app.command()
 def inspect(
     ctx: typer.Context,
     id: Id,
-    way: options.Router = None,
+    router: options.Router = None,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
     """Show all details of a job."""
     form = options.chosen(format, json, default=Format.JSON)
-    found = ask(ctx, way, jobs_admin_api.inspect(whole_id(ctx, way, id)))
-    output.data(as_yaml(found) if form is Format.YAML else as_json(found))
+    job = ask(ctx, router, jobs_admin_api.inspect(whole_id(ctx, router, id)))
+    output.data(as_yaml(job) if form is Format.YAML else as_json(job))
 
 
 @app.command()
@@ -268,7 +271,7 @@ def result(
     timeout: Annotated[
         str | None, typer.Option(metavar="DURATION", help="Stop waiting after this long.")
     ] = None,
-    way: options.Router = None,
+    router: options.Router = None,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
@@ -279,7 +282,7 @@ def result(
 
     form = options.chosen(format, json, default=Format.TABLE)
     seconds = None if timeout is None else parse_duration(timeout, field="timeout")
-    job = Job(whole_id(ctx, way, id), ask=lambda request: ask(ctx, way, request))
+    job = Job(whole_id(ctx, router, id), ask=lambda request: ask(ctx, router, request))
     value = job.result(seconds)
     is_text = isinstance(value, str)  # printed as `funker call` prints a text response
     content_type, body = (TEXT, value.encode()) if is_text else encode_value(value)
@@ -290,19 +293,19 @@ def result(
 def cancel(
     ctx: typer.Context,
     id: Id,
-    way: options.Router = None,
+    router: options.Router = None,
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
     """Cancel a job, even if it is running. Prints its state."""
     form = options.chosen(format, json, default=Format.NAME)
-    job = ask(ctx, way, jobs_api.cancel(whole_id(ctx, way, id)))
+    job = ask(ctx, router, jobs_api.cancel(whole_id(ctx, router, id)))
     output.data(render_one(job, form, key="state"))
 
 
 @app.command()
 def retry(
-    ctx: typer.Context, ids: Ids = None, function: OfFunction = "", way: options.Router = None
+    ctx: typer.Context, ids: Ids = None, function: OfFunction = "", router: options.Router = None
 ) -> None:
     """Retry finished jobs and print their number.
 
@@ -310,14 +313,14 @@ def retry(
     """
 
     def retry_jobs(job_ids: list[str], function: str) -> int:
-        result = ask(ctx, way, jobs_admin_api.retry(job_ids, function=function))
+        result = ask(ctx, router, jobs_admin_api.retry(job_ids, function=function))
         if taken_over := result.get("taken_over"):
             output.note(
                 f"Jobs whose key no longer exists now run with your permissions: {taken_over}."
             )
         return result["retried"]
 
-    _change(ctx, way, ids or [], function, retry_jobs)
+    _change(ctx, router, ids or [], function, retry_jobs)
 
 
 @app.command()
@@ -330,34 +333,34 @@ def transfer(
     to_key: Annotated[
         str, typer.Option("--to", metavar="KEY", help="The new owner (default: you).")
     ] = "",
-    way: options.Router = None,
+    router: options.Router = None,
 ) -> None:
     """Transfer jobs to another key. They continue with its permissions. Prints their number."""
     if bool(ids) == bool(from_key):
         raise UsageError("name either jobs or a key", hint="Give ids, or `--from KEY`.")
-    job_ids = [whole_id(ctx, way, id) for id in ids or []]
+    job_ids = [whole_id(ctx, router, id) for id in ids or []]
     request = jobs_admin_api.transfer(job_ids, from_key=from_key, to_key=to_key)
-    done = ask(ctx, way, request)["transferred"]
-    if from_key and not done:
+    count = ask(ctx, router, request)["transferred"]
+    if from_key and not count:
         output.warn(f"the key {from_key} has no jobs to transfer")
-    output.data(f"{done}\n")
+    output.data(f"{count}\n")
 
 
 @app.command("rm")
 def remove(
-    ctx: typer.Context, ids: Ids = None, function: OfFunction = "", way: options.Router = None
+    ctx: typer.Context, ids: Ids = None, function: OfFunction = "", router: options.Router = None
 ) -> None:
     """Delete finished jobs and print their number."""
 
     def remove_jobs(job_ids: list[str], function: str) -> int:
-        return ask(ctx, way, jobs_admin_api.remove(job_ids, function=function))["removed"]
+        return ask(ctx, router, jobs_admin_api.remove(job_ids, function=function))["removed"]
 
-    _change(ctx, way, ids or [], function, remove_jobs)
+    _change(ctx, router, ids or [], function, remove_jobs)
 
 
 def _change(
     ctx: typer.Context,
-    way: str | None,
+    router: str | None,
     ids: list[str],
     function: str,
     change: Callable[[list[str], str], int],
@@ -365,69 +368,72 @@ def _change(
     """Apply `change` to the given jobs, or to a function's failed jobs, and print the count."""
     if not ids and not function:
         raise UsageError("the job's id is missing", hint="Give ids, or `--function NAME`.")
-    ids = [whole_id(ctx, way, id) for id in ids]
-    done = _of_function(ctx, way, function, functools.partial(change, ids))
-    if done < len(set(ids)):
+    ids = [whole_id(ctx, router, id) for id in ids]
+    count = _of_function(ctx, router, function, functools.partial(change, ids))
+    if count < len(set(ids)):
         output.warn("jobs that are waiting or running stay; `funker jobs cancel` cancels them")
-    output.data(f"{done}\n")
+    output.data(f"{count}\n")
 
 
 def _row(job: Mapping[str, Any], *, now: float) -> dict[str, Any]:
     from datetime import datetime
 
     due, created = (datetime.fromisoformat(job[at]).timestamp() for at in ("due_at", "created_at"))
-    is_later = job["state"] == "waiting" and due > now
-    says = job.get("says", "")
-    state = says if says.startswith("can't") else ": ".join(filter(None, (job["state"], says)))
-    times = {"due": f"in {age(due - now)}" if is_later else None, "age": age(now - created)}
+    is_delayed = job["state"] == "waiting" and due > now
+    detail = job.get("says", "")
+    state = (
+        detail if detail.startswith("can't") else ": ".join(filter(None, (job["state"], detail)))
+    )
+    times = {"due": f"in {age(due - now)}" if is_delayed else None, "age": age(now - created)}
     return {**job, **times, "state": state}
 
 
-def whole_id(ctx: typer.Context, way: str | None, id: str) -> str:
+def whole_id(ctx: typer.Context, router: str | None, id: str) -> str:
     """Expand an id prefix to the full id of a recent job. An idempotency key takes precedence.
 
     Raises `UsageError` if the prefix is ambiguous.
     """
     if len(id) >= DIGITS:
         return id
-    latest = ask(ctx, way, jobs_admin_api.ls(limit=1000))
-    found = [job["id"] for job in latest if job["id"].startswith(id.lower())]
-    if found and (keyed := _job_with_key(ctx, way, id)):
-        if keyed["caller"] != ANYBODY:
-            return str(keyed["id"])
-        found = [*{*found, keyed["id"]}]  # anybody can choose such a key
-    if len(found) > 1:
-        raise UsageError(f"{id!r} fits {len(found)} jobs", hint="Give more digits.")
-    return found[0] if found else id
+    latest = ask(ctx, router, jobs_admin_api.ls(limit=1000))
+    matches = [job["id"] for job in latest if job["id"].startswith(id.lower())]
+    if matches and (job_with_key := _job_with_key(ctx, router, id)):
+        if job_with_key["caller"] != ANYBODY:
+            return str(job_with_key["id"])
+        # An anonymous caller can choose any idempotency key, so it must not shadow an id.
+        matches = [*{*matches, job_with_key["id"]}]
+    if len(matches) > 1:
+        raise UsageError(f"{id!r} matches {len(matches)} jobs", hint="Give more digits.")
+    return matches[0] if matches else id
 
 
-def _job_with_key(ctx: typer.Context, way: str | None, key: str) -> jobs_api.JobStatus | None:
+def _job_with_key(ctx: typer.Context, router: str | None, key: str) -> jobs_api.JobStatus | None:
     """Return the job with this idempotency key, or None. Raises `UsageError` if several have it."""
     try:
-        return ask(ctx, way, jobs_api.status(key))
+        return ask(ctx, router, jobs_api.status(key))
     except UsageError as error:
         if error.message.startswith("there is no job"):
             return None
         raise
 
 
-def _of_function(ctx: typer.Context, way: str | None, name: str, get: Callable[[str], T]) -> T:
+def _of_function(ctx: typer.Context, router: str | None, name: str, get: Callable[[str], T]) -> T:
     """Call `get` with a function name, and retry with the full name if the result is empty.
 
     A removed function is found only by its full name. Raises `FunctionNotFound`.
     """
-    found = get(name)
-    if name and not found and (full_name := _full_name(ctx, name, way)) != name:
+    jobs = get(name)
+    if name and not jobs and (full_name := _full_name(ctx, name, router)) != name:
         return get(full_name)
-    return found
+    return jobs
 
 
-def _full_name(ctx: typer.Context, name: str, way: str | None) -> str:
+def _full_name(ctx: typer.Context, name: str, router: str | None) -> str:
     """Resolve a function name through the backend. Raises `FunctionNotFound`.
 
     With `--router` the name isn't checked, and the job fails later if the function doesn't exist.
     """
-    if "://" in name or is_reserved(name) or router_address.address(way):
+    if "://" in name or is_reserved(name) or router_address.address(router):
         return name
     return str(ctx.obj.backend().find(name).name)
 
@@ -451,15 +457,15 @@ def _expect_process(backend: Backend) -> None:
         raise problem
 
 
-def ask(ctx: typer.Context, way: str | None, request: BuiltinRequest[T]) -> T:
-    """Return the answer of `funker.jobs`. Raises a `CallError`."""
+def ask(ctx: typer.Context, router: str | None, request: BuiltinRequest[T]) -> T:
+    """Send a request to `funker.jobs` and return the result. Raises `CallError` or `UsageError`."""
     from funker.client.jobs import question
 
-    if not router_address.address(way):
+    if not router_address.address(router):
         _expect_process(ctx.obj.backend())
-    with transport(ctx.obj, JOBS, None, way) as (router, _):
+    with transport(ctx.obj, JOBS, None, router) as (connection, _):
         try:
-            return request.result(router.run(question(request)))
+            return request.result(connection.run(question(request)))
         except FunctionError as error:
             if error.traceback:
                 raise

@@ -24,15 +24,22 @@ _SHOWN = 60
 def steps(
     ctx: typer.Context,
     id: Id,
-    way: options.Router = None,
+    router: options.Router = None,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
     """List a job's workflow steps, and what it is waiting for."""
     form = options.chosen(format, json, default=Format.TABLE)
-    found = ask(ctx, way, jobs_api.steps(whole_id(ctx, way, id)))
-    rows = [_row(step) for step in found] if form is Format.TABLE else found
-    columns = {"STEP": "name", **columns_of("state", "failures", "took", "due", "answer")}
+    job_steps = ask(ctx, router, jobs_api.steps(whole_id(ctx, router, id)))
+    rows = [_row(step) for step in job_steps] if form is Format.TABLE else job_steps
+    columns = {
+        "STEP": "name",
+        "STATE": "state",
+        "FAILURES": "failures",
+        "DURATION": "took",
+        "DUE": "due",
+        "RESULT": "answer",
+    }
     output.data(render(rows, form, columns=columns))
 
 
@@ -43,7 +50,7 @@ def signal(
     id: Id,
     name: Annotated[str, typer.Argument(metavar="STEP", help="The name of the wait or step.")],
     value: Annotated[str, typer.Argument(metavar="VALUE", help="JSON, or else a string.")] = "null",
-    way: options.Router = None,
+    router: options.Router = None,
 ) -> None:
     """Send a signal to a waiting job.
 
@@ -51,12 +58,14 @@ def signal(
     its result. Only the first signal for each name counts.
     """
     content_type, body = encode_value(arguments.value(value))
-    told = ask(ctx, way, jobs_api.complete_step(whole_id(ctx, way, id), name, content_type, body))
-    if not told["is_new"]:
+    result = ask(
+        ctx, router, jobs_api.complete_step(whole_id(ctx, router, id), name, content_type, body)
+    )
+    if not result["is_new"]:
         output.warn(f"{name} has already finished, so this signal is ignored")
-    elif not told["kind"]:
+    elif not result["kind"]:
         output.note(f"The job hasn't reached {name} yet, and will get the signal there.")
-    if told["job_state"] in ("dead", "lost"):
+    if result["job_state"] in ("dead", "lost"):
         output.note(f"`funker jobs retry {id}` resumes the job.")
 
 
@@ -67,11 +76,11 @@ def _row(step: Mapping[str, Any]) -> dict[str, Any]:
         step[at] and datetime.fromisoformat(step[at]).timestamp()
         for at in ("begun_at", "ended_at", "until")
     )
-    said = dumps(step["value"], ensure_ascii=False) if "value" in step else step.get("content_type")
-    said = step["failure"].get("message", "").partition("\n")[0] if "failure" in step else said
+    text = dumps(step["value"], ensure_ascii=False) if "value" in step else step.get("content_type")
+    text = step["failure"].get("message", "").partition("\n")[0] if "failure" in step else text
     return {
         **step,
         "took": milliseconds(1000 * (ended - begun)) if ended else None,
         "due": f"in {age(max(until - time.time(), 0))}" if step["state"] == "waiting" else None,
-        "answer": said and said[:_SHOWN],
+        "answer": text and text[:_SHOWN],
     }
