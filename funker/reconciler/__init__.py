@@ -1,29 +1,16 @@
-"""The reconciler: the process that talks to the backend. It has no listener.
+"""The reconciler: the controller process that starts and stops replicas through the backend.
 
-The reconciler sees which functions there are and how many replicas run, tells the router, hears
-from the router how much is called, and starts or ends replicas. It keeps nothing that it can't see
-again, so it may be killed at any moment.
+It observes the deployed functions and their replicas, sends that snapshot to the router, receives
+the router's load metrics, and scales accordingly. It listens on no port. All of its state can be
+rebuilt by observation, so it may be killed at any time.
 
-loop            look, tell, decide, do
-router_link     the connection to the router
-planner         turns what was seen into commands and messages for the operator (pure)
-commands        these commands
-autoscaler      the numbers of replicas of all functions, side by side (pure)
-scale_decision  how many replicas a function needs for the load (pure)
-former_keys     the keys of removed functions, while their replicas leave (pure)
-fleet_function  the function `funker.fleet`: functions for programs and people without the engine
-deployers_settings
-                the settings open to a deploy through `funker.fleet` (pure)
-preview_rights  what a key for previews may deploy (pure)
-expiry          removes environments whose time is over
-
-New versions of a function:
-
-canary_decision
-                when a canary gets all calls, and when it is withdrawn (pure)
-canary_release  carries out the decision
-regression      whether a new version fails more often than the one before (pure)
-deploy_watch    when a deployed version is rolled back during its watch period (pure)
-deploy_revert   carries out the decision
-auto_rollback   the same decision for functions of stack files (pure)
+loop              the reconcile loop: observe, report, decide, act
+router_link       the connection to the router
+planner           turns observations into commands and log messages (pure)
+commands          the commands that the planner emits
+autoscaling       decides how many replicas each function needs (pure)
+rollout           canary releases and automatic rollbacks
+api               the admin API `funker.fleet`, for callers without access to the engine
+key_grace_period  keeps the keys of removed functions valid while their replicas drain (pure)
+expiry            removes expired environments
 """

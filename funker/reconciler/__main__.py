@@ -1,4 +1,4 @@
-"""`python -m funker.reconciler`: the reconciler's process."""
+"""`python -m funker.reconciler`: runs the reconciler."""
 
 from funker.reconciler.loop import main
 

@@ -1,4 +1,4 @@
-"""What the planner wants done."""
+"""The commands that the planner emits and the reconcile loop executes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class Revive:
-    """Have the backend start missing replicas, or end surplus replicas, in the engine's place."""
+    """Start missing replicas or stop surplus ones, where the engine has failed to do so."""
 
     name: str
 
@@ -21,7 +21,7 @@ class SetReplicas:
 
 @dataclass(frozen=True, slots=True)
 class TellOperator:
-    """Log a message, perhaps about a function."""
+    """Log a message, optionally about a function."""
 
     text: str
     function: str = ""
@@ -29,7 +29,7 @@ class TellOperator:
 
 @dataclass(frozen=True, slots=True)
 class RollBack:
-    """Return a stack's function to a version that the fleet has observed."""
+    """Restore a previously observed version of a function that belongs to a stack."""
 
     name: str
     version: str
@@ -37,7 +37,7 @@ class RollBack:
 
 @dataclass(frozen=True, slots=True)
 class RevertDeploy:
-    """Give up the deployed version with this number, as `funker rollback` does."""
+    """Roll back from the deployed version with this number, as `funker rollback` does."""
 
     name: str
     version: int
@@ -46,15 +46,17 @@ class RevertDeploy:
 
 @dataclass(frozen=True, slots=True)
 class ReleaseCanary:
-    """Deploy the canary as the function's only version."""
+    """Promote the canary to be the function's only version."""
 
     name: str
-    #: How the canary did.
+    #: A summary of the canary's results.
     why: str
 
 
 @dataclass(frozen=True, slots=True)
 class WithdrawCanary:
+    """Abort the canary and keep the function's current version."""
+
     name: str
     why: str
 

@@ -1,4 +1,4 @@
-"""Removes environments whose time is over."""
+"""Removes expired environments, such as previews."""
 
 from __future__ import annotations
 
@@ -15,17 +15,18 @@ from funker.protocol.errors import FunkerError
 
 log = logging.getLogger(__name__)
 
-#: Seconds until a removal that has failed is tried again.
+#: Seconds before a failed removal is retried.
 RETRY_S = 60.0
 
 
 class Expiry:
-    """Works in a thread of its own, because a `cleanup` function may take a minute."""
+    """Removes environments in a background thread, since a `cleanup` function may take a minute."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._thread = threading.Thread()
-        #: When to retry each environment whose removal has failed, by the names of its functions.
+        #: The earliest time of the next attempt for each expired environment, by its function
+        #: names.
         self._retry_at: dict[frozenset[str], float] = {}
 
     def see(self, functions: Sequence[DeployedFunction]) -> None:
@@ -37,7 +38,7 @@ class Expiry:
             names: self._retry_at.get(names, 0.0)
             for names in map(frozenset, expired(labels, time.time()))
         }
-        # The earliest first, so that slow failures can't starve the other environments.
+        # Earliest first, so that slow, failing removals can't starve the other environments.
         names = min(self._retry_at, key=self._retry_at.__getitem__, default=None)
         if names is not None and self._retry_at[names] <= time.monotonic():
             self._thread = threading.Thread(
@@ -46,7 +47,7 @@ class Expiry:
             self._thread.start()
 
     def _remove(self, names: frozenset[str]) -> None:
-        """Remove one environment. Look again first: a deploy may have renewed it."""
+        """Remove one environment, after checking that no deploy has renewed it in the meantime."""
         listed = ", ".join(sorted(names))
         try:
             deployed = self._backend.deployed()

@@ -1,7 +1,7 @@
-"""The keys of removed functions, whose replicas still finish their calls. Pure.
+"""Keeps the keys of removed functions valid while their replicas drain. Pure.
 
-The router refuses a removed key for new connections only. After a router's death, the replicas that
-still finish their calls must connect again. Otherwise they could never hand over the outcomes.
+The router checks keys only on new connections. After a router failover, draining replicas must
+reconnect, or they could never deliver the outcomes of their calls.
 """
 
 from __future__ import annotations
@@ -11,17 +11,17 @@ from collections.abc import Sequence
 
 from funker.protocol.key_permissions import Key
 
-#: Seconds for which the keys stay valid: for replicas to leave, unless a function's time-out is
-#: longer than usual.
+#: Seconds for which the key of a removed function is retained. Long enough for its replicas to
+#: drain, unless the function has an unusually long timeout.
 STAY_S = 120.0
-#: Seconds for which a new router hears of these keys: enough for all replicas to connect again.
+#: Seconds for which a new router is sent the retained keys. Long enough for replicas to reconnect.
 NEW_ROUTER_S = 20.0
 
 
 class FormerKeys:
     def __init__(self) -> None:
         self._present: Sequence[Key] = ()
-        # By public half, each with the end of its time.
+        # The retained keys and their expiry times, by public key.
         self._former: dict[str, tuple[Key, float]] = {}
         self._needed_until = -math.inf
 
@@ -29,8 +29,8 @@ class FormerKeys:
         self._needed_until = now + NEW_ROUTER_S
 
     def added_to(self, keys: Sequence[Key], now: float) -> list[Key]:
-        """Return the present keys. A new router also gets the keys of functions removed lately."""
-        # A function that still has a key has replaced the other one.
+        """Return `keys`, plus the keys of recently removed functions if the router is new."""
+        # If a key with the same name still exists, the old key was rotated and isn't retained.
         names = {key.name for key in keys}
         gone = [key for key in self._present if key.name not in names and _is_function_s(key)]
         self._former |= {key.public: (key, now + STAY_S) for key in gone}
@@ -45,5 +45,5 @@ class FormerKeys:
 
 
 def _is_function_s(key: Key) -> bool:
-    """Whether the key belongs to a function. People's keys have tokens."""
+    """Whether the key belongs to a function. Users' keys have tokens."""
     return key.serve == (key.name,) and not key.token

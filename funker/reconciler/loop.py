@@ -1,11 +1,11 @@
-"""The reconciler's process, which has the Docker socket and hears only the router.
+"""The reconcile loop. Its process holds the Docker socket and accepts input only from the router.
 
-The loop looks at the functions, tells the router, hears the router's measurements, and acts. It
-runs when the fleet changes, now and then, and when the router reports waiting calls (then without a
-look).
+Each pass observes the functions, sends a snapshot to the router, receives the router's metrics, and
+executes the resulting commands. A pass runs when the fleet changes, and periodically. When the
+router reports queued calls, the loop scales without observing first.
 
-`planner` decides what to do; here are the backend, the connection and the clock. While the engine
-or the router is away, the loop keeps trying, and logs that once.
+`planner` makes the decisions, and this module does the I/O and reads the clock. While the engine or
+the router is unreachable, the loop keeps retrying and logs the error once.
 """
 
 from __future__ import annotations
@@ -67,21 +67,21 @@ SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 T = TypeVar("T")
 
-#: Seconds without a report of the jobs' process after which the reconciler looks for the reason.
+#: Seconds without a report from the job service after which the reconciler diagnoses the cause.
 JOBS_SILENT_S = 6.0
 
-#: Carries out a decision about a canary. Returns False to try again later.
+#: Promotes or aborts a canary. Returns False to request a retry.
 EndCanary = Callable[[ReleaseCanary | WithdrawCanary], bool]
-#: Rolls a deployed version back. Returns False to try again later.
+#: Rolls back a deployed version. Returns False to request a retry.
 Revert = Callable[[RevertDeploy], bool]
-#: Returns why the jobs' process can't run, or None.
+#: Returns why the job service can't run, or None.
 JobsProblem = Callable[[], FunkerError | None]
-#: Returns the functions being deployed, which the fleet may not have yet.
+#: Returns the functions that are being deployed, which may not be in the fleet yet.
 BeingDeployed = Callable[[], Sequence[DeployedFunction]]
 
 
 class Reconciler:
-    """Keeps the functions' replicas, and the router's list of functions, up to date."""
+    """Keeps the functions' replicas and the router's function catalogue up to date."""
 
     def __init__(
         self,
@@ -103,18 +103,20 @@ class Reconciler:
         self._planner = Planner()
         self._engine = _Contact("the engine")
         self._router = _Contact("the router")
-        # Only a single thread may use a fleet. The other thread waits for changes.
+        # A fleet isn't thread-safe, so one thread uses it. A second one only waits for changes.
         self._fleet_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-fleet")
         self._watch_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-watch")
-        # A deploy takes time, and must not hold up the rest.
+        # Deploys are slow and must not block the loop.
         self._canary_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-canary")
         self._revert_threads = ThreadPoolExecutor(MAX_REVERTS, thread_name_prefix="funker-revert")
         self._deploy_tasks: set[asyncio.Task[None]] = set()
-        #: News for `_work`: whether the fleet has changed, and measurements of functions with
-        #: waiting calls.
+        #: Whether the fleet needs to be observed again.
         self._changed = False
+        #: Unprocessed metrics of functions with queued calls.
         self._demand: dict[str, dict[str, Any]] = {}
+        #: Wakes `_reconcile_loop` when either of the above changes.
         self._news = asyncio.Event()
+        #: Set after each attempt to observe the fleet.
         self._looked = asyncio.Event()
 
     async def run(self) -> None:
@@ -124,11 +126,11 @@ class Reconciler:
             tasks.create_task(self._work())
 
     async def _watch(self) -> None:
-        """Wake the loop when the fleet changes, and every `POLL` seconds."""
+        """Wake the loop when the fleet changes, and every `POLL_INTERVAL_S` seconds."""
         while True:
             try:
                 await self._run_in(self._watch_thread, self._fleet.wait, POLL)
-            except BackendError:  # the next look reports that the engine is away
+            except BackendError:  # the next observation logs the engine's error
                 await asyncio.sleep(RETRY)
             self._looked.clear()
             self._changed = True
@@ -136,11 +138,11 @@ class Reconciler:
             await self._looked.wait()
 
     async def _listen(self) -> None:
-        """Wake the loop when calls wait for replicas."""
+        """Wake the loop when the router reports queued calls."""
         while True:
             demand = await self._link.demand()
-            # Not `|= await`: Python would read the old dictionary before the wait, while `_work`
-            # replaces it.
+            # Not `|= await`: that would load the dict before the await, during which
+            # `_reconcile_loop` may replace it.
             self._demand |= demand
             self._news.set()
 
@@ -177,11 +179,12 @@ class Reconciler:
                 await self._until(min(max(next_look, look_at_least), ask_at))
 
     def _pause(self) -> float:
-        """Return the seconds until the next report, if nothing changes."""
+        """Return the seconds until the next snapshot, if nothing changes."""
         is_urgent = self._router.is_lost or self._planner.is_urgent
         return ASK_BUSY if is_urgent else ASK
 
     async def _until(self, moment: float) -> None:
+        """Sleep until the loop is woken, or until `deadline` on the monotonic clock."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout_at(
                 asyncio.get_running_loop().time() + moment - time.monotonic()
@@ -190,7 +193,7 @@ class Reconciler:
         self._news.clear()
 
     async def _look(self) -> None:
-        """Look at all functions, and act. Raises `BackendError`."""
+        """Observe all functions and act on the result. Raises `BackendError`."""
         observed = await self._run_in(self._fleet_thread, self._fleet.observe)
         self._planner.keys = await self._run_in(self._fleet_thread, self._fleet.keys)
         self._planner.lose_nodes(self._fleet.lost_nodes(), time.monotonic())
@@ -199,7 +202,7 @@ class Reconciler:
         await self._ask(self._planner.see(observed, time.monotonic()))
 
     async def _ask(self, commands: Sequence[Command] = ()) -> None:
-        """Tell the router what the last look showed, and act on the answer."""
+        """Send the latest snapshot to the router, and execute the commands that follow."""
         status = await self._report()
         is_news = status is not None and await self._explain_jobs(status.get("jobs_age_s"))
         commands = [*commands, *self._planner.hear(status, time.monotonic(), time.time())]
@@ -207,11 +210,11 @@ class Reconciler:
             await self._report()
 
     async def _explain_jobs(self, age_s: float | None) -> bool:
-        """Find out why the jobs' process is silent. Return whether the router must hear of that."""
+        """Diagnose a job service that stopped reporting. Return whether the diagnosis changed."""
         before = self._planner.jobs_problem
         problem = None
         if age_s is None or age_s > JOBS_SILENT_S:
-            with contextlib.suppress(BackendError):  # the next look reports trouble with the engine
+            with contextlib.suppress(BackendError):  # the next observation logs the engine's error
                 problem = await self._run_in(self._fleet_thread, self._jobs_problem)
         self._planner.jobs_problem = problem
         return str(problem) != str(before)
@@ -228,7 +231,7 @@ class Reconciler:
         return status
 
     async def _carry_out(self, commands: Sequence[Command]) -> bool:
-        """Carry out the commands. Return whether a number of replicas has changed."""
+        """Execute the commands. Return whether any replica count has changed."""
         numbers = {one.name: one.replicas for one in commands if isinstance(one, SetReplicas)}
         for command in commands:
             match command:
@@ -261,7 +264,7 @@ class Reconciler:
             revived = await self._run_in(self._fleet_thread, self._fleet.revive, name)
             follow = self._planner.on_revived(name) if revived else []
         except BackendError as error:
-            # About this function: the next look reports trouble with the engine.
+            # Report it for this function only. The next observation logs any engine outage.
             follow = self._planner.on_not_revived(name, error.message)
         await self._carry_out(follow)
 
@@ -295,7 +298,7 @@ class Reconciler:
 
 
 class _Contact:
-    """Logs when the engine or the router goes away and comes back."""
+    """Logs once when the engine or the router becomes unreachable, and once when it recovers."""
 
     def __init__(self, who: str) -> None:
         self._who = who
@@ -346,13 +349,13 @@ async def _serve() -> None:
         running.result()  # raise its error
     log.info("stopping because of a signal")
     await asyncio.gather(*(service.close(GOODBYE_S) for service in services))
-    # Exit at once: an engine may take a minute to answer, and a waiting thread can't be
-    # interrupted. Nothing is lost, since the engine has all the state.
+    # Exit immediately: an engine request may take a minute, and a blocked thread can't be
+    # interrupted. Nothing is lost, since all state is in the engine.
     os._exit(0)
 
 
 def main() -> None:
-    """Run `funker-reconciler`. `open_fleet` and `open_link` describe its variables."""
+    """Run `funker-reconciler`. See `open_fleet` and `open_link` for its environment variables."""
     process_log.start("funker-reconciler")
     for number in SIGNALS:
         signal.signal(number, lambda *_: os._exit(0))

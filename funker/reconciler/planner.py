@@ -1,11 +1,11 @@
-"""Turns what the reconciler sees into commands. Pure.
+"""Turns the reconciler's observations into commands. Pure.
 
-- `autoscaler` chooses the number of replicas of functions with a policy.
-- Reviving a function starts replicas that are missing, and ends surplus replicas, where the engine
-  has forgotten to. If that doesn't help, the attempts become rarer.
-- `canary_decision`, `deploy_watch` and `auto_rollback` decide about new versions.
-- The operator hears of each change and each problem once. A problem that comes and goes is reported
-  again only after it was gone for `STEADY` seconds.
+- `autoscaler` chooses the replica count of functions that have a scaling policy.
+- A repair starts missing replicas and stops surplus ones where the engine has failed to do so.
+  Repairs that don't help are retried with exponential backoff.
+- `canary_decision`, `deploy_watch` and `auto_rollback` evaluate new versions.
+- Each change and each problem is logged once. A flapping problem is logged again only after it has
+  been absent for `RESOLVED_AFTER_S` seconds.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from funker.spec.canary import share_of
 from funker.spec.environments import environments, with_own_names
 from funker.spec.versions import number_in
 
-#: Seconds without a problem after which it counts as solved.
+#: Seconds for which a function must have no problems before they count as resolved.
 STEADY = 10.0
 #: Seconds for which replicas may be missing or surplus. Each call takes a one-shot replica away for
 #: a moment, and a surplus replica may be busy.
@@ -52,19 +52,19 @@ class Planner:
         self._started = False
         self._epoch = ""
         self.keys: Sequence[Key] = ()
-        #: Why the jobs' process can't run. None: it can.
+        #: Why the job service can't run. None if it can.
         self.jobs_problem: FunkerError | None = None
         self._former_keys = FormerKeys()
-        #: The nodes that are down, and since when.
+        #: The nodes that are down, each with the time at which that was first observed.
         self._lost_nodes: dict[str, float] = {}
 
     @property
     def is_urgent(self) -> bool:
-        """Whether calls wait for replicas, or a canary is on trial, which may fail quickly."""
+        """Whether calls are queued or a canary is being evaluated, which needs frequent metrics."""
         return self._autoscaler.is_short or self._canaries.is_trying
 
     def see(self, observed: Sequence[DeployedFunction], now: float) -> list[Command]:
-        """Take in all functions. `now` is a monotonic clock."""
+        """Process an observation of all functions. `now` is monotonic time."""
         commands: list[Command] = []
         observed = with_owners(observed)
         known = self._functions
@@ -87,7 +87,7 @@ class Planner:
             before = self._autoscaler.expects(function.name)
             commands += self._autoscaler.see(function, now)
             after = self._autoscaler.expects(function.name)
-            # The autoscaler itself reports the numbers set or restored by the autoscaler.
+            # The autoscaler logs the counts that it sets or restores, so don't log them twice.
             silently = before == function.wanted or after not in (None, function.wanted)
             commands += memory.changed(function, silently=silently)
             if memory.revival.is_due(function, now):
@@ -98,8 +98,10 @@ class Planner:
     def hear(
         self, status: Mapping[str, Any] | None, now: float, unix: float = 0.0
     ) -> list[Command]:
-        """Take in the router's answer to a snapshot; None: no answer came. `unix` is the wall
-        clock."""
+        """Process the router's reply to a snapshot, or None if there was no reply.
+
+        `now` is monotonic time, and `unix` is wall-clock time.
+        """
         router = RouterStatus.from_json(status or {})
         commands = self._router(router.epoch, now)
         for name, memory in self._functions.items():
@@ -117,33 +119,33 @@ class Planner:
         return commands + self._autoscaler.hear(router.functions, now)
 
     def retry_canary(self, name: str) -> None:
-        """A decision about the function's canary could not be carried out."""
+        """Reevaluate a canary whose promotion or abort has failed."""
         self._canaries.decide_again(name)
 
     def retry_revert(self, name: str, unix: float) -> None:
-        """The function's rollback couldn't begin. Decide again at this Unix time."""
+        """Reevaluate a rollback that couldn't start, at the given Unix time."""
         if name in self._functions:
             self._functions[name].watch.retry(unix)
 
     def on_demand(self, functions: Mapping[str, Mapping[str, Any]], now: float) -> list[Command]:
-        """Take in the measurements of functions whose calls wait for more replicas."""
+        """Process the metrics of functions whose calls are queued for lack of replicas."""
         return self._autoscaler.hear(functions_from_json(functions), now)
 
     def on_scaled(self, name: str, replicas: int, now: float) -> None:
         self._autoscaler.on_scaled(name, replicas, now)
 
     def on_not_scaled(self, name: str, why: str, now: float) -> None:
-        """The operator hears this if the function still exists at the next look."""
+        """Record a failed scaling operation. It is logged later, if the function still exists."""
         self._autoscaler.on_not_scaled(name, why, now)
 
     def lose_nodes(self, names: Iterable[str], now: float) -> None:
-        """Note the nodes that are down, and since when."""
+        """Record which nodes are down, and since when."""
         self._lost_nodes = {name: self._lost_nodes.get(name, now) for name in names}
 
     def snapshot(self, now: float, unix: float, coming: Sequence[DeployedFunction] = ()) -> bytes:
-        """Return the body of SNAPSHOT: functions and keys. `unix` is the wall clock.
+        """Return the body of a SNAPSHOT message: functions and keys. `unix` is wall-clock time.
 
-        `coming` functions are being deployed: their calls wait for the first replica.
+        `pending` functions are being deployed. Their calls queue until the first replica is ready.
         """
         soon = {each.name: {**_described(each), "wanted": each.wanted} for each in coming}
         functions = soon | {
@@ -174,14 +176,14 @@ class Planner:
         ).encode()
 
     def _facts(self, now: float) -> Iterator[Fact]:
-        """Yield what has stopped, for the router's status."""
+        """Yield health reports on the job service and lost nodes, for the router's status."""
         if self.jobs_problem is not None:
             yield Fact("start", why=self.jobs_problem.message)
         for name, since in self._lost_nodes.items():
             yield Fact("node", why=name, age_s=round(now - since, 1))
 
     def on_revived(self, name: str) -> list[Command]:
-        """The backend started missing replicas. The operator hears this once for each function."""
+        """Record that the backend started missing replicas. Logged once per function."""
         memory = self._functions[name]
         if memory.was_revived:
             return []
@@ -214,21 +216,23 @@ class Planner:
 
 @dataclass(slots=True)
 class _Revival:
-    """The attempts to revive one function."""
+    """Schedules the repair attempts for one function, with exponential backoff."""
 
-    #: Since when replicas are missing or surplus.
+    #: Since when the replica count has been wrong. None if it is correct.
     _wrong_since: float | None = None
     _too_many: bool = False
-    #: The last attempt, how many replicas were wrong then, and the seconds until the next attempt.
+    #: The time of the last attempt.
     _last_try: float | None = None
+    #: How many replicas were missing or surplus at the last attempt.
     _wrong_then: int = 0
+    #: Seconds between the last attempt and the next.
     _delay: float = RETRY
 
     def is_due(self, function: DeployedFunction, now: float) -> bool:
-        """Return whether to revive the function now, which counts as an attempt."""
+        """Return whether to repair the function now. If so, an attempt is recorded."""
         wrong = abs(function.wanted - function.running)
         too_many = function.running > function.wanted
-        # An update runs old and new replicas side by side.
+        # During a rolling update, old and new replicas run at the same time.
         if not wrong or (too_many and function.updating):
             self._wrong_since = self._last_try = None
             return False
@@ -249,22 +253,25 @@ class _Revival:
 
 @dataclass(slots=True)
 class _KnownFunction:
+    """The planner's state for one function."""
+
     seen: DeployedFunction
     revival: _Revival = field(default_factory=_Revival)
     was_revived: bool = False
-    #: The problems known to the operator, and the time of the last problem.
+    #: The problems that have already been logged.
     said_troubles: set[str] = field(default_factory=set)
+    #: When the function last had a problem.
     last_trouble: float = 0.0
-    #: Why no replica could start; empty once a replica runs.
+    #: Why no replica could start. Cleared once a replica runs.
     no_start: str = ""
     versions: AutoRollback = field(default_factory=AutoRollback)
     watch: DeployWatch = field(default_factory=DeployWatch)
     regression: Regression = field(default_factory=Regression)
-    #: How many calls had an answer at the router's last report.
+    #: The total of successful calls in the router's last status.
     answered: int = 0
 
     def changed(self, function: DeployedFunction, *, silently: bool) -> list[Command]:
-        """Describe what has changed. `silently`: leave out the number of replicas."""
+        """Record an observation and log the changes. `skip_replicas` omits the replica count."""
         before = self.seen
         self.seen = function
         if function.running or function.image != before.image:
@@ -308,11 +315,11 @@ class _KnownFunction:
         return [TellOperator(f"{function.name}: {trouble}", function.name) for trouble in news]
 
     def check_versions(self, known: FunctionStatus, now: float) -> list[Command]:
-        """Roll a stack's function back if its present version is broken."""
+        """Track the version's error rate, and roll back a stack function that is broken."""
         name = self.seen.name
         answered = known.calls - known.errors
         self.regression.hear(f"{self.seen.image} {self.seen.version}", known.calls, known.faults)
-        # A single one-shot replica is hardly ever seen.
+        # A single one-shot replica is rarely observed as ready, so successful calls count too.
         serves = known.free or known.busy or answered > self.answered
         self.answered = answered
         if not (watch_s := self.seen.spec.watch):
@@ -332,14 +339,14 @@ class _KnownFunction:
 
     @property
     def problem(self) -> str:
-        """Describe what is wrong, if anything. The function may have no replicas any more."""
+        """The function's problem, if any. A start failure persists after scaling to zero."""
         if self.no_start and not self.seen.wanted:
             return f"{NO_START}: {self.no_start}"
         return self.seen.problem
 
     @property
     def is_warned(self) -> bool:
-        """Whether `problem` says nothing but the warnings."""
+        """Whether `problem` consists only of warnings."""
         is_seen = self.problem == self.seen.problem
         return bool(self.seen.warnings) and is_seen and self.seen.has_only_warnings
 

@@ -1,8 +1,8 @@
-"""The reconciler's connection to the router: snapshots go out, measurements come in.
+"""The reconciler's connection to the router: sends snapshots and receives metrics.
 
 The router's control socket accepts only the router's own key.
 
-FUNKER_CONTROL          where the router's control socket is (funker-router:5572)
+FUNKER_CONTROL          the address of the router's control socket (funker-router:5572)
 FUNKER_ROUTER_KEY_FILE  the file with the router's keys (/run/secrets/funker-router-key)
 """
 
@@ -23,13 +23,13 @@ from funker.protocol.errors import FunkerError
 from funker.protocol.key_files import CONTROL_PORT, ROUTER_FILE, ROUTER_NAME, Keys, router_keys
 from funker.protocol.messages import Demand, Error, Message, Reply, Snapshot
 
-#: Seconds for an answer. The router answers within a millisecond, but the lookup of its name and
-#: the handshake take time.
+#: Timeout for the reply to a snapshot, in seconds. The router replies within a millisecond, but the
+#: DNS lookup and the handshake take longer.
 TIMEOUT = 2.0
 
 
 class RouterSilent(FunkerError):
-    """The router doesn't answer, or answers without a status."""
+    """Raised when the router doesn't reply, or its reply isn't a status."""
 
 
 class Link:
@@ -42,7 +42,7 @@ class Link:
         self._connection = Connection(address, name=name, keys=keys)
         self._connection.watch(LoopWatcher(self._read))
         self._numbers = itertools.count(1)
-        #: The number of the open question, and the answer.
+        #: The sequence number of the outstanding snapshot, and the future for its reply.
         self._asked: tuple[int, asyncio.Future[dict[str, Any]]] | None = None
         self._demand: dict[str, dict[str, Any]] = {}
         self._demanded = asyncio.Event()
@@ -58,8 +58,8 @@ class Link:
             async with asyncio.timeout(TIMEOUT):
                 return await answer
         except TimeoutError:
-            # There may be another router at another address. Drop the old snapshot, which would be
-            # out of date.
+            # The router may have moved to another address. Reconnecting also drops the queued
+            # snapshot, which would be stale.
             self._connection.redial()
             raise RouterSilent(
                 f"no router answers at {self._connection.address}: it is down, or has another key"
@@ -68,7 +68,7 @@ class Link:
             self._asked = None
 
     async def demand(self) -> dict[str, dict[str, Any]]:
-        """Wait for functions that need replicas at once, and return their status."""
+        """Wait until the router reports functions that need replicas, and return their status."""
         await self._demanded.wait()
         self._demanded.clear()
         demand = self._demand
@@ -92,7 +92,7 @@ class Link:
         match message:
             case Reply(number=number, body=body):
                 if self._asked is None or number != self._asked[0] or self._asked[1].done():
-                    return  # the answer is late
+                    return  # a late reply to an earlier snapshot
                 status = json.loads(body or b"")
                 if isinstance(status, dict):
                     self._asked[1].set_result(status)
@@ -121,7 +121,7 @@ def open_link(environ: Mapping[str, str] = os.environ) -> Link:
 
 
 def own_keys(environ: Mapping[str, str]) -> Keys | None:
-    """Return the router's own key, for its clients. Raises `FunkerError`."""
+    """Return the router's own key as client credentials. Raises `FunkerError`."""
     if environ.get("FUNKER_INSECURE") == "1":
         return None
     return router_keys(environ.get("FUNKER_ROUTER_KEY_FILE") or ROUTER_FILE).as_client

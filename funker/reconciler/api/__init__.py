@@ -1,1 +1,11 @@
-"""The admin API `funker.fleet`, and the permissions of keys that use it."""
+"""The admin API `funker.fleet`, and the permissions of keys that use it.
+
+fleet_function       serves the API as a built-in function and dispatches requests
+context              the state shared by all requests, and their base class
+function_requests    requests that inspect and manage deployed functions
+deploy_requests      requests that deploy functions and previews
+secret_requests      requests that manage secrets
+background_deploys   runs accepted deploys in threads
+deploy_permissions   the settings that a deploy key may change (pure)
+preview_permissions  what a preview key may deploy (pure)
+"""

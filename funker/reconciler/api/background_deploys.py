@@ -40,10 +40,10 @@ log = logging.getLogger(__name__)
 
 #: Maximum concurrent deploys. Each has a thread.
 DEPLOYS = 4
-#: How many failed deploys are remembered.
+#: Maximum number of failed deploys that are kept, so that their errors can be queried.
 FAILED = 256
-#: Seconds for which a deploy's answer waits for the image, so that callers hear of a misspelled
-#: name.
+#: Maximum seconds for which the response to a deploy waits for the image, so that a misspelled
+#: image name is reported to the caller.
 IMAGE_S = 10.0
 
 
@@ -52,12 +52,13 @@ class DeployOptions(Request):
 
     config: FunctionConfig
     wait: bool = False
-    #: Whether to deploy a version after a rollback from the same version.
+    #: Whether the function was named explicitly, which allows redeploying a rolled-back version.
     named: bool = True
-    #: The image's name for people.
+    #: The human-readable image name.
     image_name: str = ""
-    #: The label of the function's project, and what the project says of the function.
+    #: The value of the function's project label.
     project: str = ""
+    #: The last-applied settings: those that the project file or the options set explicitly.
     said: dict[str, Any] = Field(default_factory=dict)
     by: str = ""
     message: str = ""
@@ -68,7 +69,7 @@ class DeployOptions(Request):
         return About(by=self.by, message=message, commit=self.commit)
 
     def wanted(self, config: FunctionConfig, runs: FunctionSpec | None, base: str | None) -> Wanted:
-        """Return the wanted function. `runs` is the present one, whose operator settings remain."""
+        """Return the desired function. The operator-only settings of `current` are preserved."""
         from funker.project import last_applied
         from funker.project.reader import Wanted
 
@@ -76,8 +77,8 @@ class DeployOptions(Request):
         said = settings_said(self.said, told, config)
         labels = config.labels
         if self.project or not self.named:
-            # A project's deploy states its own owner. Inheriting the running function's labels
-            # would make it pass for that function's owner.
+            # A project deploy declares its own owner. If it inherited the running function's
+            # labels, it could impersonate that function's owner.
             inherited = {OWN_NAMES, PROJECT_LABEL} - self.config.labels.keys()
             labels = {name: text for name, text in labels.items() if name not in inherited}
         return Wanted(config.name, config.changed(base=base, labels=labels), said, self.project)
@@ -85,27 +86,27 @@ class DeployOptions(Request):
 
 @dataclass(frozen=True, eq=False)
 class BackgroundDeploy:
-    """An accepted deploy: under way, or failed."""
+    """An accepted deploy that is in progress or has failed."""
 
     request: DeployOptions
-    #: The function's settings, as far as the deployer may set them.
+    #: The function's settings after the permission checks.
     config: FunctionConfig
     at: float = field(default_factory=time.time)
-    #: Done when the image is ready.
+    #: Resolved when the image is ready.
     image: Future[None] = field(default_factory=Future)
-    #: Done when the replicas are up.
+    #: Resolved when the replicas are running.
     replicas: Future[Deployment] = field(default_factory=Future)
     _writing: threading.Lock = field(default_factory=threading.Lock)
     _withdrawn: threading.Event = field(default_factory=threading.Event)
 
     def withdraw(self) -> None:
-        """Let the deploy write nothing more: the function was removed, or deployed again."""
+        """Block further writes by this deploy, because the function was removed or redeployed."""
         with self._writing:
             self._withdrawn.set()
 
     @contextlib.contextmanager
     def permit(self) -> Iterator[None]:
-        """A `Permit`, until `withdraw`."""
+        """A `Permit` that guards each write. Raises `Overtaken` after `cancel`."""
         with self._writing:
             if self._withdrawn.is_set():
                 raise Overtaken(f"{self.config.name} was removed or deployed again meanwhile")
@@ -137,24 +138,24 @@ class BackgroundDeploy:
 
 
 class BackgroundDeploys:
-    """Runs deploys in threads, and remembers the failed ones. `base` is their base image."""
+    """Runs deploys in threads and keeps the failed ones. `base` is the base image for all."""
 
     def __init__(self, backend: Backend, base: str | None) -> None:
         self._backend = backend
         self._base = base
-        #: The last deploy of each function, if under way or failed.
+        #: The latest deploy of each function, if it is in progress or has failed.
         self.latest: OrderedDict[str, BackgroundDeploy] = OrderedDict()
         self._deploying = ThreadPoolExecutor(DEPLOYS, thread_name_prefix="funker-fleet-deploy")
 
     def coming(self) -> list[DeployedFunction]:
-        """Return the functions that are being deployed by a call, as they will be."""
+        """Return the functions that are being deployed through the API, in their desired state."""
         return [each.function() for each in [*self.latest.values()] if each.is_under_way]
 
     def begin(self, request: DeployOptions, config: FunctionConfig) -> BackgroundDeploy:
-        """Deploy a function in the background; `latest` shows the progress.
+        """Start a deploy in the background. Its progress is available in `latest`.
 
-        Return when the image is ready, or after `IMAGE_S` seconds. Raises `FunkerError` if the
-        image can't be had.
+        Return when the image is ready, or after `IMAGE_WAIT_S` seconds. Raises `FunkerError` if the
+        image is unavailable.
         """
         deploy = BackgroundDeploy(request, config)
         self.withdraw(config.name)
@@ -181,7 +182,7 @@ class BackgroundDeploys:
         return spec.changed(image_name=request.image_name or config.image)
 
     def _deploy(self, deploy: BackgroundDeploy) -> None:
-        # Imported here, so that a controller starts faster.
+        # Imported lazily, so that the controller starts faster.
         from funker.deploy.deployer import Deployer
         from funker.deploy.smoke_tests import check, without_files
 
@@ -198,7 +199,7 @@ class BackgroundDeploys:
                 )
                 spec = self.spec_for(deploy.request, deploy.config, way)
                 deploy.image.set_result(None)
-                with deploy.permit():  # check before the trial of the new version
+                with deploy.permit():  # if cancelled, fail before the new version's preflight
                     pass
                 done = way.deploy_spec(spec, deploy.config.checks)
         except Exception as error:

@@ -1,4 +1,4 @@
-"""What all requests to `funker.fleet` share."""
+"""The shared state and the base class of requests to `funker.fleet`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from funker.service.builtin_request import Request
 
 
 class FleetContext:
-    """What requests work on: the backend, and the deploys that it may not show yet."""
+    """The backend, and the background deploys that may not be visible in it yet."""
 
     def __init__(self, backend: Backend, *, remote_deploy: bool, base: str | None = None) -> None:
         self.backend = backend
@@ -24,7 +24,8 @@ class FleetContext:
 
     def functions(self) -> list[DeployedFunction]:
         """Return all functions, including functions being deployed."""
-        # First, since a deploy may end meanwhile.
+        # Read the pending deploys first. One that finishes in between is then listed by the
+        # backend.
         coming = {function.name: function for function in self.deploys.coming()}
         there = {function.name: function for function in self.backend.functions()}
         return [function for _, function in sorted((coming | there).items())]
@@ -32,7 +33,7 @@ class FleetContext:
     def find(self, name: str) -> DeployedFunction:
         """Return a function by its name. Raises `FunctionNotFound`, `AmbiguousFunction`."""
         deploy = self.deploys.latest.get(name)
-        # Ask first, since the deploy may end meanwhile.
+        # Check this before querying the backend, since the deploy may finish in between.
         is_coming = deploy is not None and deploy.is_under_way
         try:
             return self.backend.find(name)
@@ -45,7 +46,7 @@ class FleetContext:
             raise
 
     def require_previews(self, caller: str, whole_name: str) -> None:
-        """Raises `Unauthorized` unless the caller's key is for the previews of this project."""
+        """Raise `Unauthorized` unless the caller may manage the previews of this project."""
         project = whole_name.partition("/")[0]
         keys = self.backend.keys()
         grants = [key.call for key in keys if key.name == caller]
@@ -63,9 +64,9 @@ class FleetContext:
 class FleetRequest(Request):
     """A request, with its arguments as fields."""
 
-    #: Whether only deployers may send this request.
+    #: Whether the request is allowed only with `funker up --remote-deploy`.
     is_deployers: ClassVar[bool] = False
 
     def answer(self, fleet: FleetContext) -> object:
-        """Do the work, in a thread. Raises `FunkerError`."""
+        """Handle the request. Runs in a worker thread. Raises `FunkerError`."""
         raise NotImplementedError

@@ -1,4 +1,7 @@
-"""The settings that a key for `funker.fleet` may change. The rest needs an operator. Pure."""
+"""Limits the settings that a deploy through `funker.fleet` may change. Pure.
+
+A deployer uses a key for the admin API. An operator has access to the engine, and may set anything.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +16,15 @@ from funker.spec.labels import is_own
 from funker.spec.settings_table import SETTINGS
 from funker.spec.signature import LABEL as SIGNATURE
 
+#: The config fields that deployers may set.
 DEPLOYERS = {"name", "image", "checks"} | {
     each.field.partition(".")[0] for each in SETTINGS.values() if each.deployers != "keep"
 }
-#: Prefixes of deployers' labels.
+#: Prefixes of the labels that deployers may set.
 LABELS = ("com.openfaas.",)
-#: Fields that keep the running function's values.
+#: Operator-only fields. They keep the values of the running function.
 OPERATORS = FunctionSettings.model_fields.keys() - DEPLOYERS
-#: The same within fields that deployers may set: `record` in `calls`.
+#: Operator-only subfields of fields that deployers may set, such as `("calls", "record")`.
 _PARTS = [
     (group, part)
     for each in SETTINGS.values()
@@ -34,10 +38,10 @@ _BY_HAND = "An operator can change it with `funker deploy`."
 def with_operators(
     config: FunctionConfig, runs: FunctionSettings | None, secrets: Collection[str]
 ) -> FunctionConfig:
-    """Return a deployer's config, with the running function's values for all operators' settings.
+    """Return a deployer's config with the operator-only settings copied from `current`.
 
-    The config may repeat these values, but not change them. `secrets` names the deployers' own.
-    Raises `SpecError`.
+    The config may repeat these values, but not change them. `secrets` names the secrets that
+    deployers have created. Raises `SpecError`.
     """
     check_name(config.name)
     if config.image is None:
@@ -89,10 +93,11 @@ def with_operators(
 def settings_said(
     said: Mapping[str, Any], before: Mapping[str, Any], config: FunctionConfig
 ) -> dict[str, Any]:
-    """Return the options of a deployer's deploy, with the operators' of the deploy `before`.
+    """Return the last-applied settings to store for a deployer's deploy.
 
-    An operator's next `funker deploy --keep` repeats these options, so they must not contain more
-    than the deployer may set. `config` is the result of `with_operators`.
+    Deployer fields come from `requested`, and operator-only fields from `previous`. An operator's
+    next `funker deploy --keep` reapplies these settings, so they must not contain anything that the
+    deployer may not set. `config` is the result of `with_operator_settings`.
     """
     found = {name: value for name, value in said.items() if name in DEPLOYERS}
     found |= {name: value for name, value in before.items() if name in OPERATORS}

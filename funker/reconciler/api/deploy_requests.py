@@ -25,17 +25,17 @@ if TYPE_CHECKING:
 
 
 class Deploy(DeployOptions, FleetRequest):
-    """Deploy a function. The operator's settings stay as they are.
+    """Deploy a function. Operator-only settings are preserved.
 
-    The answer comes when the deploy is checked and begun. A slow image or build continues in the
-    background. With `wait` the answer comes when the replicas are up, and tells what was done.
+    Responds once the deploy is validated and started. A slow image pull or build continues in the
+    background. With `wait`, responds with the deploy's result once the replicas are running.
     """
 
     do = "deploy"
     is_deployers = True
 
     def allowed(self, fleet: FleetContext) -> FunctionConfig:
-        """Return the function as the caller may deploy it. Raises `FunkerError`."""
+        """Return the config after the permission checks. Raises `FunkerError`."""
         runs = fleet.backend.deployed().get(self.config.name)
         return with_operators(self.config, runs, fleet.backend.secrets(of_deployers=True))
 
@@ -53,7 +53,7 @@ class Deploy(DeployOptions, FleetRequest):
 
 
 class DeployPreview(Deploy):
-    """Deploy a function of the preview `project`, like `shop/preview/42`."""
+    """Deploy a function of a preview. `project` is its full name, such as `shop/preview/42`."""
 
     def allowed(self, fleet: FleetContext) -> FunctionConfig:
         fleet.require_previews(self.by, self.project)
@@ -76,7 +76,7 @@ class Begin(FleetRequest):
 
     do = "begin"
     is_deployers = True
-    #: The request that deploys each function.
+    #: The request class that deploys each function.
     kind: ClassVar[type[Deploy]] = Deploy
     #: The fields of each function's `deploy`.
     deploys: list[dict[str, Any]] = Field(min_length=1)
@@ -126,7 +126,7 @@ class BeginPreview(Begin):
 class RmPreview(FleetRequest):
     """Remove a preview's functions, except those in `keep`.
 
-    Returns the `removed` ones, `warnings`, and the `urls` of the others.
+    Returns the `removed` function names, `warnings`, and the `urls` of the remaining functions.
     """
 
     do = "rm"

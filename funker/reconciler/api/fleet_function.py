@@ -1,16 +1,17 @@
-"""`funker.fleet`: manages functions for callers without the engine: the gateway, functions, people
-with a key.
+"""`funker.fleet`: the admin API, for callers without access to the Docker engine.
+
+Its callers are the gateway, functions, and users with a key:
 
     funker.call("funker.fleet", do="inspect", name="add")
 
 Each request is a class in one of the `*_requests` modules, with its arguments as fields. Requests
-for deployers need `funker up --remote-deploy`. Whoever takes over the router could send them too.
-So the reconciler checks each request itself, and a function deployed this way gets nothing beyond
-its rights.
+that deploy or remove something need `funker up --remote-deploy`. An attacker who controls the
+router could send them too, so the reconciler checks each request itself, and limits the privileges
+of functions deployed this way.
 
-FUNKER_REMOTE_DEPLOY  `1`: callers may also deploy and remove functions, and keep secrets
+FUNKER_REMOTE_DEPLOY  `1`: callers may also deploy and remove functions, and manage secrets
 FUNKER_BASE           the base image of functions
-FUNKER_ROUTER         where the router is (funker-router:5571)
+FUNKER_ROUTER         the router's address (funker-router:5571)
 """
 
 from __future__ import annotations
@@ -60,14 +61,14 @@ SLOTS = 32
 
 
 class FleetFunction:
-    """Handles calls of `funker.fleet`, for a single event loop. Threads do the work."""
+    """Handles calls to `funker.fleet` on one event loop. Requests run in a thread pool."""
 
     def __init__(self, context: FleetContext) -> None:
         self.context = context
         self._threads = ThreadPoolExecutor(SLOTS, thread_name_prefix="funker-fleet-call")
 
     async def __call__(self, call: Call) -> object:
-        """Handle a call, for `PlatformFunction`. Raises `FunkerError`."""
+        """Handle a call on behalf of `BuiltinFunction`. Raises `FunkerError`."""
         kind, fields = read_request(call, PARTS.get(call.function, REQUESTS))
         if kind.is_deployers and not self.context.remote_deploy:
             raise Unauthorized(
@@ -83,7 +84,7 @@ class FleetFunction:
 
 
 def open_fleet_function(environ: Mapping[str, str], backend: Backend) -> FleetFunction:
-    """With FUNKER_REMOTE_DEPLOY=1 deployers may call the function, too."""
+    """Create the handler. FUNKER_REMOTE_DEPLOY=1 enables the requests for deployers."""
     context = FleetContext(
         backend,
         remote_deploy=environ.get("FUNKER_REMOTE_DEPLOY") == "1",
@@ -93,9 +94,9 @@ def open_fleet_function(environ: Mapping[str, str], backend: Backend) -> FleetFu
 
 
 def serve(environ: Mapping[str, str], answers: FleetFunction) -> list[PlatformFunction]:
-    """Serve `funker.fleet` at FUNKER_ROUTER, and its parts for callers with fewer rights.
+    """Serve `funker.fleet` and its restricted scopes through the router at FUNKER_ROUTER.
 
-    The router's own key is used, as in `open_link`. Raises `FunkerError`.
+    Authenticates with the router's own key, as `open_link` does. Raises `FunkerError`.
     """
     router = environ.get("FUNKER_ROUTER") or f"{ROUTER_NAME}:{ROUTER_PORT}"
     keys = own_keys(environ)
@@ -105,6 +106,7 @@ def serve(environ: Mapping[str, str], answers: FleetFunction) -> list[PlatformFu
     ]
 
 
+#: The request classes, by the value of `do`.
 REQUESTS: Mapping[str, type[FleetRequest]] = {
     kind.do: kind
     for kind in (
@@ -124,7 +126,7 @@ REQUESTS: Mapping[str, type[FleetRequest]] = {
         SecretRm,
     )
 }
-#: The requests to the parts of `funker.fleet` that a key may have alone.
+#: The requests of each restricted scope. A key can be granted a scope instead of the entire API.
 PARTS: Mapping[str, Mapping[str, type[FleetRequest]]] = {
     DEPLOY: {kind.do: kind for kind in (Begin, Deploy)},
     PREVIEW: {kind.do: kind for kind in (BeginPreview, DeployPreview, RmPreview)},

@@ -60,25 +60,25 @@ class _OfOne(FleetRequest):
 
 
 class Inspect(_OfOne):
-    """Describe a function, with all that the backend knows as `config`."""
+    """Describe a function. `config` has all of the backend's details."""
 
     do = "inspect"
 
     def answer(self, fleet: FleetContext) -> object:
         function = fleet.find(self.name)
         config = {}
-        with contextlib.suppress(FunctionNotFound):  # the function may still be on its way
+        with contextlib.suppress(FunctionNotFound):  # its first deploy may be in progress
             config = fleet.backend.inspect(function.name)
         return {**described(function, fleet.deploys.latest), "config": config}
 
 
 class Logs(_OfOne):
-    """Return the last lines of a function's log. `until` is the next question's `since`."""
+    """Return the tail of a function's log. Pass the returned `until` as the next `since`."""
 
     do = "logs"
     tail: int = Field(default=MAX_LINES, ge=0, le=MAX_LINES)
     since: Annotated[AwareDatetime | None, BeforeValidator(lambda text: text or None)] = None
-    #: Only lines of this replica.
+    #: If set, return only the lines of this replica.
     instance: str = ""
 
     def answer(self, fleet: FleetContext) -> object:
@@ -86,7 +86,7 @@ class Logs(_OfOne):
         until = self.since or datetime.now(UTC)
         since = None if self.since is None else self.since.timestamp()
         lines = list(fleet.backend.logs(name, tail=MAX_LINES, since=since))
-        # The next question starts after the last line. The engine's own complaints have no time.
+        # The next request starts after the last line. The engine's own errors have no timestamp.
         if times := [line.time for line in lines if line.time]:
             until = datetime.fromisoformat(times[-1]) + timedelta(microseconds=1)
         lines = [line for line in lines if self.instance in ("", line.replica, line.task)]
@@ -100,7 +100,7 @@ class Logs(_OfOne):
 
 
 class Nodes(FleetRequest):
-    """List the nodes, with what runs there and what they lack."""
+    """List the nodes, with what runs on each and what is missing there."""
 
     do = "nodes"
 
@@ -109,9 +109,9 @@ class Nodes(FleetRequest):
 
 
 class Scale(_OfOne):
-    """Change the number of replicas, within the function's policy.
+    """Set the number of replicas, clamped to the function's scaling policy.
 
-    With `auto`, the policy decides again from then on.
+    With `auto`, autoscaling resumes from that number.
     """
 
     do = "scale"
@@ -127,14 +127,14 @@ class Scale(_OfOne):
             raise NoPolicy(function.name, stack=function.stack)
         fleet.backend.scale(function.name, replicas, wait=False)
         if function.spec.scale is not None and (not replicas or self.auto):
-            # A function pinned to zero would answer no calls. Without the pin, the next call starts
-            # a replica.
+            # A function pinned at zero would serve no calls. Unpinned, the next call triggers a
+            # cold start.
             fleet.backend.unpin(function.name)
         return {"replicas": replicas}
 
 
 class Versions(_OfOne):
-    """List the function's versions, the newest first."""
+    """List the function's versions, newest first."""
 
     do = "versions"
 
@@ -145,11 +145,11 @@ class Versions(_OfOne):
 
 
 class Rollback(_OfOne):
-    """Go back to an earlier version at once, like `funker rollback`, and return its number."""
+    """Roll back immediately, like `funker rollback`, and return the restored version's number."""
 
     do = "rollback"
     is_deployers = True
-    #: By default the newest earlier version that wasn't given up.
+    #: Defaults to the newest earlier version that wasn't rolled back.
     version: int | None = None
     message: str = Field(default="", max_length=MAX_MESSAGE)
     by: str = ""
@@ -167,7 +167,7 @@ class Rollback(_OfOne):
 
 
 class Rm(_OfOne):
-    """Remove a function after its running calls."""
+    """Remove a function gracefully: in-flight calls may finish."""
 
     do = "rm"
     is_deployers = True
@@ -189,7 +189,7 @@ class Rm(_OfOne):
 def described(
     function: DeployedFunction, deploys: Mapping[str, BackgroundDeploy]
 ) -> dict[str, Any]:
-    """Return a function as JSON, with the progress of its deploy."""
+    """Return a function's JSON representation, including the state of its background deploy."""
     spec = function.spec
     deploy = deploys.get(function.name)
     return {
@@ -224,13 +224,13 @@ def _version(version: Version, *, is_given_up: bool) -> dict[str, Any]:
         "repeats": version.repeats,
         "given_up": is_given_up,
         "image": (spec.image_name or spec.image) if spec else "",
-        #: Calls name this image.
+        # Call records refer to the image by this digest.
         "digest": spec.image if spec else "",
     }
 
 
 def _last(lines: list[LogLine], most: int) -> list[LogLine]:
-    """Return the last lines, as many as fit into one answer."""
+    """Return up to `max_lines` lines from the end, limited by `MAX_LOG_CHARS`."""
     size = 0
     first = len(lines)
     while first > max(0, len(lines) - most) and size < MAX_TEXT:

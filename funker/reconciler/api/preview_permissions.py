@@ -1,7 +1,7 @@
 """What a key for `funker.fleet:preview` may deploy. Pure.
 
-Such a key runs the code of any branch. So its functions take no name or address of others, read no
-secret of production, call only each other, and go by themselves.
+Such a key runs untrusted code from any branch. Its functions therefore can't take the name or host
+of another function or read production secrets. They may call only each other, and must expire.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from funker.spec import FunctionConfig, SpecError, Triggers, check_name, preview
 from funker.spec.environments import PROJECT_LABEL, OwnNames, read
 from funker.spec.function import FunctionSettings
 
-#: The most seconds from now to the end of a preview. `expires: 90d` is rounded up.
+#: Maximum remaining lifetime of a preview, in seconds. Allows for `expires: 90d` being rounded up.
 LONGEST_S = 97 * 86_400
 _IN_FILE = "Change it for previews, below `environments: {preview: ...}` in funker.yaml."
 
@@ -30,10 +30,11 @@ def with_rights(
     domain: str,
     now: float,
 ) -> FunctionConfig:
-    """Return a function of the preview `whole_name`, if the key may deploy it.
+    """Check that a preview key may deploy `config` to `preview_name`, and return the final config.
 
-    `there` and `secrets` are all of the backend, `domain` is from `funker up --preview-host`.
-    Nothing stays of the function's present version. Raises `NameTaken`, `SpecError`.
+    `deployed` and `secrets` are all functions and secrets of the backend. `domain` is the value of
+    `funker up --preview-host`. Nothing is inherited from the function's current version. Raises
+    `NameTaken` or `SpecError`.
     """
     own = _own_names(config, whole_name, now)
     host = config.address.host if config.address else ""
@@ -70,7 +71,7 @@ def with_rights(
 
 
 def _own_names(config: FunctionConfig, whole_name: str, now: float) -> OwnNames:
-    """Return the label of a function, if it fits the preview. Raises `SpecError`."""
+    """Return the function's environment label. Raises `SpecError` if invalid for the preview."""
     own = read(config.labels)
     is_preview = own and own.branch and own.environment.partition("/")[2] == own.branch
     if own is None or not is_preview or own.whole_name != whole_name:

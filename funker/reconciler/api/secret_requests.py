@@ -12,7 +12,7 @@ from funker.spec.reserved_names import check_secret_name
 
 
 class Secrets(FleetRequest):
-    """List the secrets that operators and deployers have made."""
+    """List the secrets created by operators and deployers."""
 
     do = "secrets"
     is_deployers = True
@@ -22,7 +22,7 @@ class Secrets(FleetRequest):
 
 
 class SecretSet(FleetRequest):
-    """Store a secret. `value` is base64."""
+    """Store a secret. `value` is base64-encoded."""
 
     do = "secret_set"
     is_deployers = True

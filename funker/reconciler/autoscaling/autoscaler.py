@@ -1,9 +1,8 @@
-"""Scales all functions with a policy, side by side. Pure.
+"""Scales all functions that have a scaling policy. Pure.
 
-`scale_decision` chooses a number of replicas for one function. The autoscaler remembers these
-numbers, and shares the engine's starts among growing functions. It tells the operator when a number
-changes (though not each step), when a limit keeps calls waiting, and when a person has changed the
-number.
+`recommender` computes the replica count for one function. The autoscaler tracks these counts, and
+divides the engine's capacity for starting replicas among the functions that scale up. It logs count
+changes (rate-limited), limits that keep calls queued, and manual changes that it overrides.
 """
 
 from __future__ import annotations
@@ -26,14 +25,14 @@ from funker.reconciler.commands import Command, SetReplicas, TellOperator
 from funker.spec.policies.scale_policy import STARTS_PER_CORE
 from funker.spec.versions import number_in
 
-#: Seconds between two messages about a number that changes in the same direction.
+#: Minimum seconds between log messages about a replica count that changes in the same direction.
 SAY_GAP = 10.0
-#: Seconds until the operator hears again that a person has set a function's number.
+#: Seconds without a manual change of the replica count before the next one is logged again.
 SAY_HAND = 60.0
-#: Seconds until the operator hears again that a limit keeps a function's calls waiting.
+#: Seconds for which a limit must have been absent before its saturation warning is logged again.
 SAY_LIMIT = 600.0
 #: Seconds without a working replica after which a function counts as failing. A one-shot replica is
-#: away for a moment after each call.
+#: briefly absent after each call.
 FAILING = 5.0
 #: Seconds until the autoscaler tries again to set a number: the first time, and at most.
 RETRY, RETRY_MAX = 1.0, 60.0
@@ -47,7 +46,7 @@ class Autoscaler:
 
     @property
     def is_short(self) -> bool:
-        """Whether calls wait for replicas, and the autoscaler may start some."""
+        """Whether any autoscaled function has queued calls."""
         return any(state.is_scaled and state.status.queued for state in self._states.values())
 
     def see(self, function: DeployedFunction, now: float) -> list[Command]:
@@ -58,24 +57,24 @@ class Autoscaler:
         return state.see(function, now)
 
     def expects(self, name: str) -> int | None:
-        """Return the autoscaler's number; None for a pinned function, or without a policy."""
+        """Return the replica count that the autoscaler set. None if the function isn't autoscaled."""
         state = self._states.get(name)
         return state.number if state is not None and state.is_scaled else None
 
     def number(self, name: str) -> int:
-        """Return how many replicas the function should have, with or without a policy."""
+        """Return the function's desired replica count, whether or not it is autoscaled."""
         return self._states[name].seen.wanted
 
     def forget(self, name: str) -> None:
         del self._states[name]
 
     def on_new_router(self, now: float) -> None:
-        """Another router answers, which knows nothing of earlier calls."""
+        """Restart the idle timers, since a new router has no record of earlier calls."""
         for state in self._states.values():
             state.history.since = now
 
     def hear(self, functions: Mapping[str, FunctionStatus], now: float) -> list[Command]:
-        """Take in the router's measurements of these functions, and return what to do."""
+        """Record the router's metrics for these functions, and return the resulting commands."""
         for name in functions.keys() & self._states.keys():
             self._states[name].hear(functions[name], now)
         rooms = room_to_start({name: state.stats() for name, state in self._states.items()})
@@ -95,7 +94,7 @@ class Autoscaler:
             state.on_not_scaled(why, now)
 
     def trouble(self, name: str) -> str:
-        """Return why the number can't be set, or why there should be no replica, if so."""
+        """Return why scaling fails, or why the function is in crash backoff. Empty if neither."""
         state = self._states[name]
         if state.is_scaled and (state.history.resting or state.history.trying):
             return (
@@ -104,20 +103,20 @@ class Autoscaler:
         return state.trouble
 
     def hint(self, name: str) -> str:
-        """Return what would serve the calls better, unless a limit already tells."""
+        """Return a performance hint, or "" if a saturation message already gives one."""
         state = self._states[name]
         is_limited = state.decision is not None and state.decision.limit
         return "" if is_limited else churn_hint(state.stats())
 
     def report(self, name: str, now: float, unix: float) -> dict[str, Any] | None:
-        """Return `scaling` of the function's status; None for a fixed number of replicas.
+        """Return the `scaling` field of the function's status. None if it has no scaling policy.
 
-        `unix` is the wall clock, in seconds since 1970.
+        `unix` is the wall-clock time, in seconds since the epoch.
         """
         return self._states[name].report(now, unix)
 
     def _share(self, room: int) -> None:
-        """Divide the possible starts among the growing functions."""
+        """Divide the start capacity among the functions that are scaling up."""
         growths = {
             name: Growth(state.choice - state.number, state.stats().starting, not state.number)
             for name, state in self._states.items()
@@ -131,32 +130,38 @@ class Autoscaler:
 
 @dataclass(slots=True)
 class _ScaleState:
+    """The autoscaler's state for one function. Times are seconds on a monotonic clock."""
+
     seen: DeployedFunction
     history: ScaleHistory
-    #: The router's last report.
+    #: The latest status from the router.
     status: FunctionStatus = field(default_factory=FunctionStatus)
-    #: How many replicas should run as last set or accepted, and how many should run now.
+    #: The replica count that was last applied or adopted.
     number: int = 0
+    #: The replica count to apply next.
     choice: int = 0
     decision: ScaleDecision | None = None
-    #: Why and when the number last changed.
+    #: Why the replica count last changed.
     reason: str = ""
     changed_at: float = 0.0
-    #: When a replica last worked, and when the router last reported.
+    #: When a replica was last seen working.
     served_at: float = 0.0
+    #: When the router's latest status arrived.
     heard_at: float = 0.0
-    #: Until when a rollout waits for its first replica, unless one works or fails before.
+    #: Deadline for a rollout's first replica. Cleared as soon as a replica works or fails.
     awaits_replica_until: float = 0.0
-    #: Why the number can't be set, how long to wait, and until when.
+    #: Why the last scaling operation failed. Empty if it succeeded.
     trouble: str = ""
     delay: float = 0.0
     retry_at: float = 0.0
-    #: The last number told to the operator, when, and whether the number had grown.
+    #: The replica count in the last log message. The next three fields describe that message too.
     said: int = 0
     said_at: float = float("-inf")
     said_up: bool = True
     said_failing: bool = False
+    #: When each limit was last in effect, to suppress repeated saturation warnings.
     limit_said_at: dict[str, float] = field(default_factory=dict)
+    #: When the replica count was last changed manually.
     hand_at: float = float("-inf")
 
     def __post_init__(self) -> None:
@@ -166,11 +171,11 @@ class _ScaleState:
 
     @property
     def is_scaled(self) -> bool:
-        # The router knows neither the calls nor the replicas of an unrouted function.
+        # The router has no metrics on the calls or replicas of an unrouted function.
         return self.seen.spec.scale is not None and not self.seen.pinned and self.seen.routed
 
     def accept(self, function: DeployedFunction, now: float) -> None:
-        """Continue from the function's present number, as if just chosen."""
+        """Adopt the function's current replica count as if the autoscaler had just chosen it."""
         self.history.highest(function.wanted, now)
         self.number = self.choice = self.said = function.wanted
         self.decision = None
@@ -190,8 +195,8 @@ class _ScaleState:
             self.accept(function, now)
             return []
         assert function.spec.scale is not None
-        # A deploy starts at least one replica to try the handler. And whoever scales to the minimum
-        # (`funker.fleet`) means it, until the next call.
+        # A deploy starts at least one replica to test the handler. Scaling to the minimum through
+        # `funker.fleet` is deliberate too, and holds until the next call.
         least = function.spec.scale.min
         if deployed or function.updating or function.wanted in (least, max(1, least)):
             self.accept(function, now)
@@ -212,7 +217,7 @@ class _ScaleState:
         ]
 
     def hear(self, status: FunctionStatus, now: float) -> None:
-        # While no replica can load the handler, calls end with this error.
+        # Calls also finish, with an error, while the handler fails to load. Those don't count.
         has_ended_some = status.calls != self.status.calls and not status.failing
         if serves := status.free or status.busy or status.inflight or has_ended_some:
             self.served_at = now
@@ -271,7 +276,7 @@ class _ScaleState:
             commands.append(SetReplicas(self.seen.name, self.choice, self.decision.reason))
         up = self.number > self.said
         is_due = up != self.said_up or now >= self.said_at + SAY_GAP
-        # Repeated attempts with a single replica are no news.
+        # Don't log each retry of a failing function with a single replica.
         is_news = self.decision.cause != "failing" or not self.said_failing
         if self.number != self.said and is_due and is_news:
             self.said_failing = self.decision.cause == "failing"
@@ -325,19 +330,18 @@ class _ScaleState:
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """A function that should get `more` replicas. `starting` replicas are on their way."""
+    """A request to scale up by `additional` replicas, while `starting` aren't ready yet."""
 
     more: int
     starting: int
-    #: Whether the function has no replica at all. Its first replica never waits for other
-    #: functions.
+    #: Whether the function scales from zero. Its first replica never waits for other functions.
     is_first: bool = False
 
 
 def room_to_start(functions: Mapping[str, Stats]) -> dict[str, int]:
     """Return how many more replicas of each function may start now.
 
-    Failing replicas don't count: some may be starting forever.
+    Replicas of failing functions don't use up capacity, since they may never become ready.
     """
     busy = sum(stats.starting for stats in functions.values() if not stats.failing)
     cores = max((stats.cores for stats in functions.values()), default=1)
@@ -349,10 +353,10 @@ def room_to_start(functions: Mapping[str, Stats]) -> dict[str, int]:
 
 
 def share_starts(growths: Mapping[str, Growth], room: int) -> dict[str, int]:
-    """Return how many replicas of each function to start, at most `room` in all.
+    """Return how many replicas each function may start, with max-min fair sharing of `capacity`.
 
-    Replicas go one by one to the function with the fewest starting replicas. So a function that
-    needs a hundred replicas doesn't hold up a function that needs two.
+    Replicas are granted one at a time to the function with the fewest starting replicas, so that a
+    function that needs a hundred doesn't starve one that needs two.
     """
     given = {name: int(growth.is_first and growth.more > 0) for name, growth in growths.items()}
     left = room - sum(given.values())
@@ -370,10 +374,10 @@ def share_starts(growths: Mapping[str, Growth], room: int) -> dict[str, int]:
 
 
 def churn_hint(stats: Stats) -> str:
-    """Return what would serve a function better whose calls need nearly all possible starts, if so.
+    """Return a hint if replacing one-shot replicas uses nearly all start capacity, or else "".
 
-    By Little's law λ·R one-shot replicas are being replaced on average. R grows with the engine's
-    load, so λ·R comes near to the possible starts only when the engine has little left to give.
+    By Little's law, λ·R replicas are being replaced on average (arrival rate times recycle time). R
+    grows with the engine's load, so λ·R approaches the capacity only when the engine is saturated.
     """
     if not stats.one_shot or stats.recycle_s is None:
         return ""
@@ -386,6 +390,6 @@ def churn_hint(stats: Stats) -> str:
 
 
 def _deployed(function: DeployedFunction) -> tuple[object, ...]:
-    """Return what only a deploy, or a person, changes."""
+    """Return the properties that only a deploy or a manual change modifies."""
     version = number_in(function.labels)
     return function.image, version, function.spec.scale, function.pinned, function.updating

@@ -1,22 +1,20 @@
-"""How many replicas a function needs for its load. Pure: measurements in, a number and its reason
-out.
+"""Computes the replica count for one function from its metrics, with an explanation. Pure.
 
-- Load (Little 1961, L = λW): λ calls a second, which each occupy a replica for S seconds of work,
-  and a one-shot replica for another R seconds until its replacement is ready, occupy a = λ·(S + R)
-  replicas on average. λ is the larger value of a fast and a slow window (6 s and 60 s, like
-  Knative's panic and stable windows).
-- Square-root staffing (Halfin & Whitt 1981): arrivals vary by about √a, so the function gets a +
-  k·√a replicas. k is the policy's `headroom`.
-- The function gets at least one slot for each running or waiting call, within [min, max]. Calls
-  that will soon get a slot in a present replica don't count: another replica would not start
-  sooner.
-- The number rises at once, but no more replicas start at a time than the engine can handle, about 4
-  for each core. More of them would not be ready sooner.
-- The number falls slowly, to the largest target of the last 60 s. It falls to zero, if `min` is 0,
-  only after `idle` seconds without a call.
-- A function that fails to serve gets no more replicas. Once it recovers, it grows only after a
-  pause, which doubles with each failure. If its replicas even end by themselves, it has none during
-  the pause, and then a single one to try: an engine would restart them without end.
+- Offered load (Little 1961, L = λW): calls arrive at λ per second. Each occupies a replica for the
+  service time S, and a one-shot replica for another R seconds until its replacement is ready. On
+  average, a = λ·(S + R) replicas are occupied. λ is the maximum of a fast and a slow window (6 s
+  and 60 s, like Knative's panic and stable windows).
+- Square-root staffing (Halfin & Whitt 1981): the load varies by about √a, so the function gets
+  a + k·√a replicas, where k is the policy's `headroom`.
+- The function gets at least one slot per in-flight or queued call, within [min, max]. Queued calls
+  don't count if an existing replica will take them before a new one could start.
+- Scale-up is immediate, but concurrent starts are limited to what the engine can handle, about 4
+  per core. Starting more wouldn't make them ready sooner.
+- Scale-down is stabilized: the count falls to the highest target of the last 60 s. If `min` is 0,
+  the function scales to zero after `idle` seconds without a call.
+- A failing function isn't scaled up. After it recovers, scale-up resumes with exponential backoff.
+  If its replicas exit on their own, it is scaled to zero during the backoff and then probed with
+  one replica, because the engine would otherwise restart them forever.
 """
 
 from __future__ import annotations
@@ -45,50 +43,57 @@ SHORT, RELIEF, PAUSE = 5.0, 10.0, 2.0
 CHURN, FULL = 0.75, 0.8
 
 
-#: What decided the number: running and waiting calls; the load; the policy's minimum or maximum; a
-#: larger target a moment ago; no calls; or failing replicas.
+#: What determined the count: in-flight and queued calls; the offered load; the policy's minimum or
+#: maximum; a delayed scale-down; no calls; or failing replicas.
 Cause = Literal["calls", "load", "min", "max", "held", "idle", "failing"]
-#: What keeps calls waiting: the engine can't start replicas faster; the machine has no room for
-#: more, or they wouldn't help; or the policy's maximum.
+#: What keeps calls queued: the rate at which the engine starts replicas; the machine's resources;
+#: or the policy's maximum.
 Limit = Literal["", "engine", "machine", "max"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stats:
-    """Measurements of a function. Rates are calls per second, times are seconds."""
+    """The metrics of a function. Rates are in calls per second, and times in seconds."""
 
-    #: Replicas that should run, and replicas that are free or busy. All others are starting.
+    #: The desired replica count.
     wanted: int
+    #: Replicas that are free or busy. The rest of the desired replicas are starting.
     ready: int
+    #: Number of queued calls.
     waiting: int = 0
     inflight: int = 0
-    #: How long the first waiting call has waited.
+    #: How long the oldest queued call has waited.
     waiting_s: float | None = None
-    #: λ of the slow and of the fast window.
+    #: The arrival rate λ over the slow window.
     arrivals: float = 0.0
+    #: The arrival rate λ over the fast window.
     arrivals_fast: float = 0.0
-    #: S and R; None: not measured yet.
+    #: The service time S. None if not measured yet.
     service_s: float | None = None
+    #: The time R to replace a one-shot replica. None if not measured yet.
     recycle_s: float | None = None
-    #: Seconds since the last call; None: no call yet.
+    #: Seconds since the last call. None if there has been none.
     last_call_s: float | None = None
-    #: Calls that a replica takes at a time, and whether a replica serves a single call.
+    #: Concurrent calls per replica.
     slots: int = 1
+    #: Whether each replica serves a single call and is then replaced.
     one_shot: bool = True
-    #: Whether gateways keep a slot for each request at a time, as for web servers.
+    #: Whether gateways lease a slot for each concurrent request, as they do for web servers.
     visits: bool = False
     calls: CallPolicy = field(default_factory=CallPolicy)
-    #: Whether the replicas can't serve, and whether the replicas exit without being told to.
+    #: Whether the replicas can't serve calls.
     failing: bool = False
+    #: Whether the replicas exit on their own.
     ending: bool = False
-    #: Whether a rollout is replacing the replicas, or waits for the first one.
+    #: Whether a rollout is replacing the replicas, or is waiting for the first one.
     updating: bool = False
-    #: Cores for the function's replicas, and cores that a running call keeps busy on average.
+    #: CPU cores available to the function's replicas.
     cores: int = 1
+    #: Average number of cores that an in-flight call uses.
     cores_each: float = 0.0
-    #: Why replicas can't start, in the backend's words; empty: not known.
+    #: The backend's explanation of why replicas can't start. Empty if there is none.
     missing: str = ""
-    #: How many more replicas may start now, with all functions in mind.
+    #: How many more replicas may start now, given the starts of all functions.
     room: int = 1
 
     @property
@@ -101,9 +106,9 @@ class Stats:
 
     @property
     def is_patient(self) -> bool:
-        """Whether the waiting calls will start before another replica could be ready."""
+        """Whether the queue will drain before another replica could be ready."""
         if self.one_shot or self.service_s is None or (self.waiting_s or 0.0) > PATIENCE:
-            return False  # running calls may take longer than earlier calls
+            return False  # in-flight calls may be slower than the measured service time
         return self.waiting * self.service_s <= PATIENCE * self.ready * self.slots
 
     @property
@@ -113,38 +118,42 @@ class Stats:
 
 @dataclass(frozen=True, slots=True)
 class ScaleDecision:
-    """How many replicas should run, why, and what limits the number."""
+    """The desired replica count, the reason for it, and any limit that keeps calls queued."""
 
     wanted: int
     cause: Cause
-    #: For people, with figures.
+    #: A human-readable explanation that includes the metrics.
     reason: str
-    #: Why calls wait although the function can't grow further, and what helps; empty: they don't
-    #: wait.
+    #: A message on why the function is saturated and what would help. Empty if it isn't.
     saturated: str = ""
     limit: Limit = ""
 
 
 @dataclass(slots=True)
 class ScaleHistory:
-    """The memory of `decide` for a function. Times are seconds on a monotonic clock."""
+    """A function's state between calls to `decide`. Times are seconds on a monotonic clock."""
 
     #: When the function was first seen or last deployed.
     since: float
-    #: When calls last ran or waited.
+    #: When calls were last in flight or queued.
     used_at: float = -math.inf
-    #: Targets of the last `WINDOW` seconds, in falling order: the first is the largest.
+    #: (time, target) pairs of the stabilization window, by descending target (a monotonic queue).
     targets: deque[tuple[float, int]] = field(default_factory=deque)
-    #: The last failure, the pause in growth that followed, and the end of the pause.
+    #: When the function was last seen failing.
     failed_at: float = -math.inf
+    #: Length of the current backoff, during which the function isn't scaled up.
     backoff: float = 0.0
+    #: When the current backoff ends.
     again_at: float = -math.inf
-    #: Whether the function has no replica during the pause, and whether it has one now to try.
+    #: Whether the function is scaled to zero for the backoff.
     resting: bool = False
+    #: Whether a single replica is running to test for recovery.
     trying: bool = False
-    #: What keeps calls waiting, since when, and until when.
+    #: The limit that is reported as keeping calls queued.
     limit: Limit = ""
+    #: When the current period of queueing at a limit began.
     short_since: float = 0.0
+    #: When calls were last seen queued at a limit.
     short_at: float = -math.inf
 
     def forgive(self) -> None:
@@ -154,7 +163,7 @@ class ScaleHistory:
         self.resting = self.trying = False
 
     def highest(self, target: int, now: float) -> int:
-        """Add a target, and return the largest target of the last `WINDOW` seconds."""
+        """Record a target, and return the highest target in the stabilization window."""
         while self.targets and self.targets[0][0] < now - WINDOW:
             self.targets.popleft()
         while self.targets and self.targets[-1][1] <= target:
@@ -164,16 +173,16 @@ class ScaleHistory:
 
 
 def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float) -> ScaleDecision:
-    """Return how many replicas the function should have from now on. `now` never goes back."""
+    """Return the replica count that the function should have. `now` must be monotonic."""
     if stats.waiting or stats.inflight:
         history.used_at = now
-    if stats.updating:  # the idle time begins after the rollout
+    if stats.updating:  # the idle timer starts after the rollout
         history.since = now
     if not history.targets:
         history.targets.append((now, stats.wanted))
     uncapped, cause, reason = _target(stats, policy)
     target = min(uncapped, policy.max)
-    # Another reconciler may have run until now, so the router's word counts too.
+    # This reconciler may have just started, so also use the router's time since the last call.
     heard = math.inf if stats.last_call_s is None else stats.last_call_s
     quiet = min(now - max(history.used_at, history.since), heard)
     if not policy.min and not target and stats.wanted and quiet < policy.idle:
@@ -186,7 +195,7 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
         cause = "idle"
         reason = f"no calls for {policy.idle:g} s"
     elif not (policy.min or stats.wanted or stats.waiting or stats.inflight):
-        # A person has scaled the function to zero. Earlier calls need no replica.
+        # The function was scaled to zero manually. Earlier calls don't justify a replica.
         history.targets.clear()
         target = 0
         cause = "idle"
@@ -222,7 +231,7 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
 
 
 def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
-    """Return the number for load, calls and minimum, with the cause and the reason."""
+    """Return the target count before the maximum is applied, with its cause and reason."""
     rate = stats.rate
     service = SERVICE if stats.service_s is None else stats.service_s
     recycle = (RECYCLE if stats.recycle_s is None else stats.recycle_s) if stats.one_shot else 0.0
@@ -231,9 +240,9 @@ def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
         runnable = max(stats.inflight, min(runnable, most))
         rate = min(rate, most / service) if service else rate
     load = rate * (service + recycle)
-    if stats.service_s is None:  # no call has ended yet, so only running calls tell the load
+    if stats.service_s is None:  # no call has finished, so estimate the load from in-flight calls
         load = max(load, float(stats.inflight)) if rate else load
-    if stats.visits:  # requests that slow each other down are no reason for more replicas
+    if stats.visits:  # requests that slow each other down don't justify more replicas
         load = min(load, float(stats.inflight))
     staffed = math.ceil(round((load + policy.headroom * math.sqrt(load)) / stats.slots, 6))
     needed = math.ceil(runnable / stats.slots)
@@ -261,7 +270,7 @@ def _calls_words(stats: Stats) -> str:
 
 
 def _held_back(stats: Stats, policy: ScalePolicy, history: ScaleHistory) -> tuple[int, str]:
-    """Return the number of replicas while the function fails to serve, and the reason."""
+    """Return the replica count for a failing function, and the reason."""
     if history.resting:
         return (
             0,
@@ -294,7 +303,7 @@ def _note_failure(stats: Stats, history: ScaleHistory, now: float) -> None:
 def _limit(
     stats: Stats, policy: ScalePolicy, wanted: int, target: int, history: ScaleHistory, now: float
 ) -> Limit:
-    """Return what keeps calls waiting, once this has lasted for a while."""
+    """Return the limit that keeps calls queued, with hysteresis."""
     starts = STARTS_PER_CORE * stats.cores
     limit: Limit = ""
     runs_all = stats.inflight >= (stats.calls.max_inflight or math.inf)

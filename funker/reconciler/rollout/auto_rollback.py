@@ -1,11 +1,12 @@
-"""When a stack's function is rolled back because its new version is broken. Pure.
+"""Decides when to roll back a stack function whose new version is broken. Pure.
 
-`funker deploy` tries a new version beside the present one. `docker stack deploy` replaces the
-present version at once, and with one-shot replicas the swarm can't tell a bad version from a good
-one. So the reconciler rolls the function back, if the version before could be loaded.
+`funker deploy` tests a new version alongside the current one. `docker stack deploy` replaces the
+current version immediately, and with one-shot replicas Swarm can't tell a bad version from a good
+one. The reconciler therefore rolls the function back, provided that the previous version loaded.
 
-Broken code is rolled back at once. Other errors may go away: the handler may wait for a database of
-the same stack, for example. A crash loop is rolled back during the version's watch period.
+Errors in the code cause an immediate rollback. Other load errors get a grace period, since they may
+be transient: the handler may be waiting for a database in the same stack, for example. A crash loop
+causes a rollback during the version's watch period.
 """
 
 from __future__ import annotations
@@ -14,11 +15,11 @@ import re
 
 from funker.protocol.status import CrashLoop
 
-#: Seconds after which a version counts as good, if calls were served.
+#: Seconds after which a version counts as good, provided that it has served.
 PROVEN_S = 5.0
-#: Seconds for which a version without a working handler may wait for something.
+#: Seconds for which a new version may fail to load with an error that could be transient.
 PATIENCE_S = 30.0
-#: How errors of broken code begin, in Python and in JavaScript.
+#: Matches the Python and JavaScript errors that indicate broken code and won't resolve on retry.
 _BROKEN = re.compile(
     r"(Syntax|Indentation|Tab|Import|ModuleNotFound|Name|Attribute|Reference)Error\b"
     r"|Error \[ERR_MODULE_NOT_FOUND\]"
@@ -26,27 +27,27 @@ _BROKEN = re.compile(
 
 
 class AutoRollback:
-    """Follows the versions of a function."""
+    """Tracks the versions of one stack function and its last known good version."""
 
     __slots__ = ("_back", "_good", "_has_served", "_now", "_previous", "_since", "refused")
 
     def __init__(self) -> None:
-        #: Why the newest version was rolled back; empty: no rollback.
+        #: Why the newest version was rolled back. Empty if it wasn't.
         self.refused = ""
-        #: The version after the rollback.
+        #: The version that the rollback restored.
         self._back = ""
-        #: The last good version; empty once it can't be loaded any more.
+        #: The last known good version. Cleared if it no longer loads.
         self._good = ""
-        #: The last good version before the present one.
+        #: The last known good version before the current one.
         self._previous = ""
         #: The present version, since when, and whether calls were served.
         self._now, self._since, self._has_served = "", 0.0, False
 
     def hear(self, version: str, now: float, *, failing: str, serves: bool) -> str:
-        """Return the version to roll back to; empty to do nothing.
+        """Record the current version's state. Return the version to roll back to, or "".
 
-        `failing` is why the handler of the present `version` can't be loaded, if so. `serves`:
-        replicas take calls or have just answered some, and none is about to be replaced.
+        `failing` is the handler's load error, if any. `is_serving` means that replicas are ready or
+        have just completed calls, and that no rollout is in progress.
         """
         if version != self._now:
             self._now = version
@@ -56,7 +57,7 @@ class AutoRollback:
             if version != self._back:
                 self.refused = self._back = ""
         if failing:
-            if self._good == version:  # something else is gone, which all versions need
+            if self._good == version:  # a dependency of all versions is probably down
                 self._good = ""
             if not self._good or (now < self._since + PATIENCE_S and not _BROKEN.match(failing)):
                 return ""
@@ -68,9 +69,9 @@ class AutoRollback:
         return ""
 
     def hear_crash_loop(self, loop: CrashLoop, now: float, *, watch_s: float) -> str:
-        """Return the version to roll back to, because the present one crash-loops, or nothing."""
+        """Record a crash loop of the current version. Return the version to roll back to, or ""."""
         if self._good == self._now:
-            self._good = self._previous  # a version that crash-loops is no target
+            self._good = self._previous  # never roll back to a version that crash-loops
         if not self._previous or now >= self._since + watch_s:
             return ""
         return self._go_back(self._previous, "is in a crash loop", str(loop))

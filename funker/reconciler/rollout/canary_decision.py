@@ -1,8 +1,8 @@
-"""When a canary gets all calls of the function, and when the canary is withdrawn. Pure.
+"""Decides when to promote or abort a canary. Pure.
 
-A canary is withdrawn by the rule for regressions: it fails more than twice as often as the present
-version, beyond chance. A canary that can't be compared yet is neither released nor withdrawn,
-unless all of its calls fail.
+A canary is aborted if it is a regression: its error rate is more than twice that of the current
+version, with statistical significance. While there is too little data to compare, it is neither
+promoted nor aborted, unless all of its calls fail or the evaluation times out.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from funker.telemetry.latency_regression import fails_more, is_failing
 
 @dataclass(slots=True)
 class _Trial:
-    #: Identifies this canary among later ones.
+    #: The value of the canary's label, which distinguishes it from later canaries.
     label: str
     since: float
     new: CallCount = field(default_factory=CallCount)
@@ -33,7 +33,8 @@ class _Trial:
         is_overdue = now >= self.since + PATIENCE_S
         never_works = new.errors == new.calls and is_failing(new.errors, new.calls, old.rate)
         is_worse = never_works or fails_more(new.calls, new.errors, old.calls, old.errors)
-        # Unlike `fails_more`, this also holds while the present version has too few calls.
+        # Unlike `is_worse`, this can be true while the current version has too few calls to
+        # compare.
         may_be_worse = is_failing(new.errors, new.calls, 2 * old.rate)
         if is_worse or (may_be_worse and is_overdue):
             before = f"{old.errors} of {old.calls} in the present version"
@@ -48,7 +49,7 @@ class _Trial:
 
 
 class Canaries:
-    """All canaries, by the name of their function."""
+    """Evaluates all canaries, keyed by the name of their function."""
 
     def __init__(self) -> None:
         self._trials: dict[str, _Trial] = {}
@@ -58,14 +59,14 @@ class Canaries:
         return any(not trial.is_decided for trial in self._trials.values())
 
     def decide_again(self, name: str) -> None:
-        """Decide again: the last decision could not be carried out."""
+        """Reevaluate a canary because the last decision could not be executed."""
         if name in self._trials:
             self._trials[name].is_decided = False
 
     def hear(
         self, labels: Mapping[str, str], functions: Mapping[str, FunctionStatus], now: float
     ) -> list[Command]:
-        """Decide about all canaries. `labels` has those with a share of the calls."""
+        """Evaluate all canaries. `labels` maps each canary that gets traffic to its label."""
         self._trials = {
             name: trial
             for name, trial in self._trials.items()

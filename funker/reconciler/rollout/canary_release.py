@@ -1,4 +1,4 @@
-"""Releases a canary to all calls, or withdraws the canary."""
+"""Promotes or aborts a canary."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ log = logging.getLogger(__name__)
 
 
 def carry_out(backend: Backend, command: ReleaseCanary | WithdrawCanary) -> bool:
-    """Carry out and log the decision. Return False to try again later.
+    """Execute and log the decision. Return False to request a retry.
 
-    A canary that can't replace the present version is withdrawn.
+    A canary whose promotion fails is aborted.
     """
     name = command.name
     canary = canary_of(command.name)
@@ -60,5 +60,5 @@ def carry_out(backend: Backend, command: ReleaseCanary | WithdrawCanary) -> bool
 
 
 def _said(about: About, what: str) -> About:
-    """Add the outcome to the deployer's message."""
+    """Append the canary's outcome to the deploy message."""
     return replace(about, message="; ".join(filter(None, (about.message, what))))

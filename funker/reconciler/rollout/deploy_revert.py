@@ -1,4 +1,4 @@
-"""Carries out the rollback that `deploy_watch` has decided on."""
+"""Executes the rollback that `deploy_watch` has decided on."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ log = logging.getLogger(__name__)
 
 
 def carry_out(backend: Backend, command: RevertDeploy) -> bool:
-    """Roll back, and log the result. Return False to try again later.
+    """Roll back and log the result. Return False to request a retry.
 
-    A rollback that has begun is never repeated: each attempt stops the current replicas.
+    A rollback that has started is never retried, because each attempt stops the current replicas.
     """
     name = command.name
     number = command.version
@@ -28,7 +28,7 @@ def carry_out(backend: Backend, command: RevertDeploy) -> bool:
         assert target.spec is not None
         require_free(target.spec, backend.functions())
         if number_in(backend.find(name).labels) != number:
-            return True  # somebody has deployed another version meanwhile
+            return True  # another version was deployed in the meantime
     except NoVersion as error:
         log.warning("%s stays at version %d: %s", name, number, error.message, extra=extra)
         return True

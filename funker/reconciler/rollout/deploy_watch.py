@@ -1,11 +1,11 @@
 """Decides when a deployed version is rolled back during its watch period. Pure.
 
 A version is rolled back if it crash-loops, or if its handler stops loading. The deploy time and the
-earlier versions are stored, so a restart of the reconciler loses nothing. If a person's
-rollback fails in this way, the version that it gave up returns. An automatic rollback is never
-watched, and neither is a rollout in progress: the deploy itself decides about that.
+earlier versions are persisted, so the watch survives a restart of the reconciler. If a manual
+rollback fails in this way, the version that it replaced is restored. Automatic rollbacks are never
+watched. Neither is a rollout in progress, which the deploy itself supervises.
 
-Functions of stack files have no stored versions. `auto_rollback` decides about them.
+Functions from stack files have no stored versions, and are handled by `auto_rollback`.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from funker.spec.versions import (
 )
 from funker.telemetry.function_conditions import one_line
 
-#: The author of automatic rollbacks in `funker versions`. People are `USER@HOST`.
+#: The author of automatic rollbacks in `funker versions`. Users appear as `USER@HOST`.
 AUTHOR = "reconciler"
-#: Seconds for which a handler may fail to load. Replicas try again after 5 s.
+#: Seconds for which a handler may fail to load before a rollback. Replicas retry after 5 s.
 LOAD_GRACE_S = 15.0
-#: The fields of a spec that restart no replica.
+#: The spec fields that can change without restarting replicas.
 _POLICIES = frozenset(
     {"labels", "replicas"}
     | {row.field.partition(".")[0] for row in SETTINGS.values() if row.label and not row.variable}
@@ -46,7 +46,7 @@ class DeployWatch:
     __slots__ = ("_failing_since", "_is_decided", "_number", "_retry_at", "_rolled_out_at")
 
     def __init__(self) -> None:
-        #: The newest version so far. A failed deploy puts an earlier one back.
+        #: The highest version number seen so far. A failed deploy restores a lower one.
         self._number = 0
         #: When its rollout was last seen in progress. A slow rollout doesn't use up the period.
         self._rolled_out_at = -math.inf
@@ -93,7 +93,7 @@ class DeployWatch:
         return RevertDeploy(function.name, number, reason)
 
     def retry(self, at: float) -> None:
-        """Decide again at that time, because the rollback couldn't begin."""
+        """Reevaluate at the given time, because the rollback couldn't start."""
         self._is_decided = False
         self._retry_at = at
 
@@ -101,12 +101,13 @@ class DeployWatch:
 def revert_target(name: str, versions: Sequence[Version], now: float) -> Version:
     """Return the version to roll back to. `versions` are newest first. Raises `NoVersion`.
 
-    A deploy that changed only policies has the same replicas as the version before, which would
-    crash, too. That version is skipped while it is watched itself. Otherwise the replicas are
-    proven, and the cause lies elsewhere.
+    After a deploy that changed only policies, the previous version has identical replicas and would
+    crash too. It is skipped if it is still within its own watch period. Otherwise its replicas have
+    proven stable and the cause lies elsewhere, so there is no rollback.
     """
     current = versions[0].spec
-    # The record of a withdrawn canary also gives up a version, but was never deployed.
+    # Undo a manual rollback. An aborted canary's record also sets `gives_up`, but was never
+    # deployed.
     if versions[0].gives_up and current and number_in(current.labels) == versions[0].number:
         return rollback_target(name, versions, versions[0].gives_up)
     while True:
@@ -121,7 +122,7 @@ def revert_target(name: str, versions: Sequence[Version], now: float) -> Version
 
 
 def rollback_note(labels: Mapping[str, str]) -> str:
-    """Describe the automatic rollback that made the current version. Empty: there was none."""
+    """Describe the automatic rollback that created the current version. Empty if there was none."""
     version = described_in(labels)
     if version is None or not _is_automatic(version):
         return ""

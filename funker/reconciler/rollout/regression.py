@@ -1,4 +1,4 @@
-"""Whether a function fails more often in a new version. Pure."""
+"""Detects an increased error rate in a new version of a function. Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from funker.telemetry.latency_regression import fails_more
 
 @dataclass(slots=True)
 class CallCount:
-    """Calls and errors since a start. The counts of a router begin at 0 after each restart."""
+    """Accumulates calls and errors from the router's counters, which reset when it restarts."""
 
     calls: int = 0
     errors: int = 0
@@ -29,7 +29,7 @@ class CallCount:
 
 
 class Regression:
-    """Compares the present version of a function with the previous version."""
+    """Compares the error rate of a function's current version with that of the previous one."""
 
     __slots__ = ("_before", "_now", "_version")
 
@@ -39,7 +39,7 @@ class Regression:
         self._before = CallCount()
 
     def hear(self, version: str, calls: int, errors: int) -> None:
-        """Take in the totals of the function's calls and errors, as counted by the router."""
+        """Record the router's cumulative call and error counters for the function."""
         if version != self._version:
             if self._version:
                 self._before = self._now
