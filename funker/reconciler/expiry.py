@@ -56,7 +56,7 @@ class Expiry:
                 functions = {name: spec for name, spec in deployed.items() if name in names}
                 for warning in deployed_environment.remove(self._backend, functions):
                     log.warning(warning)
-                log.info("removed %s: nobody has deployed them in time", listed)
+                log.info("removed %s: their environment has expired", listed)
         except FunkerError as error:
             log.warning("can't remove the expired functions %s: %s", listed, error.message)
         finally:

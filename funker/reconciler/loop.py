@@ -286,7 +286,7 @@ class Reconciler:
         try:
             done = await self._run_in(self._fleet_thread, self._fleet.put_back, name, version)
         except BackendError as error:
-            log.warning("%s can't go back to its previous version: %s", name, error.message)
+            log.warning("%s can't be rolled back to its previous version: %s", name, error.message)
             return
         if done:
             log.info("%s runs its previous version again", name, extra={"function": name})
@@ -315,7 +315,7 @@ class _Contact:
 
     def answered(self) -> None:
         if self._trouble:
-            log.info("%s answers again", self._who)
+            log.info("%s is reachable again", self._who)
         self._trouble = ""
 
 

@@ -70,7 +70,7 @@ class Planner:
         known = self._functions
         names = {function.name for function in observed}
         if not self._started:
-            commands.append(TellOperator(f"sees {_listed(sorted(names))}"))
+            commands.append(TellOperator(f"found {_listed(sorted(names))}"))
         for name in sorted(known.keys() - names):
             del known[name]
             self._autoscaler.forget(name)
@@ -190,7 +190,7 @@ class Planner:
         memory.was_revived = True
         return [
             TellOperator(
-                f"{name}: started replicas that had ended for good; its restart policy should be "
+                f"{name}: started replicas that had exited for good; its restart policy should be "
                 "`any`, without a limit of attempts",
                 name,
             )

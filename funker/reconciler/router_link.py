@@ -62,7 +62,7 @@ class Link:
             # snapshot, which would be stale.
             self._connection.redial()
             raise RouterSilent(
-                f"no router answers at {self._connection.address}: it is down, or has another key"
+                f"no router responds at {self._connection.address}: it is down, or has another key"
             ) from None
         finally:
             self._asked = None
@@ -85,7 +85,7 @@ class Link:
             try:
                 self._heard(message)
             except (ValueError, KeyError, TypeError) as error:
-                self._refused(f"the router's answer can't be read: {error}")
+                self._refused(f"the router's reply can't be read: {error}")
 
     def _heard(self, message: Message) -> None:
         """Raises `ValueError`, `KeyError` or `TypeError` for a bad status."""
@@ -97,7 +97,7 @@ class Link:
                 if isinstance(status, dict):
                     self._asked[1].set_result(status)
                 else:
-                    self._refused("the router's answer isn't a status")
+                    self._refused("the router's reply isn't a status")
             case Demand(body=body):
                 self._demand |= json.loads(body or b"{}")["functions"]
                 self._demanded.set()

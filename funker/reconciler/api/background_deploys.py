@@ -109,7 +109,7 @@ class BackgroundDeploy:
         """A `Permit` that guards each write. Raises `Overtaken` after `cancel`."""
         with self._writing:
             if self._withdrawn.is_set():
-                raise Overtaken(f"{self.config.name} was removed or deployed again meanwhile")
+                raise Overtaken(f"{self.config.name} was removed or redeployed in the meantime")
             yield
 
     @property
@@ -119,7 +119,7 @@ class BackgroundDeploy:
     @property
     def problem(self) -> str:
         if self.is_under_way:
-            return "its deploy is under way"
+            return "its deploy is in progress"
         return f"its last deploy has failed: {self.replicas.exception()}"
 
     def function(self) -> DeployedFunction:

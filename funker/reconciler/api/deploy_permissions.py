@@ -71,7 +71,7 @@ def with_operators(
         if secret.source not in secrets and secret not in runs.secrets:
             raise SpecError(
                 "secrets",
-                f"there is no {secret.source} for you",
+                f"the secret {secret.source} isn't available to this key",
                 hint="If an operator has made the secret, deploy the function once without a key. "
                 "Or store the value again with `secret_set` of funker.fleet.",
             )

@@ -57,7 +57,9 @@ def with_rights(
     for secret in config.secrets:
         if not secret.source.startswith(prefix) or secret.source not in secrets:
             hint = f"Previews get secrets like that of `funker secret create {prefix}NAME`."
-            raise SpecError("secrets", f"there is no {secret.source} for previews", hint=hint)
+            raise SpecError(
+                "secrets", f"the secret {secret.source} isn't available to previews", hint=hint
+            )
     allowed = FunctionSettings(
         name=config.name,
         may_call=config.may_call,

@@ -97,9 +97,7 @@ class Autoscaler:
         """Return why scaling fails, or why the function is in crash backoff. Empty if neither."""
         state = self._states[name]
         if state.is_scaled and (state.history.resting or state.history.trying):
-            return (
-                state.trouble or "its replicas exit before they are ready: one starts now and then"
-            )
+            return state.trouble or "its replicas exit before they are ready: retrying with backoff"
         return state.trouble
 
     def hint(self, name: str) -> str:
