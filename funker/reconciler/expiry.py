@@ -33,7 +33,7 @@ class Expiry:
         """Start removing one expired environment, unless a removal is running."""
         if self._thread.is_alive():
             return
-        labels = [(each.name, each.labels) for each in functions]
+        labels = [(function.name, function.labels) for function in functions]
         self._retry_at = {
             names: self._retry_at.get(names, 0.0)
             for names in map(frozenset, expired(labels, time.time()))

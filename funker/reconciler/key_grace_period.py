@@ -32,8 +32,8 @@ class FormerKeys:
         """Return `keys`, plus the keys of recently removed functions if the router is new."""
         # If a key with the same name still exists, the old key was rotated and isn't retained.
         names = {key.name for key in keys}
-        gone = [key for key in self._present if key.name not in names and _is_function_s(key)]
-        self._former |= {key.public: (key, now + STAY_S) for key in gone}
+        removed = [key for key in self._present if key.name not in names and _is_function_s(key)]
+        self._former |= {key.public: (key, now + STAY_S) for key in removed}
         self._former = {
             public: (key, until)
             for public, (key, until) in self._former.items()

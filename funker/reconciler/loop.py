@@ -47,21 +47,24 @@ from funker.util import process_log
 
 log = logging.getLogger(__name__)
 
-#: Seconds between two looks while nothing changes.
+#: Seconds between observations of the fleet while nothing changes.
 POLL = 2.0
-#: Seconds between two reports to the router without a look, and while a report is urgent. It is
-#: urgent when the router hasn't answered, since a new router knows nothing yet, and when calls wait
-#: for replicas.
-ASK, ASK_BUSY = 3.0, 0.5
-#: Shortest pause in seconds between two looks: a stack of fifty services comes as fifty changes.
+#: Maximum seconds between snapshots sent to the router.
+ASK = 3.0
+#: Seconds between snapshots while calls are queued, a canary is being evaluated, or the router is
+#: unreachable (its replacement starts without any state).
+ASK_BUSY = 0.5
+#: Minimum seconds between observations. Deploying a stack of fifty services causes fifty events.
 GAP = 0.2
-#: Seconds until the backend is asked again after an error: the first time, and at most.
-RETRY, RETRY_MAX = 0.5, 2.0
-#: Seconds in which calls of `funker.fleet` may end before the process does.
+#: Initial delay before retrying after a backend error, in seconds. Doubles with each failure.
+RETRY = 0.5
+#: Upper bound of that exponential backoff, in seconds.
+RETRY_MAX = 2.0
+#: Graceful shutdown timeout for in-flight calls to `funker.fleet`, in seconds.
 GOODBYE_S = 1.0
-#: Seconds until a rollback that couldn't begin is tried again.
+#: Seconds before retrying a rollback that couldn't start.
 REVERT_RETRY_S = 10.0
-#: Rollbacks that run at once. A project's functions may all crash for the same reason.
+#: Maximum concurrent rollbacks. All of a project's functions may crash for the same reason.
 MAX_REVERTS = 4
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
@@ -147,9 +150,9 @@ class Reconciler:
             self._news.set()
 
     async def _work(self) -> None:
-        look_at = 0.0
-        ask_at = math.inf
-        look_at_least = 0.0
+        retry_at = 0.0
+        sync_at = math.inf
+        earliest_observe_at = 0.0
         delay = RETRY
         while True:
             now = time.monotonic()
@@ -157,37 +160,37 @@ class Reconciler:
                 demand = self._demand
                 self._demand = {}
                 if await self._carry_out(self._planner.on_demand(demand, now)):
-                    ask_at = 0.0
-            elif now >= look_at_least and (self._changed or now >= look_at):
+                    sync_at = 0.0
+            elif now >= earliest_observe_at and (self._changed or now >= retry_at):
                 self._changed = False
-                look_at_least = now + GAP
+                earliest_observe_at = now + GAP
                 try:
                     await self._look()
-                    look_at = math.inf
+                    retry_at = math.inf
                     delay = RETRY
                 except BackendError as error:
                     self._engine.lost(error)
-                    look_at = time.monotonic() + delay
+                    retry_at = time.monotonic() + delay
                     delay = min(delay * 2, RETRY_MAX)
-                ask_at = time.monotonic() + self._pause()
+                sync_at = time.monotonic() + self._pause()
                 self._looked.set()
-            elif now >= ask_at:
+            elif now >= sync_at:
                 await self._ask()
-                ask_at = time.monotonic() + self._pause()
+                sync_at = time.monotonic() + self._pause()
             else:
-                next_look = look_at_least if self._changed else look_at
-                await self._until(min(max(next_look, look_at_least), ask_at))
+                observe_at = earliest_observe_at if self._changed else retry_at
+                await self._until(min(max(observe_at, earliest_observe_at), sync_at))
 
     def _pause(self) -> float:
         """Return the seconds until the next snapshot, if nothing changes."""
         is_urgent = self._router.is_lost or self._planner.is_urgent
         return ASK_BUSY if is_urgent else ASK
 
-    async def _until(self, moment: float) -> None:
+    async def _until(self, deadline: float) -> None:
         """Sleep until the loop is woken, or until `deadline` on the monotonic clock."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout_at(
-                asyncio.get_running_loop().time() + moment - time.monotonic()
+                asyncio.get_running_loop().time() + deadline - time.monotonic()
             ):
                 await self._news.wait()
         self._news.clear()
@@ -204,20 +207,20 @@ class Reconciler:
     async def _ask(self, commands: Sequence[Command] = ()) -> None:
         """Send the latest snapshot to the router, and execute the commands that follow."""
         status = await self._report()
-        is_news = status is not None and await self._explain_jobs(status.get("jobs_age_s"))
+        has_jobs_update = status is not None and await self._explain_jobs(status.get("jobs_age_s"))
         commands = [*commands, *self._planner.hear(status, time.monotonic(), time.time())]
-        if await self._carry_out(commands) or is_news:
+        if await self._carry_out(commands) or has_jobs_update:
             await self._report()
 
     async def _explain_jobs(self, age_s: float | None) -> bool:
         """Diagnose a job service that stopped reporting. Return whether the diagnosis changed."""
-        before = self._planner.jobs_problem
+        previous = self._planner.jobs_problem
         problem = None
         if age_s is None or age_s > JOBS_SILENT_S:
             with contextlib.suppress(BackendError):  # the next observation logs the engine's error
                 problem = await self._run_in(self._fleet_thread, self._jobs_problem)
         self._planner.jobs_problem = problem
-        return str(problem) != str(before)
+        return str(problem) != str(previous)
 
     async def _report(self) -> dict[str, Any] | None:
         try:
@@ -232,7 +235,11 @@ class Reconciler:
 
     async def _carry_out(self, commands: Sequence[Command]) -> bool:
         """Execute the commands. Return whether any replica count has changed."""
-        numbers = {one.name: one.replicas for one in commands if isinstance(one, SetReplicas)}
+        replica_counts = {
+            command.name: command.replicas
+            for command in commands
+            if isinstance(command, SetReplicas)
+        }
         for command in commands:
             match command:
                 case TellOperator(text, function):
@@ -249,24 +256,24 @@ class Reconciler:
                     self._in_background(self._end_canary_in_thread(command))
                 case RevertDeploy():
                     self._in_background(self._revert_in_thread(command))
-        if not numbers:
+        if not replica_counts:
             return False
-        refused = await self._run_in(self._fleet_thread, self._fleet.scale, numbers)
-        for name, replicas in numbers.items():
-            if name in refused:
-                self._planner.on_not_scaled(name, refused[name].message, time.monotonic())
+        errors = await self._run_in(self._fleet_thread, self._fleet.scale, replica_counts)
+        for name, replicas in replica_counts.items():
+            if name in errors:
+                self._planner.on_not_scaled(name, errors[name].message, time.monotonic())
             else:
                 self._planner.on_scaled(name, replicas, time.monotonic())
-        return len(refused) < len(numbers)
+        return len(errors) < len(replica_counts)
 
     async def _revive(self, name: str) -> None:
         try:
             revived = await self._run_in(self._fleet_thread, self._fleet.revive, name)
-            follow = self._planner.on_revived(name) if revived else []
+            commands = self._planner.on_revived(name) if revived else []
         except BackendError as error:
             # Report it for this function only. The next observation logs any engine outage.
-            follow = self._planner.on_not_revived(name, error.message)
-        await self._carry_out(follow)
+            commands = self._planner.on_not_revived(name, error.message)
+        await self._carry_out(commands)
 
     def _in_background(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)
@@ -284,11 +291,13 @@ class Reconciler:
 
     async def _put_back(self, name: str, version: str) -> None:
         try:
-            done = await self._run_in(self._fleet_thread, self._fleet.put_back, name, version)
+            was_restored = await self._run_in(
+                self._fleet_thread, self._fleet.put_back, name, version
+            )
         except BackendError as error:
             log.warning("%s can't be rolled back to its previous version: %s", name, error.message)
             return
-        if done:
+        if was_restored:
             log.info("%s runs its previous version again", name, extra={"function": name})
 
     async def _run_in(
@@ -300,8 +309,8 @@ class Reconciler:
 class _Contact:
     """Logs once when the engine or the router becomes unreachable, and once when it recovers."""
 
-    def __init__(self, who: str) -> None:
-        self._who = who
+    def __init__(self, peer: str) -> None:
+        self._who = peer
         self._trouble = ""
 
     @property
@@ -323,27 +332,27 @@ async def _serve() -> None:
     try:
         fleet, backend = open_fleet(os.environ)
         end_canary = partial(canary_release.carry_out, backend)
-        answers = fleet_function.open_fleet_function(os.environ, backend)
+        api_handler = fleet_function.open_fleet_function(os.environ, backend)
         reconciler = Reconciler(
             fleet,
             open_link(os.environ),
             end_canary,
-            answers.context.deploys.coming,
+            api_handler.context.deploys.coming,
             backend.jobs_problem,
             Expiry(backend).see,
             partial(deploy_revert.carry_out, backend),
         )
-        services = fleet_function.serve(os.environ, answers)
+        services = fleet_function.serve(os.environ, api_handler)
     except FunkerError as error:
         log.error(error)
         sys.exit(1)
     log.info("started")
-    leaving = asyncio.Event()
-    for number in SIGNALS:
-        asyncio.get_running_loop().add_signal_handler(number, leaving.set)
+    shutdown = asyncio.Event()
+    for signum in SIGNALS:
+        asyncio.get_running_loop().add_signal_handler(signum, shutdown.set)
     running = asyncio.create_task(reconciler.run())
     await asyncio.wait(
-        [running, asyncio.create_task(leaving.wait())], return_when=asyncio.FIRST_COMPLETED
+        [running, asyncio.create_task(shutdown.wait())], return_when=asyncio.FIRST_COMPLETED
     )
     if running.done():
         running.result()  # raise its error
@@ -357,6 +366,6 @@ async def _serve() -> None:
 def main() -> None:
     """Run `funker-reconciler`. See `open_fleet` and `open_link` for its environment variables."""
     process_log.start("funker-reconciler")
-    for number in SIGNALS:
-        signal.signal(number, lambda *_: os._exit(0))
+    for signum in SIGNALS:
+        signal.signal(signum, lambda *_: os._exit(0))
     asyncio.run(_serve())

@@ -34,13 +34,14 @@ from funker.spec.versions import number_in
 
 #: Seconds for which a function must have no problems before they count as resolved.
 STEADY = 10.0
-#: Seconds for which replicas may be missing or surplus. Each call takes a one-shot replica away for
-#: a moment, and a surplus replica may be busy.
+#: Seconds for which the replica count may be wrong before a repair. A one-shot replica is briefly
+#: absent after each call, and a surplus replica may still be busy.
 PATIENCE = 2.0
-#: Seconds between two attempts to revive a function: at first, and at most. They start over after
-#: progress.
-RETRY, RETRY_MAX = 2.0, 60.0
-#: Longest list of function names in a message.
+#: Initial seconds between repair attempts. Doubles with each attempt, and resets after progress.
+RETRY = 2.0
+#: Upper bound of that exponential backoff, in seconds.
+RETRY_MAX = 60.0
+#: Maximum number of function names in a log message.
 _NAMES = 8
 
 
@@ -67,30 +68,33 @@ class Planner:
         """Process an observation of all functions. `now` is monotonic time."""
         commands: list[Command] = []
         observed = with_owners(observed)
-        known = self._functions
+        states = self._functions
         names = {function.name for function in observed}
         if not self._started:
             commands.append(TellOperator(f"found {_listed(sorted(names))}"))
-        for name in sorted(known.keys() - names):
-            del known[name]
+        for name in sorted(states.keys() - names):
+            del states[name]
             self._autoscaler.forget(name)
             commands.append(TellOperator(f"{name} is gone", name))
         for function in observed:
-            if (memory := known.get(function.name)) is None:
-                memory = known[function.name] = _KnownFunction(function)
+            if (state := states.get(function.name)) is None:
+                state = states[function.name] = _KnownFunction(function)
                 if self._started:
                     commands.append(
                         TellOperator(
                             f"{function.name} is new: {_replicas(function)}", function.name
                         )
                     )
-            before = self._autoscaler.expects(function.name)
+            expected_before = self._autoscaler.expects(function.name)
             commands += self._autoscaler.see(function, now)
-            after = self._autoscaler.expects(function.name)
+            expected_after = self._autoscaler.expects(function.name)
             # The autoscaler logs the counts that it sets or restores, so don't log them twice.
-            silently = before == function.wanted or after not in (None, function.wanted)
-            commands += memory.changed(function, silently=silently)
-            if memory.revival.is_due(function, now):
+            silently = expected_before == function.wanted or expected_after not in (
+                None,
+                function.wanted,
+            )
+            commands += state.changed(function, silently=silently)
+            if state.revival.is_due(function, now):
                 commands.append(Revive(function.name))
         self._started = True
         return commands
@@ -104,18 +108,20 @@ class Planner:
         """
         router = RouterStatus.from_json(status or {})
         commands = self._router(router.epoch, now)
-        for name, memory in self._functions.items():
-            known = router.functions.get(name, FunctionStatus())
-            commands += memory.troubled(known, self._autoscaler.trouble(name), now)
+        for name, state in self._functions.items():
+            function_status = router.functions.get(name, FunctionStatus())
+            commands += state.troubled(function_status, self._autoscaler.trouble(name), now)
             if status:
-                commands += memory.check_versions(known, now)
-                if revert := memory.watch.hear(memory.seen, known, unix):
+                commands += state.check_versions(function_status, now)
+                if revert := state.watch.hear(state.seen, function_status, unix):
                     commands.append(revert)
         if not status:
             return commands
-        labels = {name: memory.seen.labels for name, memory in self._functions.items()}
-        tried = {name: each[CANARY_LABEL] for name, each in labels.items() if share_of(each)}
-        commands += self._canaries.hear(tried, router.functions, now)
+        labels = {name: state.seen.labels for name, state in self._functions.items()}
+        canary_labels = {
+            name: values[CANARY_LABEL] for name, values in labels.items() if share_of(values)
+        }
+        commands += self._canaries.hear(canary_labels, router.functions, now)
         return commands + self._autoscaler.hear(router.functions, now)
 
     def retry_canary(self, name: str) -> None:
@@ -134,44 +140,47 @@ class Planner:
     def on_scaled(self, name: str, replicas: int, now: float) -> None:
         self._autoscaler.on_scaled(name, replicas, now)
 
-    def on_not_scaled(self, name: str, why: str, now: float) -> None:
+    def on_not_scaled(self, name: str, reason: str, now: float) -> None:
         """Record a failed scaling operation. It is logged later, if the function still exists."""
-        self._autoscaler.on_not_scaled(name, why, now)
+        self._autoscaler.on_not_scaled(name, reason, now)
 
     def lose_nodes(self, names: Iterable[str], now: float) -> None:
         """Record which nodes are down, and since when."""
         self._lost_nodes = {name: self._lost_nodes.get(name, now) for name in names}
 
-    def snapshot(self, now: float, unix: float, coming: Sequence[DeployedFunction] = ()) -> bytes:
+    def snapshot(self, now: float, unix: float, pending: Sequence[DeployedFunction] = ()) -> bytes:
         """Return the body of a SNAPSHOT message: functions and keys. `unix` is wall-clock time.
 
         `pending` functions are being deployed. Their calls queue until the first replica is ready.
         """
-        soon = {each.name: {**_described(each), "wanted": each.wanted} for each in coming}
-        functions = soon | {
+        pending_entries = {
+            function.name: {**_described(function), "wanted": function.wanted}
+            for function in pending
+        }
+        functions = pending_entries | {
             name: {
-                **_described(memory.seen),
+                **_described(state.seen),
                 "wanted": self._autoscaler.number(name),
-                "problem": memory.problem or self._autoscaler.trouble(name),
-                "warned": memory.is_warned,
-                "hint": memory.versions.refused or memory.regressed or self._autoscaler.hint(name),
-                "rolled_back": rollback_note(memory.seen.labels),
+                "problem": state.problem or self._autoscaler.trouble(name),
+                "warned": state.is_warned,
+                "hint": state.versions.refused or state.regressed or self._autoscaler.hint(name),
+                "rolled_back": rollback_note(state.seen.labels),
                 "scaling": self._autoscaler.report(name, now, unix),
             }
-            for name, memory in self._functions.items()
+            for name, state in self._functions.items()
         }
-        labels = {name: memory.seen.labels for name, memory in self._functions.items()}
-        found = environments(labels)
+        labels = {name: state.seen.labels for name, state in self._functions.items()}
+        all_environments = environments(labels)
         keys = self._former_keys.added_to(self.keys, now)
-        valid = (key for key in keys if not key.is_expired(unix))
+        valid_keys = (key for key in keys if not key.is_expired(unix))
         problem = self.jobs_problem
         return json.dumps(
             {
                 "functions": functions,
-                "keys": [key.to_json() for key in with_own_names(valid, found)],
-                "environments": [each.to_json() for each in found],
+                "keys": [key.to_json() for key in with_own_names(valid_keys, all_environments)],
+                "environments": [environment.to_json() for environment in all_environments],
                 "jobs_problem": problem and {"message": problem.message, "hint": problem.hint},
-                "facts": [each.to_json() for each in self._facts(now)],
+                "facts": [report.to_json() for report in self._facts(now)],
             }
         ).encode()
 
@@ -184,10 +193,10 @@ class Planner:
 
     def on_revived(self, name: str) -> list[Command]:
         """Record that the backend started missing replicas. Logged once per function."""
-        memory = self._functions[name]
-        if memory.was_revived:
+        state = self._functions[name]
+        if state.was_revived:
             return []
-        memory.was_revived = True
+        state.was_revived = True
         return [
             TellOperator(
                 f"{name}: started replicas that had exited for good; its restart policy should be "
@@ -196,18 +205,18 @@ class Planner:
             )
         ]
 
-    def on_not_revived(self, name: str, why: str) -> list[Command]:
-        text = f"its replicas can't be started: {why}"
-        said = self._functions[name].said_troubles
-        if text in said:
+    def on_not_revived(self, name: str, reason: str) -> list[Command]:
+        text = f"its replicas can't be started: {reason}"
+        logged = self._functions[name].said_troubles
+        if text in logged:
             return []
-        said.add(text)
+        logged.add(text)
         return [TellOperator(f"{name}: {text}", name)]
 
     def _router(self, epoch: str, now: float) -> list[Command]:
-        before = self._epoch
+        previous_epoch = self._epoch
         self._epoch = epoch or self._epoch
-        if before and epoch and epoch != before:
+        if previous_epoch and epoch and epoch != previous_epoch:
             self._autoscaler.on_new_router(now)
             self._former_keys.on_new_router(now)
             return [TellOperator(f"the router has restarted (epoch {epoch})")]
@@ -230,10 +239,10 @@ class _Revival:
 
     def is_due(self, function: DeployedFunction, now: float) -> bool:
         """Return whether to repair the function now. If so, an attempt is recorded."""
-        wrong = abs(function.wanted - function.running)
+        drift = abs(function.wanted - function.running)
         too_many = function.running > function.wanted
         # During a rolling update, old and new replicas run at the same time.
-        if not wrong or (too_many and function.updating):
+        if not drift or (too_many and function.updating):
             self._wrong_since = self._last_try = None
             return False
         if self._wrong_since is None or too_many != self._too_many:
@@ -242,12 +251,12 @@ class _Revival:
             self._too_many = too_many
         if now - self._wrong_since < PATIENCE:
             return False
-        helped = self._last_try is None or wrong < self._wrong_then
+        helped = self._last_try is None or drift < self._wrong_then
         if self._last_try is not None and now < self._last_try + (RETRY if helped else self._delay):
             return False
         self._delay = RETRY if helped else min(self._delay * 2, RETRY_MAX)
         self._last_try = now
-        self._wrong_then = wrong
+        self._wrong_then = drift
         return True
 
 
@@ -272,70 +281,69 @@ class _KnownFunction:
 
     def changed(self, function: DeployedFunction, *, silently: bool) -> list[Command]:
         """Record an observation and log the changes. `skip_replicas` omits the replica count."""
-        before = self.seen
+        previous = self.seen
         self.seen = function
-        if function.running or function.image != before.image:
+        if function.running or function.image != previous.image:
             self.no_start = ""
         elif function.wanted:
             self.no_start = "" if function.has_only_warnings else function.problem
         changes = []
         spec = function.spec
-        if (spec.scale, function.pinned) != (before.spec.scale, before.pinned):
+        if (spec.scale, function.pinned) != (previous.spec.scale, previous.pinned):
             changes.append(_scaled(function))
-        if spec.calls != before.spec.calls:
+        if spec.calls != previous.spec.calls:
             changes.append(str(spec.calls))
-        if function.wanted != before.wanted and not silently:
-            changes.append(f"{_replicas(function)} (were {before.wanted})")
-        if function.image != before.image:
+        if function.wanted != previous.wanted and not silently:
+            changes.append(f"{_replicas(function)} (were {previous.wanted})")
+        if function.image != previous.image:
             changes.append(f"its image is {function.image}")
-        if function.routed and not before.routed:
+        if function.routed and not previous.routed:
             changes.append("its replicas can join the router now")
         return [TellOperator(f"{function.name}: {change}", function.name) for change in changes]
 
-    def troubled(self, known: FunctionStatus, trouble: str, now: float) -> list[Command]:
-        """Report new problems, and the end of all problems.
-
-        `known` is what the router knows, `trouble` is the autoscaler's problem.
-        """
+    def troubled(self, status: FunctionStatus, scaling_problem: str, now: float) -> list[Command]:
+        """Log new problems, and log once when all problems are resolved."""
         function = self.seen
-        troubles = [each for each in (function.problem, trouble) if each]
+        problems = [problem for problem in (function.problem, scaling_problem) if problem]
         if not function.routed:
-            troubles.append("its replicas can't join the router: they lack its key or its network")
-        if known.failing:
-            troubles.append(f"its handler can't be loaded: {known.failing}")
-        if known.crash_loop:
-            troubles.append(f"crash loop: the process {known.crash_loop.how}")
-        if troubles:
+            problems.append("its replicas can't join the router: they lack its key or its network")
+        if status.failing:
+            problems.append(f"its handler can't be loaded: {status.failing}")
+        if status.crash_loop:
+            problems.append(f"crash loop: the process {status.crash_loop.how}")
+        if problems:
             self.last_trouble = now
         elif self.said_troubles and now - self.last_trouble >= STEADY:
             self.said_troubles.clear()
-            return [TellOperator(f"{function.name}: all problems are solved", function.name)]
-        news = [trouble for trouble in troubles if trouble not in self.said_troubles]
-        self.said_troubles.update(news)
-        return [TellOperator(f"{function.name}: {trouble}", function.name) for trouble in news]
+            return [TellOperator(f"{function.name}: all problems are resolved", function.name)]
+        new_problems = [problem for problem in problems if problem not in self.said_troubles]
+        self.said_troubles.update(new_problems)
+        return [
+            TellOperator(f"{function.name}: {problem}", function.name) for problem in new_problems
+        ]
 
-    def check_versions(self, known: FunctionStatus, now: float) -> list[Command]:
+    def check_versions(self, status: FunctionStatus, now: float) -> list[Command]:
         """Track the version's error rate, and roll back a stack function that is broken."""
         name = self.seen.name
-        answered = known.calls - known.errors
-        self.regression.hear(f"{self.seen.image} {self.seen.version}", known.calls, known.faults)
+        successes = status.calls - status.errors
+        self.regression.hear(f"{self.seen.image} {self.seen.version}", status.calls, status.faults)
         # A single one-shot replica is rarely observed as ready, so successful calls count too.
-        serves = known.free or known.busy or answered > self.answered
-        self.answered = answered
+        is_serving = status.free or status.busy or successes > self.answered
+        self.answered = successes
         if not (watch_s := self.seen.spec.watch):
             self.versions = AutoRollback()
             return []
-        before = self.versions.hear(
+        target = self.versions.hear(
             self.seen.version,
             now,
-            failing=known.failing or "",
-            serves=bool(serves) and not self.seen.updating,
+            failing=status.failing or "",
+            serves=bool(is_serving) and not self.seen.updating,
         )
-        if not before and known.crash_loop and not self.seen.updating:
-            before = self.versions.hear_crash_loop(known.crash_loop, now, watch_s=watch_s)
-        if not before:
+        if not target and status.crash_loop and not self.seen.updating:
+            target = self.versions.hear_crash_loop(status.crash_loop, now, watch_s=watch_s)
+        if not target:
             return []
-        return [TellOperator(f"{name}: {self.versions.refused}", name), RollBack(name, before)]
+        return [TellOperator(f"{name}: {self.versions.refused}", name), RollBack(name, target)]
 
     @property
     def problem(self) -> str:
@@ -357,13 +365,13 @@ class _KnownFunction:
             return ""
         stack = self.seen.stack
         name = self.seen.name
-        back = f"deploy the stack {stack} as it was" if stack else f"`funker rollback {name}`"
-        return f"{problem}. To go back: {back}"
+        remedy = f"deploy the stack {stack} as it was" if stack else f"`funker rollback {name}`"
+        return f"{problem}. To roll back: {remedy}"
 
 
 def _described(function: DeployedFunction) -> dict[str, Any]:
     limit = function.spec.max_body
-    share = share_of(function.labels)
+    weight = share_of(function.labels)
     scale = function.spec.scale
     return {
         "names": list(function.names),
@@ -381,7 +389,7 @@ def _described(function: DeployedFunction) -> dict[str, Any]:
         "calls": function.spec.calls.model_dump(exclude={"record"})
         | ({"record": True} if function.records else {})
         | ({"max_body": limit} if limit else {})
-        | ({"share": share} if share else {}),
+        | ({"share": weight} if weight else {}),
     }
 
 

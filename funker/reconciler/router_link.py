@@ -50,13 +50,13 @@ class Link:
     async def report(self, body: bytes) -> dict[str, Any]:
         """Send a snapshot and return the router's status. Raises `RouterSilent`. Not reentrant."""
         number = next(self._numbers)
-        answer: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
-        self._asked = (number, answer)
+        reply: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
+        self._asked = (number, reply)
         self._connection.send(Snapshot(number=number, body=body))
         self._read(self._connection.dealer)
         try:
             async with asyncio.timeout(TIMEOUT):
-                return await answer
+                return await reply
         except TimeoutError:
             # The router may have moved to another address. Reconnecting also drops the queued
             # snapshot, which would be stale.
@@ -101,12 +101,12 @@ class Link:
             case Demand(body=body):
                 self._demand |= json.loads(body or b"{}")["functions"]
                 self._demanded.set()
-            case Error(message=said):
-                self._refused(f"the router refuses: {said}")
+            case Error(message=reason):
+                self._refused(f"the router refuses: {reason}")
 
-    def _refused(self, why: str) -> None:
+    def _refused(self, reason: str) -> None:
         if self._asked is not None and not self._asked[1].done():
-            self._asked[1].set_exception(RouterSilent(why))
+            self._asked[1].set_exception(RouterSilent(reason))
 
 
 def open_link(environ: Mapping[str, str] = os.environ) -> Link:

@@ -68,20 +68,22 @@ class DeployOptions(Request):
         message = self.message or f"by a call of {FLEET}"
         return About(by=self.by, message=message, commit=self.commit)
 
-    def wanted(self, config: FunctionConfig, runs: FunctionSpec | None, base: str | None) -> Wanted:
+    def wanted(
+        self, config: FunctionConfig, current: FunctionSpec | None, base: str | None
+    ) -> Wanted:
         """Return the desired function. The operator-only settings of `current` are preserved."""
         from funker.project import last_applied
         from funker.project.reader import Wanted
 
-        told = last_applied.read(runs.labels, runs.env) if runs else {}
-        said = settings_said(self.said, told, config)
+        previous_settings = last_applied.read(current.labels, current.env) if current else {}
+        settings = settings_said(self.said, previous_settings, config)
         labels = config.labels
         if self.project or not self.named:
             # A project deploy declares its own owner. If it inherited the running function's
             # labels, it could impersonate that function's owner.
             inherited = {OWN_NAMES, PROJECT_LABEL} - self.config.labels.keys()
             labels = {name: text for name, text in labels.items() if name not in inherited}
-        return Wanted(config.name, config.changed(base=base, labels=labels), said, self.project)
+        return Wanted(config.name, config.changed(base=base, labels=labels), settings, self.project)
 
 
 @dataclass(frozen=True, eq=False)
@@ -149,7 +151,7 @@ class BackgroundDeploys:
 
     def coming(self) -> list[DeployedFunction]:
         """Return the functions that are being deployed through the API, in their desired state."""
-        return [each.function() for each in [*self.latest.values()] if each.is_under_way]
+        return [deploy.function() for deploy in [*self.latest.values()] if deploy.is_under_way]
 
     def begin(self, request: DeployOptions, config: FunctionConfig) -> BackgroundDeploy:
         """Start a deploy in the background. Its progress is available in `latest`.
@@ -161,7 +163,7 @@ class BackgroundDeploys:
         self.withdraw(config.name)
         self.latest[config.name] = deploy
         self.latest.move_to_end(config.name)
-        failed = [name for name, each in [*self.latest.items()] if not each.is_under_way]
+        failed = [name for name, entry in [*self.latest.items()] if not entry.is_under_way]
         for name in failed[:-FAILED]:
             self.latest.pop(name, None)
         self._deploying.submit(self._deploy, deploy)
@@ -177,8 +179,8 @@ class BackgroundDeploys:
         self, request: DeployOptions, config: FunctionConfig, deployer: Deployer
     ) -> FunctionSpec:
         """Prepare the image, and return the spec to deploy. Raises `FunkerError`."""
-        wanted = request.wanted(config, deployer.before.get(config.name), self._base)
-        spec = deployer.spec_for(wanted, None)
+        desired = request.wanted(config, deployer.before.get(config.name), self._base)
+        spec = deployer.spec_for(desired, None)
         return spec.changed(image_name=request.image_name or config.image)
 
     def _deploy(self, deploy: BackgroundDeploy) -> None:
@@ -189,7 +191,7 @@ class BackgroundDeploys:
         name = deploy.config.name
         try:
             with steps_of(name):
-                way = Deployer(
+                deployer = Deployer(
                     self._backend,
                     about=deploy.request.about(),
                     is_named=deploy.request.named,
@@ -197,11 +199,11 @@ class BackgroundDeploys:
                     permit=deploy.permit,
                     check=functools.partial(check, read=without_files),
                 )
-                spec = self.spec_for(deploy.request, deploy.config, way)
+                spec = self.spec_for(deploy.request, deploy.config, deployer)
                 deploy.image.set_result(None)
                 with deploy.permit():  # if cancelled, fail before the new version's preflight
                     pass
-                done = way.deploy_spec(spec, deploy.config.checks)
+                deployment = deployer.deploy_spec(spec, deploy.config.checks)
         except Exception as error:
             expected = isinstance(error, FunkerError)
             log.warning("%s: its deploy has failed: %s", name, error, exc_info=not expected)
@@ -209,7 +211,7 @@ class BackgroundDeploys:
             if not deploy.image.done():
                 deploy.image.set_exception(error)
         else:
-            log.info("%s: %s by a call of %s", name, done.outcome, FLEET)
+            log.info("%s: %s by a call of %s", name, deployment.outcome, FLEET)
             if self.latest.get(name) is deploy:
                 del self.latest[name]
-            deploy.replicas.set_result(done)
+            deploy.replicas.set_result(deployment)

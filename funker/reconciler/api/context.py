@@ -26,34 +26,34 @@ class FleetContext:
         """Return all functions, including functions being deployed."""
         # Read the pending deploys first. One that finishes in between is then listed by the
         # backend.
-        coming = {function.name: function for function in self.deploys.coming()}
-        there = {function.name: function for function in self.backend.functions()}
-        return [function for _, function in sorted((coming | there).items())]
+        pending = {function.name: function for function in self.deploys.coming()}
+        deployed = {function.name: function for function in self.backend.functions()}
+        return [function for _, function in sorted((pending | deployed).items())]
 
     def find(self, name: str) -> DeployedFunction:
         """Return a function by its name. Raises `FunctionNotFound`, `AmbiguousFunction`."""
         deploy = self.deploys.latest.get(name)
         # Check this before querying the backend, since the deploy may finish in between.
-        is_coming = deploy is not None and deploy.is_under_way
+        is_pending = deploy is not None and deploy.is_under_way
         try:
             return self.backend.find(name)
         except FunctionNotFound as error:
             if deploy is None:
                 raise
-            if is_coming:
+            if is_pending:
                 return deploy.function()
             error.hint = f"{deploy.problem[:1].upper()}{deploy.problem[1:]}"
             raise
 
-    def require_previews(self, caller: str, whole_name: str) -> None:
+    def require_previews(self, caller: str, preview_name: str) -> None:
         """Raise `Unauthorized` unless the caller may manage the previews of this project."""
-        project = whole_name.partition("/")[0]
+        project = preview_name.partition("/")[0]
         keys = self.backend.keys()
         grants = [key.call for key in keys if key.name == caller]
         grants += [
             spec.may_call for name, spec in self.backend.deployed().items() if name == caller
         ]
-        is_allowed = grants and all(covers_previews(each, project) for each in grants)
+        is_allowed = grants and all(covers_previews(patterns, project) for patterns in grants)
         if not is_allowed and caller not in ("", CONTROL):
             raise Unauthorized(
                 f"the key {caller} isn't for previews of {project}",

@@ -18,7 +18,7 @@ from funker.spec.signature import LABEL as SIGNATURE
 
 #: The config fields that deployers may set.
 DEPLOYERS = {"name", "image", "checks"} | {
-    each.field.partition(".")[0] for each in SETTINGS.values() if each.deployers != "keep"
+    setting.field.partition(".")[0] for setting in SETTINGS.values() if setting.deployers != "keep"
 }
 #: Prefixes of the labels that deployers may set.
 LABELS = ("com.openfaas.",)
@@ -27,16 +27,16 @@ OPERATORS = FunctionSettings.model_fields.keys() - DEPLOYERS
 #: Operator-only subfields of fields that deployers may set, such as `("calls", "record")`.
 _PARTS = [
     (group, part)
-    for each in SETTINGS.values()
-    if each.deployers == "keep"
-    for group, _, part in [each.field.partition(".")]
+    for setting in SETTINGS.values()
+    if setting.deployers == "keep"
+    for group, _, part in [setting.field.partition(".")]
     if part and group in DEPLOYERS
 ]
 _BY_HAND = "An operator can change it with `funker deploy`."
 
 
 def with_operators(
-    config: FunctionConfig, runs: FunctionSettings | None, secrets: Collection[str]
+    config: FunctionConfig, current: FunctionSettings | None, secrets: Collection[str]
 ) -> FunctionConfig:
     """Return a deployer's config with the operator-only settings copied from `current`.
 
@@ -47,28 +47,28 @@ def with_operators(
     if config.image is None:
         raise SpecError("source", "images can't be built here", hint="Give an `image`.")
     # A new function may call nothing until an operator allows it.
-    runs = runs or FunctionSettings(name=config.name, may_call=())
-    kept: dict[str, Any] = {field: getattr(runs, field) for field in OPERATORS}
-    said = config.model_dump(exclude_defaults=True)
-    for field in sorted(said.keys() - DEPLOYERS):
-        if field not in OPERATORS or getattr(config, field) != kept[field]:
+    current = current or FunctionSettings(name=config.name, may_call=())
+    preserved: dict[str, Any] = {field: getattr(current, field) for field in OPERATORS}
+    explicit = config.model_dump(exclude_defaults=True)
+    for field in sorted(explicit.keys() - DEPLOYERS):
+        if field not in OPERATORS or getattr(config, field) != preserved[field]:
             raise SpecError(field, "only an operator can set this", hint=_BY_HAND)
-    for group, part in _PARTS:
+    for group, subfield in _PARTS:
         policy = getattr(config, group)
-        value = getattr(getattr(runs, group), part)
-        if part in said.get(group, ()) and getattr(policy, part) != value:
-            raise SpecError(f"{group}.{part}", "only an operator can set this", hint=_BY_HAND)
-        kept[group] = kept.get(group, policy).model_copy(update={part: value})
+        value = getattr(getattr(current, group), subfield)
+        if subfield in explicit.get(group, ()) and getattr(policy, subfield) != value:
+            raise SpecError(f"{group}.{subfield}", "only an operator can set this", hint=_BY_HAND)
+        preserved[group] = preserved.get(group, policy).model_copy(update={subfield: value})
     for label, text in config.labels.items():
-        is_theirs = label.startswith(LABELS) or label in (OWN_NAMES, SIGNATURE)
-        if not is_theirs and runs.labels.get(label) != text:
+        is_deployer_label = label.startswith(LABELS) or label in (OWN_NAMES, SIGNATURE)
+        if not is_deployer_label and current.labels.get(label) != text:
             raise SpecError(
                 "labels",
                 f"only an operator can set {label}: deployers' labels begin with {LABELS[0]}",
                 hint=_BY_HAND,
             )
     for secret in config.secrets:
-        if secret.source not in secrets and secret not in runs.secrets:
+        if secret.source not in secrets and secret not in current.secrets:
             raise SpecError(
                 "secrets",
                 f"the secret {secret.source} isn't available to this key",
@@ -77,21 +77,23 @@ def with_operators(
             )
     labels = {
         name: text
-        for name, text in runs.labels.items()
+        for name, text in current.labels.items()
         if name in (OWN_NAMES, PROJECT_LABEL) or not (name.startswith(LABELS) or is_own(name))
     }
-    theirs = [
-        each for each in runs.secrets if each.source not in secrets and each not in config.secrets
+    operator_secrets = [
+        secret
+        for secret in current.secrets
+        if secret.source not in secrets and secret not in config.secrets
     ]
     return config.changed(
-        **kept,
+        **preserved,
         labels=labels | config.labels,
-        secrets=(*config.secrets, *theirs),
+        secrets=(*config.secrets, *operator_secrets),
     )
 
 
 def settings_said(
-    said: Mapping[str, Any], before: Mapping[str, Any], config: FunctionConfig
+    requested: Mapping[str, Any], previous: Mapping[str, Any], config: FunctionConfig
 ) -> dict[str, Any]:
     """Return the last-applied settings to store for a deployer's deploy.
 
@@ -99,18 +101,18 @@ def settings_said(
     next `funker deploy --keep` reapplies these settings, so they must not contain anything that the
     deployer may not set. `config` is the result of `with_operator_settings`.
     """
-    found = {name: value for name, value in said.items() if name in DEPLOYERS}
-    found |= {name: value for name, value in before.items() if name in OPERATORS}
-    for group, part in _PARTS:
-        options = {**(found.get(group) or {})}
-        options.pop(part, None)
-        if part in (earlier := before.get(group) or {}):
-            options[part] = earlier[part]
-        found[group] = options
-    listed = [*(said.get("secrets") or ()), *(before.get("secrets") or ())]
-    found["secrets"] = [
-        each
-        for index, each in enumerate(listed)
-        if Secret.model_validate(each) in config.secrets and each not in listed[:index]
+    settings = {name: value for name, value in requested.items() if name in DEPLOYERS}
+    settings |= {name: value for name, value in previous.items() if name in OPERATORS}
+    for group, subfield in _PARTS:
+        options = {**(settings.get(group) or {})}
+        options.pop(subfield, None)
+        if subfield in (previous_options := previous.get(group) or {}):
+            options[subfield] = previous_options[subfield]
+        settings[group] = options
+    listed = [*(requested.get("secrets") or ()), *(previous.get("secrets") or ())]
+    settings["secrets"] = [
+        secret
+        for index, secret in enumerate(listed)
+        if Secret.model_validate(secret) in config.secrets and secret not in listed[:index]
     ]
-    return {name: value for name, value in found.items() if value not in ({}, [])}
+    return {name: value for name, value in settings.items() if value not in ({}, [])}

@@ -36,15 +36,15 @@ class Deploy(DeployOptions, FleetRequest):
 
     def allowed(self, fleet: FleetContext) -> FunctionConfig:
         """Return the config after the permission checks. Raises `FunkerError`."""
-        runs = fleet.backend.deployed().get(self.config.name)
-        return with_operators(self.config, runs, fleet.backend.secrets(of_deployers=True))
+        current = fleet.backend.deployed().get(self.config.name)
+        return with_operators(self.config, current, fleet.backend.secrets(of_deployers=True))
 
     def answer(self, fleet: FleetContext) -> object:
         name = self.config.name
         config = self.allowed(fleet)
-        there = fleet.backend.functions()
-        require_free(config, there)  # now, since the deploy itself may fail after the answer
-        created = all(each.name != name for each in there)
+        deployed = fleet.backend.functions()
+        require_free(config, deployed)  # check now: a later failure wouldn't reach the caller
+        created = all(function.name != name for function in deployed)
         check_function_name(name, exists=not created)
         deploy = fleet.deploys.begin(self, config)
         if self.wait:
@@ -99,13 +99,15 @@ class Begin(FleetRequest):
             return spec, deployer.validate(spec, request.config.checks)
 
         with ThreadPoolExecutor(DEPLOYS, thread_name_prefix="funker-fleet-validate") as threads:
-            results = {each.config.name: threads.submit(validate, each) for each in requests}
+            futures = {
+                request.config.name: threads.submit(validate, request) for request in requests
+            }
         specs = []
         changing = []
         errors = {}
-        for name, result in results.items():
+        for name, future in futures.items():
             try:
-                spec, is_change = result.result()
+                spec, is_change = future.result()
             except FunkerError as error:
                 errors[name] = {"message": error.message, "hint": error.hint}
                 continue
@@ -140,8 +142,12 @@ class RmPreview(FleetRequest):
         for name, deploy in [*fleet.deploys.latest.items()]:
             if deploy.request.project == self.environment and name not in self.keep:
                 fleet.deploys.withdraw(name)
-        found = deployed_environment.functions_of(self.environment, fleet.backend.deployed())
-        found = {name: spec for name, spec in found.items() if is_preview(spec.labels)}
-        warnings = deployed_environment.remove(fleet.backend, found, keep=self.keep)
+        functions = deployed_environment.functions_of(self.environment, fleet.backend.deployed())
+        functions = {name: spec for name, spec in functions.items() if is_preview(spec.labels)}
+        warnings = deployed_environment.remove(fleet.backend, functions, keep=self.keep)
         urls = deployed_environment.urls(fleet.backend, self.environment) if self.keep else []
-        return {"removed": sorted(found.keys() - {*self.keep}), "warnings": warnings, "urls": urls}
+        return {
+            "removed": sorted(functions.keys() - {*self.keep}),
+            "warnings": warnings,
+            "urls": urls,
+        }

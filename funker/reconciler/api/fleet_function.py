@@ -69,15 +69,15 @@ class FleetFunction:
 
     async def __call__(self, call: Call) -> object:
         """Handle a call on behalf of `BuiltinFunction`. Raises `FunkerError`."""
-        kind, fields = read_request(call, PARTS.get(call.function, REQUESTS))
-        if kind.is_deployers and not self.context.remote_deploy:
+        request_type, fields = read_request(call, PARTS.get(call.function, REQUESTS))
+        if request_type.is_deployers and not self.context.remote_deploy:
             raise Unauthorized(
-                f"{kind.do}: this control plane doesn't allow that by a call",
+                f"{request_type.do}: remote deploys are disabled on this control plane",
                 hint="`funker up --remote-deploy` allows it to callers of funker.fleet.",
             )
-        if "by" in kind.model_fields:
+        if "by" in request_type.model_fields:
             fields["by"] = call.caller
-        request = kind(**fields)
+        request = request_type(**fields)
         return await asyncio.get_running_loop().run_in_executor(
             self._threads, request.answer, self.context
         )
@@ -93,7 +93,7 @@ def open_fleet_function(environ: Mapping[str, str], backend: Backend) -> FleetFu
     return FleetFunction(context)
 
 
-def serve(environ: Mapping[str, str], answers: FleetFunction) -> list[PlatformFunction]:
+def serve(environ: Mapping[str, str], handler: FleetFunction) -> list[PlatformFunction]:
     """Serve `funker.fleet` and its restricted scopes through the router at FUNKER_ROUTER.
 
     Authenticates with the router's own key, as `open_link` does. Raises `FunkerError`.
@@ -101,7 +101,7 @@ def serve(environ: Mapping[str, str], answers: FleetFunction) -> list[PlatformFu
     router = environ.get("FUNKER_ROUTER") or f"{ROUTER_NAME}:{ROUTER_PORT}"
     keys = own_keys(environ)
     return [
-        PlatformFunction(name, answers, router=router, keys=keys, slots=SLOTS)
+        PlatformFunction(name, handler, router=router, keys=keys, slots=SLOTS)
         for name in (FLEET, *PARTS)
     ]
 

@@ -27,8 +27,10 @@ from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.parse.values import rfc3339
 from funker.spec.versions import MAX_MESSAGE, About, Version, given_up, rollback_target
 
-#: Most lines and characters of a log in one answer.
-MAX_LINES, MAX_TEXT = 1000, 4 * 1024 * 1024
+#: Maximum number of log lines in one response.
+MAX_LINES = 1000
+#: Number of characters of log text after which a response gets no further lines.
+MAX_TEXT = 4 * 1024 * 1024
 
 
 class Info(FleetRequest):
@@ -52,7 +54,7 @@ class Ls(FleetRequest):
     do = "ls"
 
     def answer(self, fleet: FleetContext) -> object:
-        return [described(each, fleet.deploys.latest) for each in fleet.functions()]
+        return [described(function, fleet.deploys.latest) for function in fleet.functions()]
 
 
 class _OfOne(FleetRequest):
@@ -105,7 +107,7 @@ class Nodes(FleetRequest):
     do = "nodes"
 
     def answer(self, fleet: FleetContext) -> object:
-        return [asdict(each) for each in fleet.backend.nodes()]
+        return [asdict(node) for node in fleet.backend.nodes()]
 
 
 class Scale(_OfOne):
@@ -139,9 +141,11 @@ class Versions(_OfOne):
     do = "versions"
 
     def answer(self, fleet: FleetContext) -> object:
-        found = fleet.backend.versions(fleet.find(self.name).name)
-        bad = given_up(found)
-        return [_version(each, is_given_up=each.number in bad) for each in found]
+        versions = fleet.backend.versions(fleet.find(self.name).name)
+        rolled_back = given_up(versions)
+        return [
+            _version(version, is_given_up=version.number in rolled_back) for version in versions
+        ]
 
 
 class Rollback(_OfOne):
@@ -161,9 +165,9 @@ class Rollback(_OfOne):
         assert target.spec is not None
         require_free(target.spec, backend.functions())
         fleet.deploys.withdraw(name)
-        about = About(by=self.by, message=self.message)
-        done = backend.roll_back(target, about=about)
-        return {"version": target.number, "replicas": done.replicas}
+        metadata = About(by=self.by, message=self.message)
+        deployment = backend.roll_back(target, about=metadata)
+        return {"version": target.number, "replicas": deployment.replicas}
 
 
 class Rm(_OfOne):
@@ -175,14 +179,14 @@ class Rm(_OfOne):
     def answer(self, fleet: FleetContext) -> object:
         name = fleet.find(self.name).name
         fleet.deploys.withdraw(name)
-        there = {each.name: each.labels for each in fleet.backend.functions()}
-        # A canary would take the function's place.
-        tried = [canary_of(name)] if CANARY_LABEL in there.get(canary_of(name), {}) else []
-        for each in (*tried, name):
-            # The function may have been on its way only.
+        labels = {function.name: function.labels for function in fleet.backend.functions()}
+        # Remove the canary too, or it would take the function's place.
+        canaries = [canary_of(name)] if CANARY_LABEL in labels.get(canary_of(name), {}) else []
+        for function_name in (*canaries, name):
+            # The function may have existed only as a pending deploy.
             with contextlib.suppress(FunctionNotFound):
-                fleet.backend.remove(each, wait=False)
-        pending_deploys.forget(fleet.backend, {name: there.get(name, {})})
+                fleet.backend.remove(function_name, wait=False)
+        pending_deploys.forget(fleet.backend, {name: labels.get(name, {})})
         return {}
 
 
@@ -213,14 +217,14 @@ def described(
 
 
 def _version(version: Version, *, is_given_up: bool) -> dict[str, Any]:
-    about = version.about
+    metadata = version.about
     spec = version.spec
     return {
         "number": version.number,
         "at": version.at,
-        "by": about.by,
-        "message": about.message,
-        "commit": about.commit,
+        "by": metadata.by,
+        "message": metadata.message,
+        "commit": metadata.commit,
         "repeats": version.repeats,
         "given_up": is_given_up,
         "image": (spec.image_name or spec.image) if spec else "",
@@ -229,11 +233,11 @@ def _version(version: Version, *, is_given_up: bool) -> dict[str, Any]:
     }
 
 
-def _last(lines: list[LogLine], most: int) -> list[LogLine]:
+def _last(lines: list[LogLine], max_lines: int) -> list[LogLine]:
     """Return up to `max_lines` lines from the end, limited by `MAX_LOG_CHARS`."""
     size = 0
     first = len(lines)
-    while first > max(0, len(lines) - most) and size < MAX_TEXT:
+    while first > max(0, len(lines) - max_lines) and size < MAX_TEXT:
         first -= 1
         size += len(lines[first].text)
     return lines[first:]

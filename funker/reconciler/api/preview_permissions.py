@@ -23,7 +23,7 @@ _IN_FILE = "Change it for previews, below `environments: {preview: ...}` in funk
 
 def with_rights(
     config: FunctionConfig,
-    whole_name: str,
+    preview_name: str,
     *,
     there: Iterable[DeployedFunction],
     secrets: Collection[str],
@@ -36,24 +36,26 @@ def with_rights(
     `funker up --preview-host`. Nothing is inherited from the function's current version. Raises
     `NameTaken` or `SpecError`.
     """
-    own = _own_names(config, whole_name, now)
+    environment = _own_names(config, preview_name, now)
     host = config.address.host if config.address else ""
-    if host and host not in [previews.own_host(name + own.suffix) for name in own.names]:
+    if host and host not in [
+        previews.own_host(name + environment.suffix) for name in environment.names
+    ]:
         raise SpecError("http-host", "the operator chooses a preview's host names", hint=_IN_FILE)
     for other in there:
-        whose = other.labels.get(PROJECT_LABEL, "")
+        owner = other.labels.get(PROJECT_LABEL, "")
         names = (other.name, *other.names)
         hosts = (*(other.spec.address or ())[:1], *map(previews.own_host, names))
-        is_at_host = host and (host in hosts or previews.below(domain, host) in hosts)
-        if whose != whole_name and (config.name in names or is_at_host):
+        has_same_host = host and (host in hosts or previews.below(domain, host) in hosts)
+        if owner != preview_name and (config.name in names or has_same_host):
             raise NameTaken(
-                f"{config.name} would take the place of {other.name} of {whose or 'no project'}",
-                hint="Name previews by the numbers of their requests, which never collide.",
+                f"{config.name} would take the place of {other.name} of {owner or 'no project'}",
+                hint="Name previews after their pull request numbers, which never collide.",
             )
-    if foreign := {*config.may_call} - {*own.names, JOBS}:
+    if foreign := {*config.may_call} - {*environment.names, JOBS}:
         problem = f"a preview calls only its own functions, not {min(foreign)}"
         raise SpecError("may-call", problem, hint=_IN_FILE)
-    prefix = f"{own.project}-preview-"
+    prefix = f"{environment.project}-preview-"
     for secret in config.secrets:
         if not secret.source.startswith(prefix) or secret.source not in secrets:
             hint = f"Previews get secrets like that of `funker secret create {prefix}NAME`."
@@ -72,23 +74,30 @@ def with_rights(
         raise SpecError(error.field, error.problem, hint=_IN_FILE) from None
 
 
-def _own_names(config: FunctionConfig, whole_name: str, now: float) -> OwnNames:
+def _own_names(config: FunctionConfig, preview_name: str, now: float) -> OwnNames:
     """Return the function's environment label. Raises `SpecError` if invalid for the preview."""
-    own = read(config.labels)
-    is_preview = own and own.branch and own.environment.partition("/")[2] == own.branch
-    if own is None or not is_preview or own.whole_name != whole_name:
+    environment = read(config.labels)
+    is_preview = (
+        environment
+        and environment.branch
+        and environment.environment.partition("/")[2] == environment.branch
+    )
+    if environment is None or not is_preview or environment.whole_name != preview_name:
         hint = "Add `--environment preview/BRANCH`."
         raise SpecError("environment", "this key only deploys previews", hint=hint)
-    full_names = [check_name(name) + own.suffix for name in own.names]
-    check_name(own.project)
-    if not own.suffix.endswith(f"-{previews.slug(own.branch)}") or config.name not in full_names:
-        raise SpecError("name", f"{config.name} is no name for {own.environment}")
-    if own.shared:
+    full_names = [check_name(name) + environment.suffix for name in environment.names]
+    check_name(environment.project)
+    if (
+        not environment.suffix.endswith(f"-{previews.slug(environment.branch)}")
+        or config.name not in full_names
+    ):
+        raise SpecError("name", f"{config.name} isn't a valid name in {environment.environment}")
+    if environment.shared:
         raise SpecError(
             "shared", "only an operator can share production's functions", hint=_IN_FILE
         )
-    if not 0 < own.expires <= now + LONGEST_S:
+    if not 0 < environment.expires <= now + LONGEST_S:
         raise SpecError(
             "expires", "only an operator can keep a preview over 90 days", hint=_IN_FILE
         )
-    return own
+    return environment

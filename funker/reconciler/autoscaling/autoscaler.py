@@ -34,9 +34,11 @@ SAY_LIMIT = 600.0
 #: Seconds without a working replica after which a function counts as failing. A one-shot replica is
 #: briefly absent after each call.
 FAILING = 5.0
-#: Seconds until the autoscaler tries again to set a number: the first time, and at most.
-RETRY, RETRY_MAX = 1.0, 60.0
-#: The most seconds that a rollout may wait for its first replica. A deploy gives up by then.
+#: Initial delay before retrying a failed scaling operation, in seconds. Doubles with each failure.
+RETRY = 1.0
+#: Upper bound of that exponential backoff, in seconds.
+RETRY_MAX = 60.0
+#: Maximum seconds for which a rollout may wait for its first replica. A deploy times out by then.
 FIRST_REPLICA_S = 300.0
 
 
@@ -77,21 +79,21 @@ class Autoscaler:
         """Record the router's metrics for these functions, and return the resulting commands."""
         for name in functions.keys() & self._states.keys():
             self._states[name].hear(functions[name], now)
-        rooms = room_to_start({name: state.stats() for name, state in self._states.items()})
+        capacities = room_to_start({name: state.stats() for name, state in self._states.items()})
         for name in sorted(functions.keys() & self._states.keys()):
             state = self._states[name]
             if state.is_scaled:
-                state.decide(rooms[name], now)
-        self._share(max(rooms.values(), default=0))
+                state.decide(capacities[name], now)
+        self._share(max(capacities.values(), default=0))
         return [command for _, state in sorted(self._states.items()) for command in state.next(now)]
 
     def on_scaled(self, name: str, replicas: int, now: float) -> None:
         if (state := self._states.get(name)) is not None:
             state.on_scaled(replicas, now)
 
-    def on_not_scaled(self, name: str, why: str, now: float) -> None:
+    def on_not_scaled(self, name: str, reason: str, now: float) -> None:
         if (state := self._states.get(name)) is not None:
-            state.on_not_scaled(why, now)
+            state.on_not_scaled(reason, now)
 
     def trouble(self, name: str) -> str:
         """Return why scaling fails, or why the function is in crash backoff. Empty if neither."""
@@ -113,7 +115,7 @@ class Autoscaler:
         """
         return self._states[name].report(now, unix)
 
-    def _share(self, room: int) -> None:
+    def _share(self, capacity: int) -> None:
         """Divide the start capacity among the functions that are scaling up."""
         growths = {
             name: Growth(state.choice - state.number, state.stats().starting, not state.number)
@@ -122,8 +124,8 @@ class Autoscaler:
         }
         if len(growths) < 2:
             return
-        for name, more in share_starts(growths, room).items():
-            self._states[name].choice = self._states[name].number + more
+        for name, granted in share_starts(growths, capacity).items():
+            self._states[name].choice = self._states[name].number + granted
 
 
 @dataclass(slots=True)
@@ -180,10 +182,10 @@ class _ScaleState:
         self.reason = ""
 
     def see(self, function: DeployedFunction, now: float) -> list[Command]:
-        before = self.seen
+        previous = self.seen
         self.seen = function
-        was_scaled = before.spec.scale is not None and not before.pinned
-        if deployed := _deployed(function) != _deployed(before):
+        was_scaled = previous.spec.scale is not None and not previous.pinned
+        if was_redeployed := _deployed(function) != _deployed(previous):
             self.history.since = self.served_at = now
             self.awaits_replica_until = now + FIRST_REPLICA_S
             self.history.forgive()
@@ -195,42 +197,42 @@ class _ScaleState:
         assert function.spec.scale is not None
         # A deploy starts at least one replica to test the handler. Scaling to the minimum through
         # `funker.fleet` is deliberate too, and holds until the next call.
-        least = function.spec.scale.min
-        if deployed or function.updating or function.wanted in (least, max(1, least)):
+        minimum = function.spec.scale.min
+        if was_redeployed or function.updating or function.wanted in (minimum, max(1, minimum)):
             self.accept(function, now)
             self.history.since = now
             return []
-        was_said = now < self.hand_at + SAY_HAND
+        was_logged = now < self.hand_at + SAY_HAND
         self.hand_at = now
-        if was_said:
+        if was_logged:
             return []
         name = function.name
-        theirs = function.wanted
+        manual_count = function.wanted
         return [
             TellOperator(
-                f"{name}: its number of replicas was set to {theirs}, but the autoscaler decides: "
-                f"back to {self.number}. `funker scale {name}={theirs}` pins a number",
+                f"{name}: its number of replicas was set to {manual_count}, but the autoscaler decides: "
+                f"back to {self.number}. `funker scale {name}={manual_count}` pins a number",
                 name,
             )
         ]
 
     def hear(self, status: FunctionStatus, now: float) -> None:
         # Calls also finish, with an error, while the handler fails to load. Those don't count.
-        has_ended_some = status.calls != self.status.calls and not status.failing
-        if serves := status.free or status.busy or status.inflight or has_ended_some:
+        has_finished_calls = status.calls != self.status.calls and not status.failing
+        if is_serving := status.free or status.busy or status.inflight or has_finished_calls:
             self.served_at = now
-        if serves or status.failing or self.seen.failing or not self.number:
+        if is_serving or status.failing or self.seen.failing or not self.number:
             self.awaits_replica_until = 0.0
         self.status = status
         self.heard_at = now
 
-    def stats(self, room: int = 0) -> Stats:
+    def stats(self, capacity: int = 0) -> Stats:
         status = self.status
-        seen = self.seen
-        fails = self.heard_at - self.served_at >= FAILING
+        function = self.seen
+        is_stalled = self.heard_at - self.served_at >= FAILING
         return Stats(
-            wanted=self.number if self.is_scaled else seen.wanted,
-            ready=status.free + status.busy if seen.routed else seen.running,
+            wanted=self.number if self.is_scaled else function.wanted,
+            ready=status.free + status.busy if function.routed else function.running,
             waiting=status.queued,
             waiting_s=status.waiting_s,
             inflight=status.inflight,
@@ -240,30 +242,32 @@ class _ScaleState:
             recycle_s=status.recycle_s,
             last_call_s=status.last_call_s,
             slots=status.slots,
-            one_shot=seen.spec.isolation == "container",
+            one_shot=function.spec.isolation == "container",
             visits=status.visits,
-            calls=seen.spec.calls,
-            failing=fails and bool(status.failing or seen.failing),
-            ending=fails and bool(seen.failing) and not status.failing,
-            updating=seen.updating or self.heard_at < self.awaits_replica_until,
-            cores=max(1, seen.cores),
+            calls=function.spec.calls,
+            failing=is_stalled and bool(status.failing or function.failing),
+            ending=is_stalled and bool(function.failing) and not status.failing,
+            updating=function.updating or self.heard_at < self.awaits_replica_until,
+            cores=max(1, function.cores),
             cores_each=status.recent.cores or 0.0,
             missing=self._missing(),
-            room=room,
+            room=capacity,
         )
 
     def _missing(self) -> str:
-        seen = self.seen
-        if seen.running >= seen.wanted or seen.failing or seen.has_only_warnings:
+        function = self.seen
+        if function.running >= function.wanted or function.failing or function.has_only_warnings:
             return ""
-        return seen.problem
+        return function.problem
 
-    def decide(self, room: int, now: float) -> None:
+    def decide(self, capacity: int, now: float) -> None:
         assert self.seen.spec.scale is not None
-        before = self.decision
-        self.decision = decide(self.stats(room), self.seen.spec.scale, self.history, now)
+        previous = self.decision
+        self.decision = decide(self.stats(capacity), self.seen.spec.scale, self.history, now)
         self.choice = self.decision.wanted
-        if before is None or (before.cause != self.decision.cause and self.choice == self.number):
+        if previous is None or (
+            previous.cause != self.decision.cause and self.choice == self.number
+        ):
             self.reason = self.decision.reason
 
     def next(self, now: float) -> list[Command]:
@@ -272,11 +276,11 @@ class _ScaleState:
         commands: list[Command] = []
         if self.choice != self.seen.wanted and now >= self.retry_at:
             commands.append(SetReplicas(self.seen.name, self.choice, self.decision.reason))
-        up = self.number > self.said
-        is_due = up != self.said_up or now >= self.said_at + SAY_GAP
+        is_scale_up = self.number > self.said
+        is_due = is_scale_up != self.said_up or now >= self.said_at + SAY_GAP
         # Don't log each retry of a failing function with a single replica.
-        is_news = self.decision.cause != "failing" or not self.said_failing
-        if self.number != self.said and is_due and is_news:
+        is_noteworthy = self.decision.cause != "failing" or not self.said_failing
+        if self.number != self.said and is_due and is_noteworthy:
             self.said_failing = self.decision.cause == "failing"
             commands.append(
                 TellOperator(
@@ -286,7 +290,7 @@ class _ScaleState:
             )
             self.said = self.number
             self.said_at = now
-            self.said_up = up
+            self.said_up = is_scale_up
         limit = self.decision.limit
         if limit and now >= self.limit_said_at.get(limit, float("-inf")) + SAY_LIMIT:
             saturated = f"{self.seen.name} is saturated: {self.decision.saturated}"
@@ -304,8 +308,8 @@ class _ScaleState:
         self.trouble = ""
         self.delay = 0.0
 
-    def on_not_scaled(self, why: str, now: float) -> None:
-        self.trouble = f"its number of replicas can't be set: {why}"
+    def on_not_scaled(self, reason: str, now: float) -> None:
+        self.trouble = f"its number of replicas can't be set: {reason}"
         self.delay = min(max(RETRY, 2 * self.delay), RETRY_MAX)
         self.retry_at = now + self.delay
 
@@ -341,34 +345,36 @@ def room_to_start(functions: Mapping[str, Stats]) -> dict[str, int]:
 
     Replicas of failing functions don't use up capacity, since they may never become ready.
     """
-    busy = sum(stats.starting for stats in functions.values() if not stats.failing)
+    starting = sum(stats.starting for stats in functions.values() if not stats.failing)
     cores = max((stats.cores for stats in functions.values()), default=1)
-    left = STARTS_PER_CORE * cores - busy
+    available = STARTS_PER_CORE * cores - starting
     return {
-        name: max(0, min(left, STARTS_PER_CORE * stats.cores - stats.starting))
+        name: max(0, min(available, STARTS_PER_CORE * stats.cores - stats.starting))
         for name, stats in functions.items()
     }
 
 
-def share_starts(growths: Mapping[str, Growth], room: int) -> dict[str, int]:
+def share_starts(growths: Mapping[str, Growth], capacity: int) -> dict[str, int]:
     """Return how many replicas each function may start, with max-min fair sharing of `capacity`.
 
     Replicas are granted one at a time to the function with the fewest starting replicas, so that a
     function that needs a hundred doesn't starve one that needs two.
     """
-    given = {name: int(growth.is_first and growth.more > 0) for name, growth in growths.items()}
-    left = room - sum(given.values())
+    granted = {
+        name: 1 if growth.is_first and growth.more > 0 else 0 for name, growth in growths.items()
+    }
+    remaining = capacity - sum(granted.values())
     level = 0
-    hungry = {name for name, growth in growths.items() if growth.more > given[name]}
-    while left > 0 and hungry:
-        level = min(growths[name].starting + given[name] for name in hungry)
-        for name in sorted(hungry):
-            if left and growths[name].starting + given[name] == level:
-                given[name] += 1
-                left -= 1
-                if given[name] == growths[name].more:
-                    hungry.discard(name)
-    return given
+    unsatisfied = {name for name, growth in growths.items() if growth.more > granted[name]}
+    while remaining > 0 and unsatisfied:
+        level = min(growths[name].starting + granted[name] for name in unsatisfied)
+        for name in sorted(unsatisfied):
+            if remaining and growths[name].starting + granted[name] == level:
+                granted[name] += 1
+                remaining -= 1
+                if granted[name] == growths[name].more:
+                    unsatisfied.discard(name)
+    return granted
 
 
 def churn_hint(stats: Stats) -> str:

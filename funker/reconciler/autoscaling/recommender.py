@@ -27,20 +27,28 @@ from typing import Literal
 from funker.spec import CallPolicy, ScalePolicy
 from funker.spec.policies.scale_policy import STARTS_PER_CORE
 
-#: Seconds for which the number stays at the largest target.
+#: Scale-down stabilization window: seconds for which the count stays at the highest target.
 WINDOW = 60.0
-#: Seconds without growth after a failure: the first time, and at most.
-BACKOFF, BACKOFF_MAX = 5.0, 60.0
-#: S and R in seconds before the first measurement.
-SERVICE, RECYCLE = 1.0, 1.0
-#: Seconds that calls may wait for present replicas. New replicas would not be ready sooner.
+#: Initial seconds without scale-up after a failure. Doubles with each further failure.
+BACKOFF = 5.0
+#: Upper bound of that exponential backoff, in seconds.
+BACKOFF_MAX = 60.0
+#: Assumed service time S until it has been measured, in seconds.
+SERVICE = 1.0
+#: Assumed time R to replace a one-shot replica until it has been measured, in seconds.
+RECYCLE = 1.0
+#: Seconds that calls may queue for existing replicas. A new replica wouldn't be ready sooner.
 PATIENCE = 0.5
-#: Seconds of waiting calls after which a function is saturated, seconds without waiting calls after
-#: which it no longer is, and the longest pause between them in seconds.
-SHORT, RELIEF, PAUSE = 5.0, 10.0, 2.0
-#: The share of its possible starts at which an engine counts as busy with starts, and the share of
-#: busy cores at which more replicas no longer help.
-CHURN, FULL = 0.75, 0.8
+#: Seconds for which a limit must keep calls queued before the function counts as saturated.
+SHORT = 5.0
+#: Seconds without such queueing after which the function no longer counts as saturated.
+RELIEF = 10.0
+#: Longest gap in queueing that doesn't restart the `SATURATED_AFTER_S` timer, in seconds.
+PAUSE = 2.0
+#: Fraction of the start capacity in use at which the engine counts as the bottleneck.
+CHURN = 0.75
+#: CPU utilization at which more replicas no longer help.
+FULL = 0.8
 
 
 #: What determined the count: in-flight and queued calls; the offered load; the policy's minimum or
@@ -183,13 +191,13 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
     uncapped, cause, reason = _target(stats, policy)
     target = min(uncapped, policy.max)
     # This reconciler may have just started, so also use the router's time since the last call.
-    heard = math.inf if stats.last_call_s is None else stats.last_call_s
-    quiet = min(now - max(history.used_at, history.since), heard)
-    if not policy.min and not target and stats.wanted and quiet < policy.idle:
+    since_last_call_s = math.inf if stats.last_call_s is None else stats.last_call_s
+    idle_s = min(now - max(history.used_at, history.since), since_last_call_s)
+    if not policy.min and not target and stats.wanted and idle_s < policy.idle:
         target = 1
         cause = "held"
         reason = f"kept until there are no calls for {policy.idle:g} s"
-    elif not policy.min and quiet >= policy.idle:
+    elif not policy.min and idle_s >= policy.idle:
         history.targets.clear()
         target = 0
         cause = "idle"
@@ -203,31 +211,36 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
     highest = history.highest(target, now)
     _note_failure(stats, history, now)
     if (stats.failing or history.resting or history.trying) and target:
-        wanted, reason = _held_back(stats, policy, history)
+        desired, reason = _held_back(stats, policy, history)
         cause = "failing"
     elif target > stats.wanted:
-        more = max(stats.room if now >= history.again_at else 0, int(not stats.wanted))
-        wanted = min(target, stats.wanted + more)
-        if wanted < target:
+        # The first replica may always start, regardless of capacity and backoff.
+        min_starts = 0 if stats.wanted else 1
+        max_starts = max(stats.room if now >= history.again_at else 0, min_starts)
+        desired = min(target, stats.wanted + max_starts)
+        if desired < target:
             reason = f"{reason}, as its replicas start"
         if now < history.again_at:
             cause = "failing"
             reason = f"it failed until a moment ago; {reason}"
     elif target < stats.wanted and cause != "idle":
-        wanted = min(max(min(highest, stats.wanted), target), policy.max)
-        if wanted > target:
+        desired = min(max(min(highest, stats.wanted), target), policy.max)
+        if desired > target:
             cause = "held"
             reason = f"{target} would do for now: {reason}"
     else:
-        wanted = target
-    if stats.updating and wanted < (present := min(stats.wanted, policy.max)):
-        # Only the old replicas may work, and only a new replica can verify the new version.
-        wanted, cause, reason = present, "held", "a rollout is in progress"
-    if wanted == policy.max < uncapped and cause != "failing":
+        desired = target
+    if stats.updating and desired < (current := min(stats.wanted, policy.max)):
+        # Don't scale down: the old replicas may be the only working ones, and a new replica is
+        # needed to verify the new version.
+        desired = current
+        cause = "held"
+        reason = "a rollout is in progress"
+    if desired == policy.max < uncapped and cause != "failing":
         cause = "max"
         reason = f"its maximum is {policy.max}; {reason}"
-    limit = _limit(stats, policy, wanted, target, history, now)
-    return ScaleDecision(wanted, cause, reason, _words(limit, stats, policy), limit)
+    limit = _limit(stats, policy, desired, target, history, now)
+    return ScaleDecision(desired, cause, reason, _words(limit, stats, policy), limit)
 
 
 def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
@@ -236,9 +249,9 @@ def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
     service = SERVICE if stats.service_s is None else stats.service_s
     recycle = (RECYCLE if stats.recycle_s is None else stats.recycle_s) if stats.one_shot else 0.0
     runnable = stats.inflight + (0 if stats.is_patient else stats.waiting)
-    if (most := stats.calls.max_inflight) is not None:
-        runnable = max(stats.inflight, min(runnable, most))
-        rate = min(rate, most / service) if service else rate
+    if (max_inflight := stats.calls.max_inflight) is not None:
+        runnable = max(stats.inflight, min(runnable, max_inflight))
+        rate = min(rate, max_inflight / service) if service else rate
     load = rate * (service + recycle)
     if stats.service_s is None:  # no call has finished, so estimate the load from in-flight calls
         load = max(load, float(stats.inflight)) if rate else load
@@ -253,11 +266,11 @@ def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
         return target, "calls", _calls_words(stats)
     if not rate:
         return target, "load", "no calls"
-    figures = f"λ {rate:.2g}/s · (S {service:.2g} s + R {recycle:.2g} s) = a {load:.2g}"
+    formula = f"λ {rate:.2g}/s · (S {service:.2g} s + R {recycle:.2g} s) = a {load:.2g}"
     if stats.visits and load == stats.inflight:
-        figures = f"{load:g} requests at a time"
+        formula = f"{load:g} requests at a time"
     slots = f", {stats.slots} calls at a time in each" if stats.slots > 1 else ""
-    return target, "load", f"{figures}, a + {policy.headroom:g}·√a → {staffed}{slots}"
+    return target, "load", f"{formula}, a + {policy.headroom:g}·√a → {staffed}{slots}"
 
 
 def _calls_words(stats: Stats) -> str:
@@ -278,8 +291,8 @@ def _held_back(stats: Stats, policy: ScalePolicy, history: ScaleHistory) -> tupl
         )
     if history.trying:
         return 1, "one replica tries the handler"
-    at_most = min(max(1, policy.min, math.ceil(stats.inflight / stats.slots)), policy.max)
-    return min(max(1, stats.wanted), at_most), "its replicas can't serve"
+    max_replicas = min(max(1, policy.min, math.ceil(stats.inflight / stats.slots)), policy.max)
+    return min(max(1, stats.wanted), max_replicas), "its replicas can't serve"
 
 
 def _note_failure(stats: Stats, history: ScaleHistory, now: float) -> None:
@@ -301,20 +314,20 @@ def _note_failure(stats: Stats, history: ScaleHistory, now: float) -> None:
 
 
 def _limit(
-    stats: Stats, policy: ScalePolicy, wanted: int, target: int, history: ScaleHistory, now: float
+    stats: Stats, policy: ScalePolicy, desired: int, target: int, history: ScaleHistory, now: float
 ) -> Limit:
     """Return the limit that keeps calls queued, with hysteresis."""
-    starts = STARTS_PER_CORE * stats.cores
+    max_starts = STARTS_PER_CORE * stats.cores
     limit: Limit = ""
-    runs_all = stats.inflight >= (stats.calls.max_inflight or math.inf)
-    if stats.waiting and not stats.failing and not runs_all:
+    is_at_max_inflight = stats.inflight >= (stats.calls.max_inflight or math.inf)
+    if stats.waiting and not stats.failing and not is_at_max_inflight:
         if stats.missing:
             limit = "machine"
-        elif stats.starting >= CHURN * starts or (not stats.room and target > wanted):
+        elif stats.starting >= CHURN * max_starts or (not stats.room and target > desired):
             limit = "engine"
         elif stats.is_full:
             limit = "machine"
-        elif wanted >= policy.max:
+        elif desired >= policy.max:
             limit = "max"
     if limit:
         if now - history.short_at > PAUSE:

@@ -40,8 +40,12 @@ class AutoRollback:
         self._good = ""
         #: The last known good version before the current one.
         self._previous = ""
-        #: The present version, since when, and whether calls were served.
-        self._now, self._since, self._has_served = "", 0.0, False
+        #: The current version.
+        self._now = ""
+        #: When the current version was first observed.
+        self._since = 0.0
+        #: Whether the current version has served calls.
+        self._has_served = False
 
     def hear(self, version: str, now: float, *, failing: str, serves: bool) -> str:
         """Record the current version's state. Return the version to roll back to, or "".

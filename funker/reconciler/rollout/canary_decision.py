@@ -37,8 +37,8 @@ class _Trial:
         # compare.
         may_be_worse = is_failing(new.errors, new.calls, 2 * old.rate)
         if is_worse or (may_be_worse and is_overdue):
-            before = f"{old.errors} of {old.calls} in the present version"
-            return WithdrawCanary(name, f"{new.errors} of {new.calls} calls failed, {before}")
+            baseline = f"{old.errors} of {old.calls} in the current version"
+            return WithdrawCanary(name, f"{new.errors} of {new.calls} calls failed, {baseline}")
         if new.calls >= CALLS and not may_be_worse:
             return ReleaseCanary(name, f"{new.errors} of {new.calls} calls failed")
         if is_overdue:
@@ -56,7 +56,7 @@ class Canaries:
 
     @property
     def is_trying(self) -> bool:
-        return any(not trial.is_decided for trial in self._trials.values())
+        return any(not evaluation.is_decided for evaluation in self._trials.values())
 
     def decide_again(self, name: str) -> None:
         """Reevaluate a canary because the last decision could not be executed."""
@@ -68,24 +68,26 @@ class Canaries:
     ) -> list[Command]:
         """Evaluate all canaries. `labels` maps each canary that gets traffic to its label."""
         self._trials = {
-            name: trial
-            for name, trial in self._trials.items()
-            if labels.get(canary_of(name)) == trial.label
+            name: evaluation
+            for name, evaluation in self._trials.items()
+            if labels.get(canary_of(name)) == evaluation.label
         }
-        decided = []
+        commands = []
         for canary, label in labels.items():
             name = function_of_canary(canary)
-            trial = self._trials.setdefault(name, _Trial(label, now))
-            for counted, each in ((trial.new, canary), (trial.old, name)):
-                status = functions.get(each, FunctionStatus())
-                counted.hear(status.calls, status.faults)
-            loop = functions.get(canary, FunctionStatus()).crash_loop
-            if trial.is_decided:
+            evaluation = self._trials.setdefault(name, _Trial(label, now))
+            for counter, function_name in ((evaluation.new, canary), (evaluation.old, name)):
+                status = functions.get(function_name, FunctionStatus())
+                counter.hear(status.calls, status.faults)
+            crash_loop = functions.get(canary, FunctionStatus()).crash_loop
+            if evaluation.is_decided:
                 continue
             command = (
-                WithdrawCanary(name, f"crash loop: {loop}") if loop else trial.decide(name, now)
+                WithdrawCanary(name, f"crash loop: {crash_loop}")
+                if crash_loop
+                else evaluation.decide(name, now)
             )
             if command is not None:
-                trial.is_decided = True
-                decided.append(command)
-        return decided
+                evaluation.is_decided = True
+                commands.append(command)
+        return commands

@@ -31,27 +31,27 @@ def carry_out(backend: Backend, command: ReleaseCanary | WithdrawCanary) -> bool
             backend.remove(canary)
             log.info("%s was removed, and its canary with it", name)
             return True
-        tried = deployed.get(canary)
-        found = read_canary(tried.labels) if tried is not None else None
-        if found is None:
+        canary_spec = deployed.get(canary)
+        canary_info = read_canary(canary_spec.labels) if canary_spec is not None else None
+        if canary_info is None:
             log.warning("%s: can't read the settings of its canary %s", name, canary)
             return True
-        why = command.why
+        reason = command.why
         if isinstance(command, ReleaseCanary):
             try:
-                about = _said(found.about, f"released: {why}")
+                metadata = _said(canary_info.about, f"promoted: {reason}")
                 seen = Seen(deployed[name], is_exact=False)
-                require_free(found.spec, backend.functions())
-                backend.deploy(found.spec, about=about, seen=seen)
-                log.info("%s: its canary gets all calls: %s", name, why)
+                require_free(canary_info.spec, backend.functions())
+                backend.deploy(canary_info.spec, about=metadata, seen=seen)
+                log.info("%s: its canary was promoted: %s", name, reason)
             except Removed:
                 log.info("%s was removed, and its canary with it", name)
             except FunkerError as error:
-                why = f"it can't replace the present version: {error.message}"
-                command = WithdrawCanary(name, why)
+                reason = f"it can't replace the current version: {error.message}"
+                command = WithdrawCanary(name, reason)
         if isinstance(command, WithdrawCanary):
-            backend.reject(found.spec, _said(found.about, f"taken back: {why}"))
-            log.warning("%s: its canary was withdrawn: %s", name, why)
+            backend.reject(canary_info.spec, _said(canary_info.about, f"canary aborted: {reason}"))
+            log.warning("%s: its canary was aborted: %s", name, reason)
         backend.remove(canary)
     except FunkerError as error:
         log.warning("%s: %s", name, error)
@@ -59,6 +59,6 @@ def carry_out(backend: Backend, command: ReleaseCanary | WithdrawCanary) -> bool
     return True
 
 
-def _said(about: About, what: str) -> About:
+def _said(metadata: About, outcome: str) -> About:
     """Append the canary's outcome to the deploy message."""
-    return replace(about, message="; ".join(filter(None, (about.message, what))))
+    return replace(metadata, message="; ".join(filter(None, (metadata.message, outcome))))

@@ -117,8 +117,8 @@ def revert_target(name: str, versions: Sequence[Version], now: float) -> Version
             return target
         if target.repeats or now >= target.at + target.spec.watch:
             raise NoVersion(f"version {target.number} of {name} runs the same replicas")
-        skipped = (version for version in versions[1:] if version.number != target.number)
-        versions = [versions[0], *skipped]
+        remaining = (version for version in versions[1:] if version.number != target.number)
+        versions = [versions[0], *remaining]
 
 
 def rollback_note(labels: Mapping[str, str]) -> str:
@@ -135,5 +135,5 @@ def _is_automatic(version: Version) -> bool:
     return bool(version.repeats) and version.about.by == AUTHOR
 
 
-def _has_same_replicas(one: FunctionSpec, other: FunctionSpec) -> bool:
-    return is_same(one, other.changed(**{field: getattr(one, field) for field in _POLICIES}))
+def _has_same_replicas(spec: FunctionSpec, other: FunctionSpec) -> bool:
+    return is_same(spec, other.changed(**{field: getattr(spec, field) for field in _POLICIES}))

@@ -16,11 +16,11 @@ class CallCount:
     _last: tuple[int, int] | None = None
 
     def hear(self, calls: int, errors: int) -> None:
-        before = self._last
-        if before is not None:
-            began_anew = calls < before[0]
-            self.calls += calls if began_anew else calls - before[0]
-            self.errors += errors if began_anew else errors - before[1]
+        previous = self._last
+        if previous is not None:
+            was_reset = calls < previous[0]
+            self.calls += calls if was_reset else calls - previous[0]
+            self.errors += errors if was_reset else errors - previous[1]
         self._last = calls, errors
 
     @property
@@ -49,11 +49,11 @@ class Regression:
 
     @property
     def problem(self) -> str:
-        now = self._now
-        before = self._before
-        if not fails_more(now.calls, now.errors, before.calls, before.errors):
+        current = self._now
+        previous = self._before
+        if not fails_more(current.calls, current.errors, previous.calls, previous.errors):
             return ""
         return (
-            f"its new version fails more often: {now.errors} of {now.calls} calls, "
-            f"{before.errors} of {before.calls} before"
+            f"its new version fails more often: {current.errors} of {current.calls} calls, "
+            f"{previous.errors} of {previous.calls} before"
         )
