@@ -258,7 +258,7 @@ def described(record: CallRecord, *, now: float) -> list[str]:
     if record.run_ms is not None and record.at is not None:
         summary += f", {age(now - record.at)} ago"
         summary += f" (queued {milliseconds(record.queue_ms)}"
-        head += f", of which cold start {milliseconds(record.cold_ms)}" if record.cold_ms else ""
+        summary += f", of which cold start {milliseconds(record.cold_ms)}" if record.cold_ms else ""
         summary += f", start {milliseconds(record.start_ms)}"
         summary += f", run {milliseconds(record.run_ms)})"
     return [summary, *(f"  {line}" for line in (record.message or "").splitlines())]

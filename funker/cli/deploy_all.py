@@ -31,7 +31,7 @@ def deploy_all(
     deployer: Deployer,
     functions: Sequence[Wanted],
     orphans: Sequence[str],
-    form: Format,
+    output_format: Format,
     *,
     left_out: Collection[str] = (),
 ) -> int:
@@ -43,10 +43,12 @@ def deploy_all(
         deployer.start_listing()
     plans, errors = _plan_each(deployer.plan, functions)
     if errors:
-        return _refuse(errors, form)
+        return _refuse(errors, output_format)
     changing = [name for name, plan in plans.items() if plan.is_change]
     deployer.begin([plan.spec for plan in plans.values()], changing, left_out)
-    code = _deploy_each(lambda function: deployer.apply(plans[function.name]), functions, form)
+    code = _deploy_each(
+        lambda function: deployer.apply(plans[function.name]), functions, output_format
+    )
     with contextlib.suppress(FunkerError):  # the next deploy retries the cleanup
         deployer.backend.clear_contents()
     if code:  # a function that failed to update may still depend on the orphans
@@ -65,7 +67,7 @@ def deploy_all(
 def deploy_all_by_key(
     deployer: KeyDeployer,
     functions: Sequence[Wanted],
-    form: Format,
+    output_format: Format,
     *,
     left_out: Collection[str] = (),
 ) -> int:
@@ -74,8 +76,10 @@ def deploy_all_by_key(
     if not errors and len(plans) > 1:
         errors = deployer.begin([*plans.values()], left_out, warn=output.warn)
     if errors:
-        return _refuse(errors, form)
-    return _deploy_each(lambda function: deployer.apply(plans[function.name]), functions, form)
+        return _refuse(errors, output_format)
+    return _deploy_each(
+        lambda function: deployer.apply(plans[function.name]), functions, output_format
+    )
 
 
 def _plan_each(
@@ -93,18 +97,18 @@ def _plan_each(
     return plans, errors
 
 
-def _refuse(errors: Mapping[str, FunkerError], form: Format) -> int:
+def _refuse(errors: Mapping[str, FunkerError], output_format: Format) -> int:
     """Report the functions that failed validation. Return the exit code."""
     for name, error in errors.items():
         output.note(f"{name} failed:")
         output.fail(error)
-    _report([], form)
+    _report([], output_format)
     output.note("nothing was deployed")
     return next(iter(errors.values())).exit_code
 
 
 def _deploy_each(
-    deploy: Callable[[Wanted], Deployment], functions: Sequence[Wanted], form: Format
+    deploy: Callable[[Wanted], Deployment], functions: Sequence[Wanted], output_format: Format
 ) -> int:
     """Deploy functions in parallel and report each result. Return the exit code."""
     from funker.deploy.deployer import TakenBack
@@ -123,7 +127,7 @@ def _deploy_each(
                 code = code or result.exit_code
             else:
                 deployed.append((function, result))
-    _report(deployed, form)
+    _report(deployed, output_format)
     if failed and len(functions) > 1:
         changed = [
             deployment.name for _, deployment in deployed if deployment.outcome != "unchanged"
@@ -136,7 +140,7 @@ def _deploy_each(
 
 
 def preview(
-    deployer: Deployer, functions: Sequence[Wanted], orphans: Sequence[str], form: Format
+    deployer: Deployer, functions: Sequence[Wanted], orphans: Sequence[str], output_format: Format
 ) -> int:
     """Show what a deploy would change. The exit code is `CHANGES_PENDING` if anything would."""
     from funker.deploy.deployer import Change
@@ -154,7 +158,7 @@ def preview(
                 for warning in change.warnings:
                     output.warn(f"after this deploy: {warning}")
     changes += [Change(name, "remove") for name in orphans]
-    if form is Format.TABLE:
+    if output_format is Format.TABLE:
         for change in changes:
             show_change(change)
     else:
@@ -163,7 +167,7 @@ def preview(
             | {"differences": [difference._asdict() for difference in change.differences]}
             for change in changes
         ]
-        output.data(output.render(items, form, columns={}))
+        output.data(output.render(items, output_format, columns={}))
     is_unchanged = all(change.kind in ("unchanged", "keep") for change in changes)
     return code or (exit_codes.OK if is_unchanged else exit_codes.DIFFERS)
 
@@ -206,7 +210,7 @@ def done(deployment: Deployment, function: FunctionSettings) -> str:
     )
 
 
-def _report(deployed: Sequence[tuple[Wanted, Deployment]], form: Format) -> None:
+def _report(deployed: Sequence[tuple[Wanted, Deployment]], output_format: Format) -> None:
     """Print the function names on stdout, and a human-readable summary on stderr."""
     unchanged_count = 0
     for function, deployment in deployed:
@@ -219,4 +223,8 @@ def _report(deployed: Sequence[tuple[Wanted, Deployment]], form: Format) -> None
     if unchanged_count:
         output.note(f"{unchanged_count} function{'' if unchanged_count == 1 else 's'} unchanged")
     items = [asdict(deployment) for _, deployment in deployed]
-    output.data(output.render(items, Format.NAME if form is Format.TABLE else form, columns={}))
+    output.data(
+        output.render(
+            items, Format.NAME if output_format is Format.TABLE else output_format, columns={}
+        )
+    )

@@ -45,14 +45,14 @@ def as_yaml(value: object) -> str:
     yaml = YAML()
     yaml.default_flow_style = False
     stream = io.StringIO()
-    # Through JSON, so that both show the same values, without Python tags.
     # Round-trip through JSON, so that both formats show the same values, without Python tags.
+    yaml.dump(json.loads(json.dumps(value, default=str)), stream)
     return stream.getvalue().removesuffix("...\n")  # the document end marker after a bare scalar
 
 
-def as_data(value: object, form: Format) -> str:
+def as_data(value: object, output_format: Format) -> str:
     """Format a value as JSON or YAML. Return "" for any other format."""
-    return {Format.JSON: as_json, Format.YAML: as_yaml}.get(form, lambda _: "")(value)
+    return {Format.JSON: as_json, Format.YAML: as_yaml}.get(output_format, lambda _: "")(value)
 
 
 def as_table(
@@ -113,7 +113,7 @@ def render(
 
 
 def render_one(item: Mapping[str, object], output: Format, *, key: str) -> str:
-    """Format one item as JSON or YAML, or else print only the value of `key`."""
+    """Format one item as JSON or YAML, or else return only the value of `key`."""
     return as_data(item, output) or f"{item[key]}\n"
 
 

@@ -61,7 +61,8 @@ def reject_environment_as_variable(bare_variables: Sequence[str], file: Path | N
         if environment := reader.environment_like(variable, path, fuzzy=variable not in os.environ):
             raise UsageError(
                 f"--env sets a variable, but {environment} is an environment of {path}",
-                hint=f"Use `--environment {environment}`, or for a variable `--env {variable}=VALUE`.",
+                hint=f"Use `--environment {environment}`, or for a variable "
+                f"`--env {variable}=VALUE`.",
             )
 
 

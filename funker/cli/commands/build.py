@@ -55,7 +55,7 @@ def build(
     """Build a function's image and print the image name."""
     from funker.spec import FunctionConfig
 
-    form = options.chosen(format, json, default=Format.NAME)
+    output_format = options.chosen(format, json, default=Format.NAME)
     flags = options.given(name=name, port=port, handler=handler, runtime=runtime, command=command)
     if image is not None:
         if unused := [*flags.keys() - {"name", "port"}, *(["tag"] if tag else [])]:
@@ -73,7 +73,7 @@ def build(
         with output.progress():
             prepared = backend_of(ctx).prepare(source, base=base, tag=tag)
     fields = {"image": prepared.image_name, "digest": prepared.image, "platform": prepared.platform}
-    output.data(render_one(fields, form, key="image"))
+    output.data(render_one(fields, output_format, key="image"))
 
 
 def basename(reference: str) -> str:
@@ -99,7 +99,7 @@ def push(
     json: options.Json = False,
 ) -> None:
     """Push a function's image and print its digest reference."""
-    form = options.chosen(format, json, default=Format.NAME)
+    output_format = options.chosen(format, json, default=Format.NAME)
     backend = backend_of(ctx)
     from funker.spec import FunctionConfig
 
@@ -107,7 +107,7 @@ def push(
     with output.progress():
         image = backend.prepare(local_source, base=base).image if local_source else source
         pushed = backend.push(image, registry)
-    output.data(render_one({"image": pushed}, form, key="image"))
+    output.data(render_one({"image": pushed}, output_format, key="image"))
 
 
 def opened(config: FunctionConfig, *, update: bool = False) -> Source:

@@ -102,7 +102,7 @@ def call(
     from funker.protocol.messages import Error, Result
     from funker.spec.parse.values import parse_duration
 
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     request_body = payload(arguments or [], data, content_type)
     durations = options.given(timeout=timeout, deadline=deadline)
     limits = {flag: parse_duration(text, field=flag) for flag, text in durations.items()}
@@ -116,7 +116,7 @@ def call(
                 call_message = new_call()
                 if stream:
                     replica = results.print_parts(
-                        connection, call_message, form, body=request_body.rest
+                        connection, call_message, output_format, body=request_body.rest
                     )
                 else:
                     outcome = connection.begin(call_message, body=request_body.rest)
@@ -132,14 +132,14 @@ def call(
                     f"call {call_message.id} of {full_name}, served by {replica or 'a replica'}"
                 )
             if result is not None:
-                results.print_answer(result.body or b"", result.content_type, form)
+                results.print_answer(result.body or b"", result.content_type, output_format)
             return
         request_body.at_once()
         samples = _measured(
             lambda cancel: result_of(connection.run(new_call(), cancel=cancel)),
             repeat,
             concurrency,
-            form,
+            output_format,
         )
     raise typer.Exit(_exit_code(samples))
 
@@ -158,7 +158,7 @@ def _new_call(
 
 @contextlib.contextmanager
 def transport(
-    session: Session, name: str, address: str | None, way: str | None
+    session: Session, name: str, address: str | None, router: str | None
 ) -> Iterator[tuple[Transport, str]]:
     """Yield a transport, and the function name to use with it.
 
@@ -229,7 +229,10 @@ def _is_piped() -> bool:
 
 
 def _measured(
-    make_call: Callable[[threading.Event], object], repeat: int, concurrency: int, form: Format
+    make_call: Callable[[threading.Event], object],
+    repeat: int,
+    concurrency: int,
+    output_format: Format,
 ) -> list[Sample]:
     """Make the calls and print the statistics, even after Ctrl-C."""
     samples: list[Sample] = []
@@ -248,7 +251,7 @@ def _measured(
         if first_error is not None:
             output.fail(first_error)
         lines = "".join(f"{line}\n" for line in as_lines(summary))
-        output.data(as_data(summary._asdict(), form) or lines)
+        output.data(as_data(summary._asdict(), output_format) or lines)
     return samples
 
 

@@ -97,9 +97,9 @@ def calls(
     json: options.Json = False,
 ) -> None:
     """List recent calls with their outcome and latency, newest first."""
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     if tree is not None:
-        _show_tree(ctx.obj, name, tree, router, form)
+        _show_tree(ctx.obj, name, tree, router, output_format)
         return
     now = time.time()
     start = 0.0 if since is None else options.moment(since, now=now)
@@ -110,9 +110,9 @@ def calls(
             raise UsageError("--by-minute counts all calls", hint="Leave out the other options.")
         with asking(ctx.obj, name, router) as history:
             minutes = history.minutes(since=start or now - _RECENT_S)[:last]
-        if form is Format.TABLE:
+        if output_format is Format.TABLE:
             minutes = [_minute(rollup) for rollup in minutes]
-        output.data(render(minutes, form, columns=_MINUTE_COLUMNS, key="at"))
+        output.data(render(minutes, output_format, columns=_MINUTE_COLUMNS, key="at"))
         return
     with asking(ctx.obj, name, router) as history:
         id = after and history.find(after).id
@@ -121,23 +121,23 @@ def calls(
             since=start, failed=failed, limit=last, slowest=slowest, after=id or ""
         )
         history.tell_gaps()
-    if form is Format.TABLE:
+    if output_format is Format.TABLE:
         records = [_row(record, now=now) for record in history_records]
     else:
         records = [record.to_json() for record in history_records]
-    output.data(render(records, form, columns=_COLUMNS, key="id"))
+    output.data(render(records, output_format, columns=_COLUMNS, key="id"))
 
 
 def _show_tree(
-    session: Session, name: str | None, id: str, router: str | None, form: Format
+    session: Session, name: str | None, id: str, router: str | None, output_format: Format
 ) -> None:
     with asking(session, name, router) as history:
         call = history.find(id)
         records = history.tree(call.id) or [call]
-        payload_sample = history.contents(call.id) if form is Format.TABLE else {}
-    if form is not Format.TABLE:
+        payload_sample = history.contents(call.id) if output_format is Format.TABLE else {}
+    if output_format is not Format.TABLE:
         items = [record.to_json() for record in records]
-        output.data(render(items, form, columns=_COLUMNS, key="id"))
+        output.data(render(items, output_format, columns=_COLUMNS, key="id"))
         return
     output.data("".join(f"{line}\n" for line in drawn(records, call.id)))
     sections = {

@@ -139,7 +139,7 @@ def deploy(
     deploy starts from the default settings unless you add `--keep`. In a project, the settings come
     from funker.yaml.
     """
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     session: Session = ctx.obj
     arguments = [word for word in (path, *(name or ())) if word is not None]
     reject_environment_as_variable(flags.bare_variables, file)
@@ -178,7 +178,7 @@ def deploy(
         )
         with contextlib.closing(key_deployer):
             left_out = _left_out(selection[0], functions) if selection else []
-            code = deploy_all_by_key(key_deployer, functions, form, left_out=left_out)
+            code = deploy_all_by_key(key_deployer, functions, output_format, left_out=left_out)
             if selection and selection[0].is_preview and not code:
                 names_to_keep = [function.name for function in selection[0].functions]
                 result = key_deployer.remove_preview(selection[0].label, names_to_keep)
@@ -204,9 +204,9 @@ def deploy(
         functions = project.chosen(names)
         deployer.together = {*orphans, *(function.name for function in functions)}
         if dry_run:
-            raise typer.Exit(preview(deployer, functions, orphans, form))
+            raise typer.Exit(preview(deployer, functions, orphans, output_format))
         code = deploy_all(
-            deployer, functions, orphans, form, left_out=_left_out(project, functions)
+            deployer, functions, orphans, output_format, left_out=_left_out(project, functions)
         )
         if (label := project.own_names) and (label.branch or label.expires) and not code:
             from funker.deploy.deployed_environment import urls
@@ -221,12 +221,12 @@ def deploy(
     deployer = _deployer(backend, metadata, weight, is_guarded=False)
     desired = _with_last_deploy(deployer, desired, keep=keep)
     if dry_run:
-        raise typer.Exit(preview(deployer, [desired], [], form))
+        raise typer.Exit(preview(deployer, [desired], [], output_format))
     with output.progress():
         deployment = deployer.deploy(desired, source)
     for warning in deployment.warnings:
         output.warn(warning)
-    output.data(render_one(asdict(deployment), form, key="name"))
+    output.data(render_one(asdict(deployment), output_format, key="name"))
     if deployer.canaries:
         raise typer.Exit(watch(backend, deployer.canaries, weight))
     _introduce(deployment, desired.config, source, backend)

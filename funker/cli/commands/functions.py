@@ -77,41 +77,45 @@ def list_functions(
     Live status needs a running controller. A preview takes one line; `-o wide` lists its functions.
     """
     default = Format.NAME if quiet else Format.TABLE
-    form = options.chosen(format, json, default=default, has_wide=True)
+    output_format = options.chosen(format, json, default=default, has_wide=True)
     backend = backend_of(ctx)
     functions = backend.functions()
-    if form is Format.NAME:  # for scripts and shell completion, which need no status
+    if output_format is Format.NAME:  # for scripts and shell completion, which need no status
         output.data("".join(f"{function.name}\n" for function in functions))
         return
-    is_table = form in (Format.TABLE, Format.WIDE)
+    is_table = output_format in (Format.TABLE, Format.WIDE)
     if is_table:
         output.note(f"backend: {backend.name} ({backend.place})")
     status, problems, states = function_status.look(backend, functions)
-    urls = {} if form is Format.TABLE else _urls(functions, backend)
+    urls = {} if output_format is Format.TABLE else _urls(functions, backend)
     if not is_table:
         controller_fields = {"controller": [problem.to_json() for problem in problems]}
         items = [
             {**_fields(state), "urls": urls[state.function.name], **controller_fields}
             for state in states
         ]
-        output.data(render(items, form, columns={}))
+        output.data(render(items, output_format, columns={}))
         return
     now = time.time()
     for warning in (*_warnings(states), *preview_rows.warnings(states, now)):
         output.warn(warning)
     visible_states = [
-        state for state in states if form is Format.WIDE or not is_preview(state.function.labels)
+        state
+        for state in states
+        if output_format is Format.WIDE or not is_preview(state.function.labels)
     ]
     rows = [_row(state, now=now) for state in visible_states]
-    rows += preview_rows.rows(states, now) if form is Format.TABLE else []
+    rows += preview_rows.rows(states, now) if output_format is Format.TABLE else []
     columns = _COLUMNS if status is None else _LIVE_COLUMNS
-    if form is Format.WIDE:
+    if output_format is Format.WIDE:
         rows = [{**row, "url": next(iter(urls[str(row["name"])]), None)} for row in rows]
         # The status comes last, because errors can be long.
         columns = {**columns, **_WIDE_COLUMNS}
         columns["STATUS"] = columns.pop("STATUS")
-    is_truncated = form is Format.TABLE and status is not None
-    output.data(render(rows, form, columns=columns, width=_WIDTH if is_truncated else None))
+    is_truncated = output_format is Format.TABLE and status is not None
+    output.data(
+        render(rows, output_format, columns=columns, width=_WIDTH if is_truncated else None)
+    )
 
 
 def inspect(
@@ -121,19 +125,19 @@ def inspect(
     json: options.Json = False,
 ) -> None:
     """Show the details of functions, with troubleshooting hints."""
-    form = options.chosen(format, json, default=Format.JSON)
-    if form is Format.TABLE:
+    output_format = options.chosen(format, json, default=Format.JSON)
+    if output_format is Format.TABLE:
         raise UsageError("the details don't fit into a table", hint="Use -o json or -o yaml.")
     backend = backend_of(ctx)
     items = [backend.inspect(name) for name in names]
-    if form is not Format.NAME:
+    if output_format is not Format.NAME:
         functions = [backend.find(name) for name in names]
         states = function_status.look(backend, functions).functions
         items = [_merged(*pair) for pair in zip(items, states, strict=True)]
     for name, item in zip(names, items, strict=True):
         for text in advice_lines(item):
             output.warn(f"{name}: {text}")
-    output.data(render(items, form, columns={}))
+    output.data(render(items, output_format, columns={}))
 
 
 def remove(

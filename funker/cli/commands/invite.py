@@ -53,7 +53,7 @@ def invite(
     from funker.deploy.keys import create_key
     from funker.spec.parse.values import MAX_LIFE_S, parse_duration, parse_patterns
 
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     lifetime_s = parse_duration(expires, field="expires", most=MAX_LIFE_S)
     backend = backend_of(ctx)
     existing_keys = backend.keys()
@@ -80,12 +80,12 @@ def invite(
             apps, sign_in_urls, codes(backend, key, len(apps), LINK_S), strict=True
         )
     ]
-    if form is Format.TABLE:
+    if output_format is Format.TABLE:
         output.data("".join(f"{link['url']}\n" for link in links))
         duration = f" for {age(key.expires - time.time())}" if key.expires else ""
         output.note(f"Each link works once, within 7 days. {name} has access{duration}.")
     else:
-        output.data(render(links, form, columns=columns_of("name", "url")))
+        output.data(render(links, output_format, columns=columns_of("name", "url")))
 
 
 def web_apps(backend: Backend) -> list[DeployedFunction]:

@@ -101,7 +101,7 @@ def create(
 
     The key file on stdout is for FUNKER_KEY_FILE, and the token is for HTTP.
     """
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     from funker.deploy.keys import create_key, replace_key
     from funker.spec.parse.values import MAX_LIFE_S, parse_duration
 
@@ -110,7 +110,9 @@ def create(
     call = call and _for_this_project(call)
 
     def deliver(new_key: NewKey) -> None:
-        text = as_data({**_fields(new_key.key), "file": new_key.file, "token": new_key.token}, form)
+        text = as_data(
+            {**_fields(new_key.key), "file": new_key.file, "token": new_key.token}, output_format
+        )
         try:
             output.data(text or new_key.file)
         except OSError as error:  # includes a broken pipe, which other commands ignore
@@ -132,7 +134,7 @@ def create(
             deliver=deliver,
         )
     _warn_of_function(backend, new_key.key)
-    if as_data({}, form):  # JSON and YAML output already contains the token
+    if as_data({}, output_format):  # JSON and YAML output already contains the token
         return
     output.note(
         f"The key {name} works now. Save its file for FUNKER_KEY_FILE: it is shown only once."
@@ -174,10 +176,10 @@ def list_keys(
     ctx: typer.Context, format: options.Output = None, json: options.Json = False
 ) -> None:
     """List keys and their permissions."""
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     keys = backend_of(ctx).keys()
-    rows = [_row(key) if form is Format.TABLE else _fields(key) for key in keys]
-    output.data(render(rows, form, columns=_COLUMNS))
+    rows = [_row(key) if output_format is Format.TABLE else _fields(key) for key in keys]
+    output.data(render(rows, output_format, columns=_COLUMNS))
 
 
 @app.command("rm")
@@ -245,20 +247,20 @@ def rotate(
 @app.command()
 def init(ctx: typer.Context, format: options.Output = None, json: options.Json = False) -> None:
     """Create the controller's missing keys, as `funker up` does."""
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     with output.progress():
         made = backend_of(ctx).init_keys()
-    tell(made, form, nothing="The keys exist; nothing was changed.")
+    tell(made, output_format, nothing="The keys exist; nothing was changed.")
 
 
 @app.command()
 def shared(ctx: typer.Context, format: options.Output = None, json: options.Json = False) -> None:
     """Print the key file for stack files. The key may call and serve all functions."""
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     from funker.protocol.key_files import parse
 
     text = backend_of(ctx).client_key()
-    output.data(as_data(parse(text), form) or text)
+    output.data(as_data(parse(text), output_format) or text)
 
 
 def _fields(key: Key) -> dict[str, object]:

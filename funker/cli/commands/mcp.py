@@ -67,7 +67,7 @@ def mcp(
 
         pass_on(session.environ)
         return
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     backend = session.backend()
     functions = {function.name: read(function.labels).is_tool for function in backend.functions()}
     if not (call := parse_patterns(patterns or (), field="call")):
@@ -90,7 +90,9 @@ def mcp(
         f"# {_CLIENTS[client_name]}\n{config}\n\n" for client_name, config in configs.items()
     )
     fields = {"name": name, "url": url, "token": created.token, "clients": configs}
-    output.data(as_data(fields, form) or (f"{configs[client]}\n" if client else all_configs))
+    output.data(
+        as_data(fields, output_format) or (f"{configs[client]}\n" if client else all_configs)
+    )
     wildcard_note = ", also those deployed later" if "*" in "".join(call) else ""
     output.note(f"For {expires}, the key {name} may call {', '.join(call)}{wildcard_note}.")
     output.note(f"`funker calls` shows the model's calls, and `funker keys rm {name}` revokes it.")

@@ -15,9 +15,9 @@ _COLUMNS = {**columns_of("name", "state", "role", "functions", "controller"), "M
 
 def nodes(ctx: typer.Context, format: options.Output = None, json: options.Json = False) -> None:
     """List the nodes, with their functions and problems."""
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     items = [asdict(report) for report in backend_of(ctx).nodes()]
-    if form is Format.TABLE:
+    if output_format is Format.TABLE:
         for item in items:
             counts = item["functions"].items()
             item["functions"] = (
@@ -26,4 +26,4 @@ def nodes(ctx: typer.Context, format: options.Output = None, json: options.Json 
             )
             for column in ("controller", "lacks"):
                 item[column] = ", ".join(item[column]) or None
-    output.data(output.render(items, form, columns=_COLUMNS))
+    output.data(output.render(items, output_format, columns=_COLUMNS))

@@ -53,10 +53,10 @@ def open_page(
 
     The printed sign-in link works once, within a minute. The session lasts 12 hours.
     """
-    form = options.chosen(format, json, default=Format.NAME)
+    output_format = options.chosen(format, json, default=Format.NAME)
     backend = backend_of(ctx)
     url = _of_app(app, backend) if app else _of_page(backend)
-    output.data(render_one({"url": url}, form, key="url"))
+    output.data(render_one({"url": url}, output_format, key="url"))
     if not print_only and _has_browser():
         webbrowser.open(url)
 
@@ -134,7 +134,8 @@ def new_key(backend: Backend, prefix: str, call: Sequence[str], lifetime_s: floa
     """Create a key named after the current user, and remove expired keys with the same prefix."""
     from funker.deploy.keys import create_key
 
-    for key in backend.keys():  # noqa: SIM118  # a backend is not a dict
+    existing_keys = backend.keys()
+    for key in existing_keys:
         is_generated = re.fullmatch(rf"{prefix}.+-[0-9a-f]{{6}}", key.name)
         if is_generated and key.is_expired(time.time()):
             backend.remove_key(key.name)

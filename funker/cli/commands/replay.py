@@ -43,7 +43,7 @@ def replay(
     """
     from funker.client.call_encoding import request, result_of
 
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     job = ask(ctx, None, jobs_admin_api.replay(id))
     backend = ctx.obj.backend()
     config = config_of(backend, job, env or [], timeout or _TIMEOUT)
@@ -57,7 +57,7 @@ def replay(
         )
         with function.backend.transport(function.name) as transport:
             result = result_of(transport.run(call.replace(http=job["http"])))
-    print_answer(result.body or b"", result.content_type, form)
+    print_answer(result.body or b"", result.content_type, output_format)
 
 
 def config_of(

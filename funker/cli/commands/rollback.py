@@ -34,22 +34,22 @@ def versions(
     Each deploy that changes a function creates a version, and the last ten are kept. Scaling
     doesn't create one.
     """
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     history = backend_of(ctx).versions(name)
     from funker.spec.versions import given_up
 
     rolled_back = given_up(history)
     now = time.time()
-    if form is Format.TABLE:
+    if output_format is Format.TABLE:
         rows = [
             _row(version, now=now, is_given_up=version.number in rolled_back) for version in history
         ]
-        output.data(render(rows, form, columns=_COLUMNS, width=_WIDTH))
+        output.data(render(rows, output_format, columns=_COLUMNS, width=_WIDTH))
         return
     items = [
         {**version.to_json(), "given_up": version.number in rolled_back} for version in history
     ]
-    output.data(render(items, form, columns={}, key="number"))
+    output.data(render(items, output_format, columns={}, key="number"))
 
 
 def diff(

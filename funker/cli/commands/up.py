@@ -81,7 +81,7 @@ def up(
 
     Options persist from one `up` to the next until you turn them off or add --reset.
     """
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     variables = settings.given
     _check(variables)
     if "FUNKER_EMAIL" in variables or "FUNKER_ACME" in variables:
@@ -109,7 +109,7 @@ def up(
             raise
         with output.progress():
             changes = backend.up({**variables, "FUNKER_JOBS_ON": node}, reset=reset)
-    tell(changes, form, nothing="The controller is up already; nothing was changed.")
+    tell(changes, output_format, nothing="The controller is up already; nothing was changed.")
     if not changes and (address := backend.gateway()):
         output.note(f"Functions have URLs: http://{address}/function/NAME")
 
@@ -150,14 +150,14 @@ def down(
     json: options.Json = False,
 ) -> None:
     """Stop the controller. Functions stay deployed, and serve again after `funker up`."""
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     output.confirm("Stop the controller; calls wait until the next `funker up`", yes=yes)
     with output.progress():
         lines = backend_of(ctx).down()
-    tell(lines, form, nothing="The controller isn't up; nothing was changed.")
+    tell(lines, output_format, nothing="The controller isn't up; nothing was changed.")
 
 
-def tell(changes: list[str], form: Format, *, nothing: str) -> None:
+def tell(changes: list[str], output_format: Format, *, nothing: str) -> None:
     """Print the changes one per line, or `if_unchanged` if there are none."""
     text = "".join(f"{line}\n" for line in changes or [nothing])
-    output.data(as_data({"changes": changes}, form) or text)
+    output.data(as_data({"changes": changes}, output_format) or text)

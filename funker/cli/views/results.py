@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from funker.protocol.messages import Call
 
 
-def print_answer(body: bytes, content_type: str, form: Format) -> None:
-    if form in (Format.JSON, Format.YAML):
-        output.data(as_data(as_value(body, content_type), form))
+def print_answer(body: bytes, content_type: str, output_format: Format) -> None:
+    if output_format in (Format.JSON, Format.YAML):
+        output.data(as_data(as_value(body, content_type), output_format))
     elif not sys.stdout.isatty():
         output.data_bytes(for_pipe(body, content_type))
     elif (text := for_terminal(body, content_type)) is not None:
@@ -29,7 +29,7 @@ def print_answer(body: bytes, content_type: str, form: Format) -> None:
 
 
 def print_parts(
-    transport: Transport, call: Call, form: Format, *, body: Iterable[bytes] | None = None
+    transport: Transport, call: Call, output_format: Format, *, body: Iterable[bytes] | None = None
 ) -> str:
     """Make a streaming call and print each chunk as it arrives. Return the replica's name.
 
@@ -47,11 +47,11 @@ def print_parts(
         result = result_of(response)
         if result.items:
             for value in json.loads(result.body or b"[]"):
-                _print_part(value, form, is_item=True)
+                _print_part(value, output_format, is_item=True)
         else:
-            print_answer(result.body or b"", result.content_type, form)
+            print_answer(result.body or b"", result.content_type, output_format)
         return result.replica
-    if form is Format.TABLE and not response.head.items and not sys.stdout.isatty():
+    if output_format is Format.TABLE and not response.head.items and not sys.stdout.isatty():
         # Don't decode, since later chunks may not be text.
         reader = PartReader()
         for data in response:
@@ -62,7 +62,7 @@ def print_parts(
     try:
         for data in response:
             for chunk in decoder.feed(data):
-                _print_part(chunk, form, is_item=response.head.items)
+                _print_part(chunk, output_format, is_item=response.head.items)
         decoder.end()
     finally:
         if isinstance(chunk, str) and not chunk.endswith("\n") and sys.stdout.isatty():
@@ -70,17 +70,17 @@ def print_parts(
     return response.head.replica
 
 
-def _print_part(chunk: Any, form: Format, *, is_item: bool) -> None:
+def _print_part(chunk: Any, output_format: Format, *, is_item: bool) -> None:
     if isinstance(chunk, bytes):
-        if form is not Format.TABLE or sys.stdout.isatty():
+        if output_format is not Format.TABLE or sys.stdout.isatty():
             raise UsageError(
                 "the response is binary",
                 hint="Leave out -o, and redirect the output to a file.",
             )
         output.data_bytes(chunk)
-    elif form is Format.YAML:
+    elif output_format is Format.YAML:
         output.data(f"---\n{as_yaml(chunk)}")
-    elif form is Format.TABLE and not is_item:
+    elif output_format is Format.TABLE and not is_item:
         output.data(chunk)
     else:
         output.data(f"{json.dumps(chunk, ensure_ascii=False)}\n")

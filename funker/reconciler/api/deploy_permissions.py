@@ -26,11 +26,11 @@ LABELS = ("com.openfaas.",)
 OPERATORS = FunctionSettings.model_fields.keys() - DEPLOYERS
 #: Operator-only subfields of fields that deployers may set, such as `("calls", "record")`.
 _PARTS = [
-    (group, part)
+    (group, subfield)
     for setting in SETTINGS.values()
     if setting.deployers == "keep"
-    for group, _, part in [setting.field.partition(".")]
-    if part and group in DEPLOYERS
+    for group, _, subfield in [setting.field.partition(".")]
+    if subfield and group in DEPLOYERS
 ]
 _BY_HAND = "An operator can change it with `funker deploy`."
 

@@ -108,8 +108,8 @@ def serve(environ: Mapping[str, str], handler: FleetFunction) -> list[PlatformFu
 
 #: The request classes, by the value of `do`.
 REQUESTS: Mapping[str, type[FleetRequest]] = {
-    kind.do: kind
-    for kind in (
+    request.do: request
+    for request in (
         Info,
         Ls,
         Inspect,
@@ -128,6 +128,6 @@ REQUESTS: Mapping[str, type[FleetRequest]] = {
 }
 #: The requests of each restricted scope. A key can be granted a scope instead of the entire API.
 PARTS: Mapping[str, Mapping[str, type[FleetRequest]]] = {
-    DEPLOY: {kind.do: kind for kind in (Begin, Deploy)},
-    PREVIEW: {kind.do: kind for kind in (BeginPreview, DeployPreview, RmPreview)},
+    DEPLOY: {request.do: request for request in (Begin, Deploy)},
+    PREVIEW: {request.do: request for request in (BeginPreview, DeployPreview, RmPreview)},
 }

@@ -59,7 +59,7 @@ class Autoscaler:
         return state.see(function, now)
 
     def expects(self, name: str) -> int | None:
-        """Return the replica count that the autoscaler set. None if the function isn't autoscaled."""
+        """Return the count that the autoscaler set. None if the function isn't autoscaled."""
         state = self._states.get(name)
         return state.number if state is not None and state.is_scaled else None
 
@@ -210,8 +210,9 @@ class _ScaleState:
         manual_count = function.wanted
         return [
             TellOperator(
-                f"{name}: its number of replicas was set to {manual_count}, but the autoscaler decides: "
-                f"back to {self.number}. `funker scale {name}={manual_count}` pins a number",
+                f"{name}: its number of replicas was set to {manual_count}, but the autoscaler "
+                f"decides: back to {self.number}. `funker scale {name}={manual_count}` pins a "
+                "number",
                 name,
             )
         ]

@@ -132,7 +132,7 @@ def submit(
     json: options.Json = False,
 ) -> None:
     """Submit a background job and print its id."""
-    form = options.chosen(format, json, default=Format.NAME)
+    output_format = options.chosen(format, json, default=Format.NAME)
     request_body = payload(arguments or [], data, content_type).at_once()
     request = jobs_api.submit(
         _full_name(ctx, name, router),
@@ -150,7 +150,7 @@ def submit(
         at_once=concurrency_limit,
         debounce=debounce,
     )
-    output.data(render_one(ask(ctx, router, request), form, key="id"))
+    output.data(render_one(ask(ctx, router, request), output_format, key="id"))
 
 
 def publish(
@@ -175,14 +175,14 @@ def publish(
     """Publish an event and print the jobs created for subscribers."""
     from funker.client.events import described
 
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     request_body = payload(arguments or [], data, content_type).at_once()
     event = described(type, request_body.body, {"datacontenttype": request_body.content_type})
     (published,) = ask(ctx, router, jobs_api.publish([event], environment=environment))
     created_jobs = [{"function": name, "id": id} for name, id in published["jobs"].items()]
     if not created_jobs:
         output.warn(f"no function subscribes to {type}")
-    output.data(render(created_jobs, form, columns=columns_of("function", "id"), key="id"))
+    output.data(render(created_jobs, output_format, columns=columns_of("function", "id"), key="id"))
 
 
 @app.command("ls")
@@ -216,7 +216,7 @@ def list_jobs(
     json: options.Json = False,
 ) -> None:
     """List recent jobs."""
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
 
     def fetch(function: str) -> Sequence[Mapping[str, Any]]:
         if schedules:
@@ -226,14 +226,14 @@ def list_jobs(
 
     rows = _of_function(ctx, router, name or "", fetch)
     columns, key = (_SCHEDULES, "function") if schedules else (_COLUMNS, "id")
-    if form is Format.TABLE and schedules:
+    if output_format is Format.TABLE and schedules:
         rows = [
             {**schedule, "next_at": schedule.get("says") or schedule["next_at"]}
             for schedule in rows
         ]
-    elif form is Format.TABLE:
+    elif output_format is Format.TABLE:
         rows = [_row(job, now=time.time()) for job in rows]
-    output.data(render(rows, form, columns=columns, key=key))
+    output.data(render(rows, output_format, columns=columns, key=key))
 
 
 @app.command()
@@ -245,9 +245,9 @@ def run(
     json: options.Json = False,
 ) -> None:
     """Trigger a scheduled function now. Runs it without arguments and prints the job's id."""
-    form = options.chosen(format, json, default=Format.NAME)
+    output_format = options.chosen(format, json, default=Format.NAME)
     request = jobs_api.submit(_full_name(ctx, name, router), NOTHING.body, NOTHING.content_type)
-    output.data(render_one(ask(ctx, router, request), form, key="id"))
+    output.data(render_one(ask(ctx, router, request), output_format, key="id"))
 
 
 @app.command()
@@ -259,9 +259,9 @@ def inspect(
     json: options.Json = False,
 ) -> None:
     """Show all details of a job."""
-    form = options.chosen(format, json, default=Format.JSON)
+    output_format = options.chosen(format, json, default=Format.JSON)
     job = ask(ctx, router, jobs_admin_api.inspect(whole_id(ctx, router, id)))
-    output.data(as_yaml(job) if form is Format.YAML else as_json(job))
+    output.data(as_yaml(job) if output_format is Format.YAML else as_json(job))
 
 
 @app.command()
@@ -280,13 +280,13 @@ def result(
     from funker.client.jobs import Job
     from funker.spec.parse.values import parse_duration
 
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     seconds = None if timeout is None else parse_duration(timeout, field="timeout")
     job = Job(whole_id(ctx, router, id), ask=lambda request: ask(ctx, router, request))
     value = job.result(seconds)
     is_text = isinstance(value, str)  # printed as `funker call` prints a text response
     content_type, body = (TEXT, value.encode()) if is_text else encode_value(value)
-    print_answer(body, content_type, form)
+    print_answer(body, content_type, output_format)
 
 
 @app.command()
@@ -298,9 +298,9 @@ def cancel(
     json: options.Json = False,
 ) -> None:
     """Cancel a job, even if it is running. Prints its state."""
-    form = options.chosen(format, json, default=Format.NAME)
+    output_format = options.chosen(format, json, default=Format.NAME)
     job = ask(ctx, router, jobs_api.cancel(whole_id(ctx, router, id)))
-    output.data(render_one(job, form, key="state"))
+    output.data(render_one(job, output_format, key="state"))
 
 
 @app.command()

@@ -11,7 +11,7 @@ import typer
 
 from funker.cli import options, output
 from funker.cli.commands.jobs.group import Id, app, ask, whole_id
-from funker.cli.output import Format, age, columns_of, milliseconds, render
+from funker.cli.output import Format, age, milliseconds, render
 from funker.client import jobs_api
 from funker.client.call_encoding import encode_value
 from funker.protocol import arguments
@@ -29,9 +29,9 @@ def steps(
     json: options.Json = False,
 ) -> None:
     """List a job's workflow steps, and what it is waiting for."""
-    form = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.chosen(format, json, default=Format.TABLE)
     job_steps = ask(ctx, router, jobs_api.steps(whole_id(ctx, router, id)))
-    rows = [_row(step) for step in job_steps] if form is Format.TABLE else job_steps
+    rows = [_row(step) for step in job_steps] if output_format is Format.TABLE else job_steps
     columns = {
         "STEP": "name",
         "STATE": "state",
@@ -40,7 +40,7 @@ def steps(
         "DUE": "due",
         "RESULT": "answer",
     }
-    output.data(render(rows, form, columns=columns))
+    output.data(render(rows, output_format, columns=columns))
 
 
 @app.command("answer", help="Alias for `funker jobs signal`.")
