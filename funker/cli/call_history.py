@@ -165,7 +165,7 @@ class History:
     def find(self, id: str) -> CallRecord:
         """Return the call with this id or id prefix, or the latest call of the job with this id.
 
-        The call may still be running. Raises `CallNotRecorded`, or `UsageError` if the id is
+        The call may still be running. Raises `Forgotten`, or `UsageError` if the id is
         malformed, ambiguous, or belongs to another function.
         """
         id_prefix = id.lower()
