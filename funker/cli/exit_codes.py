@@ -81,7 +81,8 @@ def describe(error: FunkerError) -> Iterator[tuple[str, str]]:
     if isinstance(error, CallError) and error.replica:
         yield "detail", f"replica: {error.replica}"
     # Not only call errors have these attributes: a failed deploy does too.
-    traceback, output = getattr(error, "traceback", ""), getattr(error, "output_tail", "")
+    traceback = getattr(error, "traceback", "")
+    output = getattr(error, "output_tail", "")
     yield from _block("", traceback)
     # A handler that failed to load has also printed the traceback. Don't show it twice.
     yield from _block("last output:", output.replace(traceback.strip(), "").lstrip("\n"))

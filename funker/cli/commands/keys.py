@@ -249,8 +249,8 @@ def init(ctx: typer.Context, format: options.Output = None, json: options.Json =
     """Create the controller's missing keys, as `funker up` does."""
     output_format = options.chosen(format, json, default=Format.TABLE)
     with output.progress():
-        made = backend_of(ctx).init_keys()
-    tell(made, output_format, nothing="The keys exist; nothing was changed.")
+        changes = backend_of(ctx).init_keys()
+    tell(changes, output_format, nothing="The keys exist; nothing was changed.")
 
 
 @app.command()
