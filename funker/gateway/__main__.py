@@ -1,4 +1,4 @@
-"""`python -m funker.gateway`: the gateway's process."""
+"""Runs the gateway: `python -m funker.gateway`."""
 
 from funker.gateway.server import main
 

@@ -1,6 +1,6 @@
-"""Answers every request to the gateway, except those that go straight to web servers.
+"""Handles every request to the gateway that isn't proxied to a web app.
 
-Requests for functions bypass starlette, which is slower. `ROUTES` contains everything else.
+Requests for functions bypass Starlette, which is slower. `ROUTES` lists the gateway's endpoints.
 """
 
 from __future__ import annotations
@@ -47,15 +47,16 @@ from funker.protocol.flow_control import WINDOW
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.messages import Call, Error, Result
 
-#: Bytes of all bodies in memory. Above this limit, only short bodies are accepted.
+#: Limit on the total size of buffered bodies. Above it, only bodies that arrive in one read are
+#: accepted.
 MAX_HELD = 256 * 1024 * 1024
-#: Headers of answers that change what the browser keeps or does for the whole host name.
+#: Response headers that change the browser's state for the entire host.
 _OF_THE_HOST = frozenset(
     {b"clear-site-data", b"set-cookie", b"strict-transport-security", b"www-authenticate"}
 )
-#: The gateway's own paths that have to work while no router has ever answered.
+#: The gateway's endpoints that must work before any router has replied.
 _WITHOUT_ROUTER = ("healthz", "metrics")
-#: The answer to an unknown host name as long as no router can tell what the name means.
+#: The error for an unknown host name while no router is available to resolve it.
 _NO_LIST = {
     "error": "router_unavailable",
     "message": "the gateway can't find out which function has this address",
@@ -68,8 +69,8 @@ async def healthz(_: StarletteRequest) -> StarletteResponse:
     return PlainTextResponse("ok\n")
 
 
-#: Everything except functions. `request.app.state` has the `router`, a `LoopTransport`, and
-#: `functions`, a `FunctionList`.
+#: The gateway's endpoints. `request.app.state` provides `router` (a `LoopTransport`), `functions`
+#: (a `FunctionCacheRefresher`) and `tools` (a `ToolCache`).
 ROUTES = [
     Route("/healthz", healthz),
     *metrics.ROUTES,
@@ -94,6 +95,8 @@ async def _no_route(request: StarletteRequest, error: Exception) -> StarletteRes
 
 
 class App:
+    """Routes a request to a function, the job service, the MCP endpoint or one of `ROUTES`."""
+
     def __init__(
         self,
         router: LoopTransport,
@@ -219,7 +222,7 @@ class App:
     async def _outcome(
         self, call: Call, body: AsyncIterator[bytes] | None
     ) -> Result | Error | LoopAnswerReader:
-        """Return what the function answers, or what it has just answered to the same question."""
+        """Make the call and return its outcome, unless the dashboard cache has a fresh result."""
         if (known := self._shared.find(call)) is not None:
             return known
         outcome = await self._router.begin_routed(call, body=body)
@@ -227,19 +230,20 @@ class App:
         return outcome
 
     def _may_be_new(self, target: Target | None, head: Head) -> bool:
-        """Whether the right answer may depend on a deploy that the gateway hasn't heard of."""
+        """Whether routing may depend on a deploy that isn't in the function cache yet."""
         if target is None:
             return not self._is_own(head.headers, head.path.decode("latin-1"))
         if not target.is_certain or self._directory.known(target).status.http is not None:
             return not target.is_certain
-        # The router finds a new function, but only the gateway knows what browsers need.
+        # The router can route calls to a new function, but handling a browser's request (a
+        # preflight or a page view) requires the function's HTTP settings.
         return head.method == "OPTIONS" or b"text/html" in dict(head.headers).get(b"accept", b"")
 
     def _is_own(self, headers: Headers, path: str) -> bool:
-        """Whether the gateway itself answers, so that the host name can't be a function's."""
+        """Whether the request is for a gateway endpoint, whichever functions have been deployed."""
         first = path[1:].partition("/")[0]
         host = host_of(headers)
-        # A new gateway doesn't know yet which domains are apps, and these may have any path.
+        # Until the cache is loaded, any domain may belong to an app, which can use any path.
         may_be_app = not self._functions.is_read and _is_domain(host)
         if first in ("", "page") or (may_be_app and first not in _WITHOUT_ROUTER):
             return self._directory.hosts.is_page(host)
@@ -248,10 +252,10 @@ class App:
     async def _body(
         self, request: Request, conversation: Conversation, hold: Callable[[int], None]
     ) -> tuple[bytes, AsyncIterator[bytes] | None]:
-        """Return a request's whole body, or b"" and an iterator if the body needs a stream.
+        """Return `(body, None)`, or `(b"", chunks)` if the body is too large and must be streamed.
 
-        Raises `QueueFull` if the gateway holds too many bytes. A body that arrives at once is
-        always accepted, so that long bodies can't block short ones.
+        Raises `QueueFull` if the gateway already buffers too many bytes. A body that arrives in one
+        read is always accepted, so that large uploads can't starve small requests.
         """
         parts: list[bytes] = []
         size = request.length
@@ -271,12 +275,12 @@ class App:
 
 
 def _separate(conversation: Conversation) -> None:
-    """Separate two functions at one host name: the page of one function calls the other.
+    """Strip cookies and browser credentials when one function's web page calls another function.
 
-    At `page.localhost`, `/function/add` leads to the function `add`. To a browser, both are the
-    same site. So without this `add` would get the cookies of `page`, and could replace them. And a
-    token that a person has typed for `page` would let the page call every function that the token
-    allows.
+    At `shop.localhost`, `/function/add` routes to the function `add`, but the browser sees a single
+    origin. Without this, `add` would receive the cookies of `shop` and could overwrite them. And a
+    token that the user entered for `shop` would let its scripts call every function that the token
+    permits.
     """
     head = conversation.head
     kept = [(name, value) for name, value in head.headers if not _is_automatic(name, value)]
@@ -285,9 +289,9 @@ def _separate(conversation: Conversation) -> None:
 
 
 def _is_automatic(name: bytes, value: bytes) -> bool:
-    """Whether the header has cookies, or a token that a person typed into the browser's dialog.
+    """Whether the browser attaches this header automatically: cookies or Basic authentication.
 
-    Scripts send tokens as `Bearer`.
+    Scripts send their tokens as `Bearer`.
     """
     is_typed = name == b"authorization" and value.lstrip()[:5].lower() == b"basic"
     return is_typed or name == b"cookie"
@@ -305,7 +309,7 @@ async def _remaining_body(
 
 
 def _is_domain(host: str) -> bool:
-    """Whether the host is neither an IP address nor the name of a service."""
+    """Whether the host is a domain name, as opposed to an IP address or a service name."""
     return "." in host and host[-1].isalpha()
 
 
@@ -321,7 +325,7 @@ def _async_target(path: str) -> Target:
 
 
 async def _checked_job(call: Call, router: LoopTransport) -> Call:
-    """Check a request for a job, and put the function's full name into the request.
+    """Validate a request that submits a job, and expand the function's name to its full name.
 
     Raises the `CallError` that a direct call of the function or of its callback would raise.
     """

@@ -1,21 +1,21 @@
-"""The gateway's process: serves HTTP, and is connected to the router.
+"""The gateway's entry point: connects to the router, serves HTTP, and shuts down gracefully.
 
-FUNKER_HTTP             where it listens: `[HOST:]PORT` (8080), or `fd:N` for an open socket
-FUNKER_HTTP_TIMEOUT     how long a request waits for its answer (2m)
-FUNKER_HTTP_TRACEBACKS  `1`: answers of functions that failed contain the traceback
-FUNKER_MAX_BODY         the largest body of a request or an answer, in bytes, except for streams and
-                        web apps (16 MiB)
-FUNKER_GATEWAY_PROCESSES  how many processes serve requests (one for each CPU, and at most 4)
-FUNKER_OPENFAAS_PRIVATE  `1`: functions that clients of OpenFaaS deploy need a token over HTTP
-FUNKER_TRUSTED_PROXIES  addresses and networks, with commas between them, of proxies whose
-                        `X-Forwarded-*` headers count
-FUNKER_GATEWAYS         how many gateways there are. Of several, each has its clients move before it
-                        ends
+FUNKER_HTTP             the listen address: `[HOST:]PORT` (8080), or `fd:N` for an open socket
+FUNKER_HTTP_TIMEOUT     how long a request waits for its response (2m)
+FUNKER_HTTP_TRACEBACKS  `1`: error responses include the function's traceback
+FUNKER_MAX_BODY         the maximum size of a request or response body, in bytes, except for streams
+                        and web apps (16 MiB)
+FUNKER_GATEWAY_PROCESSES  the number of worker processes (one for each CPU, and at most 4)
+FUNKER_OPENFAAS_PRIVATE  `1`: functions deployed by OpenFaaS clients require a token over HTTP
+FUNKER_TRUSTED_PROXIES  comma-separated addresses and networks of the proxies whose
+                        `X-Forwarded-*` headers are trusted
+FUNKER_GATEWAYS         the number of gateways. With more than one, a gateway that shuts down first
+                        lets its clients move to the others
 FUNKER_PAGE_HOST        the dashboard's host name, in addition to localhost
-FUNKER_CADDY_KEY_FILE   the key file of the gateway's own Caddy
-FUNKER_CADDY_QUESTIONS  where Caddy asks which host names may have a certificate, like FUNKER_HTTP
-FUNKER_OPENFAAS_METRICS  `1`: `/metrics` also has the names that OpenFaaS's dashboards use
-OTEL_EXPORTER_OTLP_ENDPOINT  the collector of OpenTelemetry that gets spans
+FUNKER_CADDY_KEY_FILE   the file with the secret that authenticates the gateway's own Caddy
+FUNKER_CADDY_QUESTIONS  the listen address for Caddy's on-demand TLS checks, like FUNKER_HTTP
+FUNKER_OPENFAAS_METRICS  `1`: `/metrics` also exports the metrics that OpenFaaS dashboards use
+OTEL_EXPORTER_OTLP_ENDPOINT  the OpenTelemetry collector that receives spans
 """
 
 from __future__ import annotations
@@ -55,15 +55,14 @@ from funker.util import malloc_trim, process_log
 
 log = logging.getLogger(__name__)
 
-#: Seconds between checks of all connections.
+#: Interval for checking connection timeouts and reporting proxy stats to the router.
 LOOK_S = 1.0
-#: New objects between garbage collections. Requests leave almost no garbage.
+#: Allocations between garbage collections. It can be high because requests create few cycles.
 GC_THRESHOLD = 50_000
 
 
 class PatientTransport(LoopTransport):
-    """Waits for a standby router to take over, because the gateway can't call functions
-    directly."""
+    """Waits out a router failover, because the gateway can't call replicas directly."""
 
     wait_s = TAKEOVER_WAIT_S
 
@@ -71,7 +70,10 @@ class PatientTransport(LoopTransport):
 async def serve(
     environ: Mapping[str, str], listener: socket.socket, asked_at: socket.socket | None, crew: Crew
 ) -> None:
-    """Serve until SIGTERM. `asked_at` is for Caddy's questions. Raises `FunkerError`."""
+    """Serve until SIGTERM or SIGINT. Raises `FunkerError`.
+
+    `tls_check_socket` accepts Caddy's on-demand TLS checks.
+    """
     patience = parse_duration(
         environ.get("FUNKER_HTTP_TIMEOUT") or DEADLINE_S, field="FUNKER_HTTP_TIMEOUT"
     )

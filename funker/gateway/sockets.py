@@ -10,21 +10,21 @@ import socket
 from funker.protocol.errors import FunkerError
 from funker.spec.parse.values import parse_address
 
-#: Bytes that the kernel takes although it can't send them yet. By default it takes megabytes, and
-#: then nothing for a minute, so that a slow client looks like a client that reads nothing.
+#: Limit on unsent bytes in the kernel's send buffer (`TCP_NOTSENT_LOWAT`). By default the kernel
+#: accepts megabytes and then nothing for a minute, which makes a slow client look stalled.
 UNSENT = 128 * 1024
-_TCP_NOTSENT_LOWAT = 25  # Python names this option since 3.12
-#: Seconds of silence after which the kernel asks whether the client is still there. Routers and
-#: firewalls on the way forget a silent WebSocket after some minutes.
+_TCP_NOTSENT_LOWAT = 25  # the `socket` module defines this only since Python 3.12
+#: TCP keepalive idle time (`TCP_KEEPIDLE`). Without keepalive probes, NAT routers and firewalls
+#: drop an idle WebSocket after a few minutes.
 SILENT_S = 60
-#: Connections at a time. Further ones are closed at once.
+#: Maximum concurrent connections per process. Further connections are closed immediately.
 MOST = 20_000
-#: File descriptors reserved for other purposes than clients.
+#: File descriptors that aren't available for client connections.
 RESERVED_DESCRIPTORS = 100
 
 
 def max_connections() -> int:
-    """Let the process open as many files as it may, and return the number left for clients."""
+    """Raise the limit on open files to its maximum, and return how many connections it allows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(ValueError, OSError):
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
@@ -33,7 +33,7 @@ def max_connections() -> int:
 
 
 def open_listener(text: str, field: str = "FUNKER_HTTP") -> socket.socket:
-    """Open the socket that `text` names. Accepted connections inherit its options."""
+    """Listen on `[HOST:]PORT` or `fd:N`. Accepted connections inherit the socket's options."""
     listener = _opened(text, field)
     listener.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, UNSENT)
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -54,5 +54,5 @@ def _opened(text: str, field: str) -> socket.socket:
             hint=f"Stop the program that uses the port, or choose another one with {field}.",
         ) from None
     # Only a socket created from a descriptor has `proto` set to TCP, and asyncio disables Nagle's
-    # algorithm only then. Otherwise each answer would take 40 ms longer.
+    # algorithm only then. Otherwise each response would take 40 ms longer.
     return socket.socket(fileno=made.detach())

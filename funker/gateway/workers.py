@@ -8,25 +8,25 @@ import os
 import signal
 from collections.abc import Callable, Mapping
 
-#: The largest default number of processes. Functions need the other CPUs.
+#: Upper bound of the default process count, which leaves the remaining CPUs to functions.
 MOST_PROCESSES = 4
 
 
 class Crew:
-    """The gateway's processes, as one of them sees them.
+    """Forks the gateway's processes. Each process then has its own copy of this object.
 
-    A Python process keeps one CPU busy, and web servers answer more requests than one process can
-    pass on. So the gateway has a process for each CPU. They share nothing but the socket, like
-    gateways on several nodes. Make the crew before threads and event loops.
+    A Python process can use only one CPU, and web apps can serve more requests than one process can
+    proxy. The gateway therefore runs one process per CPU. Like gateways on different nodes, they
+    share nothing but the listening socket. Create this object before any thread or event loop.
 
-    The first process starts the others, and holds one end of a pipe. The others end when that end
-    is closed, however the first process ends.
+    The parent process holds the write end of a pipe. The children exit when that end is closed,
+    so they also exit if the parent is killed.
     """
 
     def __init__(self, size: int) -> None:
         self.size = size
         self._others: list[int] = []
-        #: Why the gateway ends without having been asked to. Empty: nothing has failed.
+        #: The reason for an unrequested shutdown. Empty if nothing has failed.
         self.failure = ""
         self._lifeline, self._end = os.pipe()
         for _ in range(size - 1):
@@ -39,16 +39,16 @@ class Crew:
 
     @property
     def is_first(self) -> bool:
-        """Whether this process has started the others."""
+        """Whether this is the parent process. False after `stop_children`."""
         return self._end != -1
 
     def watch(self, end: Callable[[], None]) -> None:
-        """Call `end` in the running event loop when the first process ends."""
+        """In a child, run `callback` in the current event loop when the parent closes the pipe."""
         if not self.is_first:
             asyncio.get_running_loop().add_reader(self._lifeline, end)
 
     def is_whole(self) -> bool:
-        """Whether all processes still run. Only the first process knows."""
+        """Whether all children are still running. Always true in a child."""
         for pid in self._others:
             ended, status = os.waitpid(pid, os.WNOHANG)
             if ended:
@@ -57,15 +57,15 @@ class Crew:
         return True
 
     def dismiss(self) -> None:
-        """Let the other processes end. Signal handlers may call this."""
+        """Close the pipe, so that the children shut down. Safe to call from a signal handler."""
         if self.is_first:
             os.close(self._end)
             self._end = -1
 
     def wait(self) -> None:
-        """Return when the other processes have ended."""
+        """Wait until all children have exited."""
         for pid in self._others:
-            with contextlib.suppress(ChildProcessError):  # `is_whole` has noticed the end
+            with contextlib.suppress(ChildProcessError):  # `are_all_running` has already reaped it
                 os.waitpid(pid, 0)
 
 

@@ -1,8 +1,8 @@
-"""A client's connection: gets the requests answered, one after the other.
+"""A client connection: dispatches its requests to handlers, one at a time and in order.
 
-    RequestReader ── ClientConnection ── Answerer
+    RequestParser ── ClientConnection ── RequestHandler
 
-This module has what every request handler needs: ordering, limits, and closing the connection.
+Implements what all request handlers share: pipelining, timeouts, backpressure and closing.
 """
 
 from __future__ import annotations
@@ -22,57 +22,58 @@ from funker.gateway.http.response import text
 from funker.gateway.http.serializer import AnswerFraming
 from funker.gateway.http.types import Header
 
-#: Seconds to keep an idle connection open. Proxies in front close idle connections after up to 120
-#: s (Caddy). If the gateway did so first, requests could get lost.
+#: Timeout of an idle persistent connection. It exceeds that of proxies in front (up to 120 s in
+#: Caddy): if the gateway closed first, a request sent at that moment would be lost.
 KEEP_ALIVE_S = 130
-#: Seconds for which a client may read nothing of its answer.
+#: A connection is aborted if the client reads nothing of its response for this long.
 STALLED_S = 30.0
-#: Seconds for a client to read the last answer while the gateway drops what still comes. Unread
-#: bytes would cause a reset, which can erase the answer (RFC 9112, 9.6).
+#: Duration of a lingering close, in which the gateway discards input while the client reads the
+#: last response. Unread input would cause a TCP reset, which can discard the response (RFC 9112,
+#: 9.6).
 LINGER_S = 2.0
-#: Seconds for a client that is gone to answer a probe.
+#: Time between probing a half-closed connection and checking for the TCP reset of a closed one.
 PROBE_S = 0.05
-#: Bytes of a request's body to hold until somebody takes them.
+#: High-water mark of the request body buffer, in bytes. Above it, reading pauses.
 AHEAD = 64 * 1024
-#: Requests that a client may send before the first answer.
+#: Maximum number of pipelined requests. A connection with more is aborted.
 MAX_AHEAD = 16
-#: Makes `close` reset a connection.
+#: The `SO_LINGER` value that makes `close` send a TCP reset.
 _RESET = struct.pack("ii", 1, 0)
 
 
 class Answerer:
-    """Answers one request. By default, it ignores what happens on the connection."""
+    """Handles one request. The event callbacks do nothing by default."""
 
-    #: Whether client and server have left HTTP.
+    #: Whether the connection has been upgraded from HTTP to a WebSocket.
     is_tunnel = False
 
     def start(self) -> None:
         raise NotImplementedError
 
     def on_body(self) -> None:
-        """More of the body has come, or all."""
+        """Called when more of the request body has arrived, and when the body is complete."""
 
     def on_disconnect(self) -> None:
-        """The client is gone."""
+        """Called when the client has disconnected."""
 
     def pause_answer(self) -> None:
-        """The client reads more slowly than the answer comes."""
+        """Called when the write buffer is full because the client reads too slowly."""
 
     def resume_answer(self) -> None:
-        """The client has caught up."""
+        """Called when the write buffer has drained."""
 
     def look(self, now: float) -> None:
-        """Check the time. Called each second."""
+        """Called once a second, to check timeouts."""
 
     def stop(self) -> None:
-        """Answer with an error, because the gateway ends."""
+        """End the request with an error, because graceful shutdown has timed out."""
 
 
 class ServerState:
-    """What all connections of a process share.
+    """State shared by all connections of a process.
 
     `handler_for` returns the handler of a request. Connections beyond `max_connections` are closed
-    at once.
+    immediately.
     """
 
     def __init__(self, handler_for: Callable[[Received], Answerer], max_connections: int) -> None:
@@ -88,7 +89,7 @@ class ServerState:
 
 
 class Received:
-    """A request as far as it has come, and the way back to its client."""
+    """A request whose body may still be arriving, with methods to write its response."""
 
     __slots__ = (
         "_parts",
@@ -116,7 +117,7 @@ class Received:
         self.held += len(data)
 
     def take(self) -> bytes:
-        """Return what has come of the body since the last call."""
+        """Remove and return the buffered part of the body."""
         if not self.held:
             return b""
         data = b"".join(self._parts)
@@ -126,9 +127,10 @@ class Received:
         return data
 
     def begin(self, status: int, headers: list[Header], reason: bytes = b"") -> bytes:
-        """Return the beginning of the answer, which the caller has to write."""
+        """Return the response's status line and headers. The caller must write them."""
         server = self.connection.server
-        # A client that waits for `100 Continue` may send its body after the answer, or not.
+        # A client that waits for `100 Continue` may or may not send its body after the response, so
+        # the connection can't be reused.
         is_unclear = not self.is_whole and not self.size and self.awaits_continue
         if server.is_draining or is_unclear:
             self.framing.keeps_alive = False
@@ -140,7 +142,7 @@ class Received:
             transport.write(data)
 
     def end(self, last: bytes) -> None:
-        """Write the last bytes of the answer, and go on to the next request."""
+        """Write the last bytes of the response, and proceed to the next request."""
         self.write(last + self.framing.end())
         self.connection.on_answered(self)
 
@@ -154,19 +156,20 @@ class Received:
 
 
 class ClientConnection(asyncio.Protocol):
-    """Call `look` each second."""
+    """The asyncio protocol of a client connection. Call `on_tick` once a second."""
 
     transport: Any
     _reader: RequestReader
 
     def __init__(self, server: ServerState) -> None:
         self.server = server
-        #: Whether the client reads more slowly than its answers come.
+        #: Whether the write buffer is full because the client reads too slowly.
         self.is_slow = False
-        # The requests without a complete answer, oldest first, and what answers the oldest.
+        # Requests without a complete response, oldest first.
         self._requests: deque[Received] = deque()
+        # The handler of the oldest request.
         self._answerer: Answerer | None = None
-        # The latest request. Its client may still be sending the body.
+        # The most recent request, whose body may still be arriving.
         self._latest: Received | None = None
         self._refusal: Refusal | None = None
         self._is_reading = True
@@ -177,7 +180,7 @@ class ClientConnection(asyncio.Protocol):
         # When the client must have read more, and the bytes that it had not read at the last look.
         self._send_by, self._unread = math.inf, 0
 
-    # From the transport
+    # Transport callbacks
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport
@@ -196,12 +199,12 @@ class ClientConnection(asyncio.Protocol):
             self._refuse(refusal)
 
     def eof_received(self) -> bool:
-        """Keep the connection if the client has sent whole requests, and waits for answers."""
+        """Keep a half-closed connection open if its complete requests still await responses."""
         is_waiting = self._latest is not None and self._latest.is_whole and self._requests
         if not is_waiting or self._lingers_until != math.inf or self._requests[0].head.upgrade:
             return False
         self._is_half_closed = True
-        # A client that is gone says the same. Only its answer to further bytes tells.
+        # A full close looks like a half-close. Only writing tells them apart, by causing a reset.
         self.transport.write(self._requests[0].framing.probe())
         asyncio.get_running_loop().call_later(PROBE_S, self._look_for_client)
         return True
@@ -222,7 +225,7 @@ class ClientConnection(asyncio.Protocol):
         if self._answerer is not None:
             self._answerer.resume_answer()
 
-    # From the reader
+    # Parser callbacks
 
     def on_head(self, head: Head) -> None:
         self._latest = received = Received(head, self)
@@ -233,7 +236,7 @@ class ClientConnection(asyncio.Protocol):
         elif len(self._requests) > MAX_AHEAD:
             self.transport.abort()
         else:
-            self.update_reading()  # the request's timeout doesn't run while it is queued
+            self.update_reading()  # pausing also suspends the read timeout of the queued request
 
     def on_body(self, data: bytes) -> None:
         received = self._latest
@@ -255,22 +258,22 @@ class ClientConnection(asyncio.Protocol):
         self.update_reading()
 
     def update_reading(self) -> None:
-        """Read only if nothing is left to do with what has come."""
+        """Apply backpressure: pause reading while requests are queued or the body buffer is full."""
         requests = self._requests
         is_free = not requests or (len(requests) == 1 and requests[0].held <= AHEAD)
         if is_free != self._is_reading and not self._is_half_closed:
             self._is_reading = is_free
             self.transport.resume_reading() if is_free else self.transport.pause_reading()
 
-    # The answers
+    # Responses
 
     def answer_with(self, answerer: Answerer) -> None:
-        """Let the oldest request be answered by `answerer`, instead of the present one."""
+        """Start `handler` for the oldest request, replacing the current handler."""
         self._answerer = answerer
         answerer.start()
 
     def on_answered(self, received: Received) -> None:
-        """The answer to the oldest request is complete."""
+        """Called when the response to the oldest request is complete."""
         self._requests.popleft()
         received.is_answered = True
         self._answerer = None
@@ -288,7 +291,7 @@ class ClientConnection(asyncio.Protocol):
         self.update_reading()
 
     def break_off(self, received: Received) -> None:
-        """End the connection, so that its client can't take the answer for complete."""
+        """Close the connection so that the client can tell that the response is incomplete."""
         self._requests.clear()
         self._answerer = None
         if received.framing.ends_with_connection:
@@ -324,10 +327,10 @@ class ClientConnection(asyncio.Protocol):
         if answerer is not None:
             answerer.on_disconnect()
 
-    # The end
+    # Closing and timeouts
 
     def _end(self) -> None:
-        """Close the connection after its client has read the answer."""
+        """Close the connection, lingering if the client may still be sending."""
         if self._reader.is_over or self._is_half_closed:
             self.transport.close()
         else:
@@ -336,27 +339,27 @@ class ClientConnection(asyncio.Protocol):
             self.transport.write_eof()
 
     def leave(self) -> None:
-        """End with the gateway, after the current answer.
+        """Begin graceful shutdown: close the connection unless a response is in progress.
 
-        A WebSocket ends at once: its client can already connect to another gateway.
+        A WebSocket is closed immediately, since its client can reconnect to another gateway.
         """
         if self._answerer is None or self._answerer.is_tunnel:
             self.transport.close()
 
     def stop(self) -> None:
-        """End soon: the gateway can't wait for the current answer."""
+        """End the current request with an error, because graceful shutdown has timed out."""
         if self._answerer is not None:
             self._answerer.stop()
 
     def look(self, now: float) -> None:
-        """Close the connection if its client is gone or too slow."""
+        """Check timeouts, and close the connection if the client is disconnected or too slow."""
         if now > self._lingers_until:
             self.transport.abort()
             return
         if self._answerer is not None:
             self._answerer.look(now)
         if self._answerer is not None and self._answerer.is_tunnel:
-            return  # a WebSocket may pause for any time
+            return  # WebSockets have no timeouts
         if self._is_half_closed:
             self._look_for_client()
         elif self._lingers_until == math.inf and self._refusal is None:
@@ -368,7 +371,7 @@ class ClientConnection(asyncio.Protocol):
         self._look_at_unread(now)
 
     def _look_for_client(self) -> None:
-        """Notice the reset with which a client that is gone answers."""
+        """Abort the connection if the client has sent a TCP reset."""
         if not self.transport.is_closing():
             poll = select.poll()
             poll.register(self.transport.get_extra_info("socket").fileno(), 0)

@@ -1,4 +1,4 @@
-"""A request to a function or to the gateway itself, as the coroutine that answers sees it."""
+"""A request-response cycle that is handled by a coroutine, and an adapter for ASGI apps."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ from funker.gateway.http.types import Header
 
 log = logging.getLogger(__name__)
 
-#: Bytes of an answer to write to the connection at a time.
+#: Large response bodies are written in chunks of this many bytes, to allow for backpressure.
 PART = 256 * 1024
 
 
 class Conversation(Answerer):
-    """Reads the body and writes the answer: `begin`, any number of `write`s, `end`.
+    """Lets a coroutine read the request body and write the response: `begin`, `write`s, `end`.
 
-    `handle` is cancelled if the client disconnects, or if the gateway can't wait any longer.
-    `reroute` returns another handler for the request, if `pass_on` asks for one.
+    `handle` is cancelled if the client disconnects, or if graceful shutdown times out. The
+    `reroute` callback returns another handler for the request, or None if there is none.
     """
 
     def __init__(
         self, received: Received, handle: Handle, reroute: Callable[[Received], Answerer | None]
     ) -> None:
         self.head = received.head
-        #: Headers that no answer may have.
+        #: Names of headers to remove from the response.
         self.dropped: frozenset[bytes] = frozenset()
-        #: Whether nobody waits for the answer any more.
+        #: Whether the response has ended, the client has disconnected, or the request was rerouted.
         self.is_over = False
         self._received = received
         self._framing = received.framing
@@ -44,7 +44,7 @@ class Conversation(Answerer):
             self._is_writable.set()
         self._task: asyncio.Task[None] | None = None
 
-    # For the connection
+    # Called by the connection
 
     def start(self) -> None:
         self._task = asyncio.get_running_loop().create_task(self._run())
@@ -78,10 +78,10 @@ class Conversation(Answerer):
         if not self.is_over:
             self.break_off()
 
-    # For the coroutine
+    # Called by the coroutine
 
     async def read(self) -> tuple[bytes, bool]:
-        """Return what has come of the body since the last call, and whether more follows."""
+        """Wait for the next chunk of the body. Return it, and whether more follows."""
         received = self._received
         if not (received.size or received.is_whole) and received.awaits_continue:
             self._received.write(self._framing.interim(100, b"Continue", []))
@@ -91,7 +91,7 @@ class Conversation(Answerer):
         return received.take(), not received.is_whole
 
     async def answer(self, status: int, headers: Sequence[Header], body: bytes) -> None:
-        """Send a whole answer."""
+        """Send a complete response."""
         first = self._begin(status, headers)
         if len(body) <= PART:
             self._end(first + self._framing.part(body))
@@ -105,7 +105,7 @@ class Conversation(Answerer):
         self._received.write(self._begin(status, headers))
 
     async def write(self, data: bytes) -> None:
-        """Wait for a slow client, and send more of the body."""
+        """Send a chunk of the body, waiting first if the write buffer is full."""
         await self._is_writable.wait()
         self._received.write(self._framing.part(data))
 
@@ -113,12 +113,12 @@ class Conversation(Answerer):
         self._end(self._framing.part(data))
 
     def break_off(self) -> None:
-        """End the connection, so that the client can't take the answer for complete."""
+        """Close the connection so that the client can tell that the response is incomplete."""
         self.is_over = True
         self._received.connection.break_off(self._received)
 
     def pass_on(self) -> bool:
-        """Hand the request to another handler, if there is one. Call it before `read`."""
+        """Pass the request to another handler, and return whether there is one. Call before `read`."""
         if (handler := self._reroute(self._received)) is None:
             return False
         self.is_over = True
@@ -134,12 +134,12 @@ class Conversation(Answerer):
         self._received.end(last)
 
 
-#: Answers a request.
+#: A coroutine function that handles a request.
 Handle = Callable[[Conversation], Awaitable[None]]
 
 
 async def run_asgi(application: ASGIApp, conversation: Conversation) -> None:
-    """Let an ASGI application answer."""
+    """Handle a request with an ASGI application."""
     head = conversation.head
     has_more = True
     path = head.path.decode("latin-1")

@@ -1,4 +1,4 @@
-"""All connections of a gateway's process."""
+"""Accepts and tracks the client connections of one gateway process."""
 
 from __future__ import annotations
 
@@ -13,16 +13,17 @@ from funker.gateway.http.connection import Answerer, ClientConnection, Received,
 
 log = logging.getLogger(__name__)
 
-#: Seconds for clients to move to another gateway, if there is one: each answer closes its
-#: connection.
+#: How long a gateway keeps serving after shutdown begins if there are other gateways. Responses
+#: carry `Connection: close` meanwhile, so that clients move to them.
 HANDOVER_S = 1
-#: Seconds for current requests to finish on shutdown, and for those that didn't to get an error.
+#: How long in-flight requests may take to finish on shutdown.
 GOODBYE_S = 8.0
+#: Time for sending error responses to the requests that outlast `GRACEFUL_SHUTDOWN_TIMEOUT_S`.
 STOP_S = 0.25
-#: The last seconds of `GOODBYE_S`, in which a lone gateway accepts no connections. The next gateway
-#: can open the port only when this one has exited.
+#: A sole gateway stops accepting connections this long before `GRACEFUL_SHUTDOWN_TIMEOUT_S` ends,
+#: and no earlier, because its successor can bind the port only after it has exited.
 CLOSED_S = 3
-#: Connections that the kernel accepts before the gateway does.
+#: Length of the kernel's queue of connections that haven't been accepted yet.
 BACKLOG = 2048
 
 
@@ -42,17 +43,18 @@ class Listener:
         )
 
     def look(self) -> None:
-        """Check all connections."""
+        """Update the `Date` header, and check the timeouts of all connections."""
         self._state.date = formatdate(usegmt=True).encode()
         now = time.monotonic()
         for connection in list(self._state.connections):
             connection.look(now)
 
     async def close(self, server: asyncio.Server, *, has_others: bool) -> None:
-        """Finish the current requests, and end all connections.
+        """Shut down gracefully: finish in-flight requests, then close all connections.
 
-        `has_others`: clients can move to another gateway before this one refuses connections.
-        A lone gateway goes on serving while slow requests finish, so that the port closes late.
+        With `has_others`, clients get time to move to another gateway before this one refuses
+        connections. A sole gateway keeps accepting while slow requests finish, to minimize
+        downtime.
         """
         self._state.is_draining = True
         if has_others:
@@ -80,7 +82,7 @@ class Listener:
             connection.transport.abort()
 
     async def _have_ended(self, timeout: float) -> bool:
-        """Return whether all connections end within `timeout` seconds."""
+        """Wait up to `timeout` seconds for all connections to close. Return whether they did."""
         until = time.monotonic() + timeout
         while self._state.connections and time.monotonic() < until:
             await asyncio.sleep(0.02)

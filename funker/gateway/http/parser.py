@@ -1,6 +1,6 @@
-"""Reads requests from the bytes of a connection, by the rules of RFC 9112. Pure.
+"""Parses HTTP/1.1 requests (RFC 9112) from the bytes of a connection. Pure.
 
-The same bytes give the same requests, however the network divides them.
+The result doesn't depend on how the bytes are split into reads.
 """
 
 from __future__ import annotations
@@ -16,36 +16,37 @@ import httptools
 
 from funker.gateway.http.types import Header
 
-#: Seconds for a request's headers to arrive, and for every `PROGRESS` bytes of its body.
+#: Timeout for a request's headers, and for each `MIN_BODY_PROGRESS_BYTES` of its body.
 REQUEST_S = 30.0
+#: Body bytes that must arrive to restart `READ_TIMEOUT_S`. This stops slow-POST attacks.
 PROGRESS = 16 * 1024
-#: Bytes of a request's headers, and of what comes between and after the chunks of a body.
+#: Size limit of a request's URL and headers, and of chunk extensions and trailers.
 MAX_HEAD = 64 * 1024
 
-#: A host name or an address, and perhaps a port.
+#: Matches a host name or IP address, with an optional port.
 _is_host = re.compile(rb"(?:[\w.~%!$&'()*+,;=-]*|\[[\da-fA-F:.]+\])(?::\d*)?").fullmatch
-#: A URL with its scheme and host: the host, and the rest.
+#: Matches an absolute-form request target. The groups are the authority and the remainder.
 _absolute = re.compile(rb"https?://([^/?#]*)(.*)", re.IGNORECASE | re.DOTALL).fullmatch
 
 
 class Head(NamedTuple):
-    """A request without its body. Names of headers are in lower case."""
+    """A request line and its headers. Header names are lowercase."""
 
     method: str
     path: bytes = b"/"
     query: bytes = b""
     headers: Sequence[Header] = ()
-    #: The address of the connection.
+    #: The IP address of the connection's peer.
     client: str = ""
     version: str = "1.1"
-    #: Whether the client may send another request over the connection.
+    #: Whether the connection is persistent, so that another request may follow.
     keeps_alive: bool = True
-    #: The protocol that the client wants to change to, if web servers may: b"websocket".
+    #: The `Upgrade` header of a WebSocket handshake. Empty for all other requests.
     upgrade: bytes = b""
 
 
 class Refusal(Exception):
-    """Raised if a request can't be read. No further one can be read either."""
+    """Raised for a malformed or stalled request. The connection can't carry further requests."""
 
     def __init__(self, status: int, words: str) -> None:
         super().__init__(words)
@@ -53,23 +54,23 @@ class Refusal(Exception):
 
 
 class Taker(Protocol):
-    """Gets the requests, piece by piece."""
+    """Receives the events of a `RequestParser`."""
 
     def on_head(self, head: Head) -> None: ...
     def on_body(self, data: bytes) -> None:
-        """More of the body has come, or more after a request to change the protocol."""
+        """Called with a chunk of the body, or with raw bytes that follow an upgrade request."""
 
     def on_whole(self) -> None: ...
 
 
 class RequestReader:
-    """Reads the requests of one connection. Times are in seconds."""
+    """Parses the requests of one connection. Times are in seconds."""
 
     def __init__(self, taker: Taker, client: str, now: float) -> None:
         self._taker = taker
         self._client = client
         self._parser = httptools.HttpRequestParser(self)
-        #: Whether the client can't send another request.
+        #: Whether the last request that the connection can carry is complete.
         self.is_over = False
         # Whether the client may have left HTTP, and whether it offers a protocol that no function
         # speaks.
@@ -79,7 +80,7 @@ class RequestReader:
         self._has_begun = self._in_line = False
         self._url = b""
         self._headers: list[Header] = []
-        # The headers that decide how to read the request.
+        # The headers that affect routing and framing: Host, Transfer-Encoding and Upgrade.
         self._decisive: list[Header] = []
         # The bytes since the last byte of a body, and the bytes of the body since `_due` was set.
         self._head_size = self._body_size = 0
@@ -88,11 +89,11 @@ class RequestReader:
 
     @property
     def is_idle(self) -> bool:
-        """Whether no request has begun since the last one."""
+        """Whether the connection is between two requests."""
         return self._due == math.inf
 
     def feed(self, data: bytes, now: float) -> None:
-        """Read the next bytes. Raises `Refusal`."""
+        """Parse the next bytes. Raises `Refusal`."""
         if self._is_raw:
             self._taker.on_body(data)
         if self._is_raw or self.is_over:
@@ -106,7 +107,7 @@ class RequestReader:
             raise self._too_large()
 
     def look(self, now: float, *, is_reading: bool) -> None:
-        """Raise `Refusal` if the client is too slow. Time without reading doesn't count."""
+        """Raise `Refusal` if the client is too slow. Time with reading paused doesn't count."""
         if self.is_idle or self._is_raw:
             return
         if not is_reading:
@@ -135,9 +136,9 @@ class RequestReader:
             raise Refusal(400, f"The request is no valid HTTP: {error}.") from None
 
     def _decline_offer(self, rest: bytes) -> None:
-        """Read a request again without its offer to change to another protocol.
+        """Parse the request again without its `Upgrade` header.
 
-        The parser takes all that follows for the other protocol, also the request's body.
+        httptools treats everything after the headers as the new protocol, including the body.
         """
         self._is_offer = False
         kept = [pair for pair in self._headers if pair[0] != b"upgrade"]
@@ -148,7 +149,7 @@ class RequestReader:
         self._parse(b"\r\n".join([*lines, b"", rest]))
 
     def _with_escaped_url(self, data: bytes) -> bytes:
-        """Escape the URL in a request's first line.
+        """Percent-encode non-ASCII bytes in the request line.
 
         `curl` sends a URL as typed, but the parser accepts only ASCII.
         """
@@ -159,7 +160,7 @@ class RequestReader:
         line = data[: length or None]
         return data if line.isascii() else quote(line, printable).encode() + data[len(line) :]
 
-    # From the parser
+    # httptools callbacks
 
     def on_message_begin(self) -> None:
         self._has_begun = True
@@ -173,7 +174,7 @@ class RequestReader:
             raise Refusal(414, f"The URL has more than {MAX_HEAD} bytes.")
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """Note a header. Trailers of a body come here, too, and nobody reads them."""
+        """Record a header. Also called for trailers, which are ignored."""
         name = name.lower()
         value = value.rstrip(b" \t")
         self._headers.append((name, value))
@@ -194,7 +195,7 @@ class RequestReader:
                 words = "CONNECT is for proxies that lead anywhere, and Funker is none."
                 raise Refusal(400, words)
             wanted = next((value for name, value in headers if name == b"upgrade"), b"")
-            # `h2c` would carry requests past the gateway's checks.
+            # An upgrade to `h2c` would let requests bypass the gateway's checks.
             if method != b"GET" or wanted.lower() != b"websocket":
                 self._is_offer = True
                 return
@@ -235,7 +236,7 @@ class RequestReader:
         self._taker.on_whole()
 
     def _check(self, version: str) -> None:
-        """Raise `Refusal` if the headers leave open for whom the request is, or where it ends."""
+        """Raise `Refusal` for an unsupported version, or an ambiguous host or message length."""
         hosts = [value for name, value in self._decisive if name == b"host"]
         if version not in ("1.0", "1.1"):
             raise Refusal(505, "Use HTTP/1.1.")

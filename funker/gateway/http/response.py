@@ -1,4 +1,4 @@
-"""A whole answer, and the plain ones that the gateway writes itself. Pure."""
+"""A complete response, and helpers for the gateway's own text and error responses. Pure."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class Response(NamedTuple):
 
 
 def text(status: int, words: str, headers: Sequence[Header] = (), *, kind: str = TEXT) -> Response:
-    """Create a response whose body has these words, and the end of a line."""
+    """Create a response whose body is `content` and a newline."""
     body = f"{words}\n".encode(errors="replace")
     described = [(b"content-type", kind.encode()), (b"content-length", b"%d" % len(body))]
     return Response(status, [*headers, *described], body)

@@ -1,4 +1,4 @@
-"""Turns an answer into bytes that its client can read, by the rules of RFC 9112. Pure."""
+"""Serializes HTTP/1.1 responses (RFC 9112). Pure."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from http import HTTPStatus
 from funker.gateway.http.parser import Head
 from funker.gateway.http.types import SWITCHING, Header
 
-#: The beginning of every answer.
+#: The start of every status line.
 VERSION = b"HTTP/1.1 "
 
 
 class AnswerFraming:
-    """The answer to one request: `begin`, any number of `part`s, `end`.
+    """Serializes the response to one request: `begin`, any number of `chunk`s, `end`.
 
-    Names of headers are in lower case. No header belongs to another connection.
+    Header names must be lowercase, and hop-by-hop headers must already be removed.
     """
 
     __slots__ = (
@@ -25,15 +25,16 @@ class AnswerFraming:
 
     def __init__(self, head: Head) -> None:
         self._head = head
-        #: Whether the connection can carry another request after the answer.
+        #: Whether the connection can carry another request after this response.
         self.keeps_alive = head.keeps_alive
         #: Whether nothing but the end of the connection ends the answer.
         self.ends_with_connection = self.is_begun = self._is_chunked = False
         self._has_body = True
+        # Empty if `probe` has already returned the start of the next status line.
         self._begins_with = VERSION
 
     def interim(self, status: int, reason: bytes, headers: list[Header]) -> bytes:
-        """Return an answer before the answer, such as 103 Early Hints."""
+        """Serialize an informational (1xx) response, such as 103 Early Hints."""
         if self._head.version == "1.0":
             return b""
         return self._first(status, reason, headers) + b"\r\n"
@@ -41,7 +42,7 @@ class AnswerFraming:
     def begin(
         self, status: int, headers: list[Header], *, date: bytes, reason: bytes = b""
     ) -> bytes:
-        """Return the answer's first line and headers. `date` is for answers without one."""
+        """Serialize the status line and headers. `date` is the default for the `Date` header."""
         self.is_begun = True
         names = [name for name, _ in headers]
         if status == 204:  # RFC 9110, 8.6
@@ -60,7 +61,7 @@ class AnswerFraming:
         return lines + (b"\r\n" if self.keeps_alive else b"connection: close\r\n\r\n")
 
     def part(self, data: bytes) -> bytes:
-        """Return a part of the body, or of what follows a change of the protocol."""
+        """Serialize a chunk of the body. After an upgrade, the bytes pass unchanged."""
         if not self._has_body or not data:
             return b""
         return b"%x\r\n%b\r\n" % (len(data), data) if self._is_chunked else data
@@ -69,9 +70,10 @@ class AnswerFraming:
         return b"0\r\n\r\n" if self._is_chunked else b""
 
     def probe(self) -> bytes:
-        """Return bytes that any further bytes of the answer may follow.
+        """Return bytes that can be sent early without corrupting the response.
 
-        They show whether the client still listens. A chunk's size may begin with zeros.
+        Writing them reveals whether the client is still connected. They are the start of the status
+        line, or a leading zero of the next chunk size.
         """
         if not self.is_begun:
             probe = self._begins_with

@@ -1,1 +1,8 @@
-"""The reverse proxy to web apps."""
+"""The reverse proxy to web apps.
+
+dispatch         decides whether a request is proxied or handled by the gateway's app
+leases           leases replica slots from the router
+proxy_request    forwards one request and its response
+upstream         a connection to a replica's web server
+cold_start_page  the page that users see while an app starts
+"""

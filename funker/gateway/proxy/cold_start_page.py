@@ -1,7 +1,7 @@
-"""Shows a person that a web app is starting, and then the app.
+"""Shows a loading page during the cold start of a web app, and reloads when the app is ready.
 
-The page is one answer that stays open. Its request waits for a visit like any other, so the start
-goes on, and nothing polls. When the visit begins, the page's end lets the browser ask again.
+The page is a single response that stays open. It waits for a lease like any other request, which
+keeps the cold start going without polling. Once it has a lease, it ends with a reload script.
 """
 
 from __future__ import annotations
@@ -19,17 +19,20 @@ from funker.protocol.errors import DeadlineExceeded, Unauthorized
 from funker.protocol.messages import Error
 from funker.telemetry.proxy_stats import NO_VISITS
 
-#: Seconds before a look may show the page. A page that only flashes is worse than a pause.
+#: How long a request waits before the page is shown. A page that only flashes is worse than a
+#: pause.
 PAGE_S = 1.5
-#: After these errors the browser asks again: a start may take longer than one request waits.
+#: Errors after which the browser reloads. A cold start may outlast the timeout of one request.
 _ASK_AGAIN = (DeadlineExceeded.code, Unauthorized.code, NO_VISITS)
 
 
 class WakingPage(Answerer):
+    """Responds with the loading page in place of a request that is waiting for a lease."""
+
     def __init__(
         self, received: Received, request: Request, visits: FunctionVisits, start_s: float | None
     ) -> None:
-        """`start_s` is how long the app's last start took."""
+        """`start_s` is the duration of the app's last cold start, if known."""
         self.is_waiting = True
         self._received = received
         self._request = request
@@ -41,18 +44,18 @@ class WakingPage(Answerer):
         headers = [
             (b"content-type", html_pages.HTML.encode()),
             (b"retry-after", b"%d" % math.ceil(max((self._start_s or 0) - waited_s, 1))),
-            (b"x-accel-buffering", b"no"),  # nginx would wait for the page's end
+            (b"x-accel-buffering", b"no"),  # nginx would otherwise buffer the page until it ends
             *html_pages.HEADERS,
         ]
         name = self._request.target.function
         page = html_pages.starting(name, waited_s=waited_s, start_s=self._start_s).encode()
-        # Not 200, which caches and search engines would take for the app.
+        # Not 200, or caches and search engines would mistake this page for the app.
         self._received.write(self._received.begin(503, headers) + self._received.framing.part(page))
         if (visit := self._visits.take(self)) is not None:
             self.admit(visit)
 
     def admit(self, visit: Visit) -> None:
-        # Not at once: each waiting page would add to the stack.
+        # Deferred, because releasing admits the next waiting page, which would recurse.
         asyncio.get_running_loop().call_soon(self._visits.give_back, visit, time.monotonic())
         self._end(html_pages.AGAIN)
 

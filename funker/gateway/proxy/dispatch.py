@@ -17,7 +17,7 @@ from funker.gateway.response.intercepts import own_answer
 
 
 class Dispatcher:
-    """`app` handles the requests that aren't proxied."""
+    """Proxies requests for web apps, and passes all other requests to `app`."""
 
     def __init__(
         self,
@@ -42,8 +42,11 @@ class Dispatcher:
         return Conversation(received, self._app, self._proxied)
 
     def _proxied(self, received: Received) -> Exchange | None:
-        """Return the way of a request to a web server. None: the function has none, or takes only
-        calls, or the gateway itself answers."""
+        """Return a handler that proxies the request.
+
+        None if the function has no web server or accepts only calls, or if the gateway responds
+        itself.
+        """
         head = received.head
         path = head.path.decode("latin-1")
         target = self._directory.target(head.headers, path)

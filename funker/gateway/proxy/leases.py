@@ -1,9 +1,10 @@
-"""Visits to web servers: calls during which the gateway sends requests to a replica itself.
+"""Leases on replica slots, which let the gateway send requests directly to a web app.
 
-The router gives each visit a slot of a replica. The gateway uses the slot for request after
-request, and returns the slot when no request needs it, when the replica leaves, or after `AGE_S`,
-so that other gateways and new replicas get their share. So a request that finds a free visit never
-passes the router, and all others wait there like any call.
+A lease is a long-running call (`visit` on the wire), to which the router assigns a slot. The
+gateway reuses the slot for one request after another. It returns the slot when the lease is idle,
+when the replica drains, or after `MAX_LEASE_AGE_S`, so that load spreads over other gateways and
+new replicas. A request that finds an idle lease bypasses the router. All others queue there like
+calls.
 """
 
 from __future__ import annotations
@@ -32,19 +33,20 @@ from funker.protocol.framing import PartReader
 from funker.protocol.messages import Call, Error, Served
 from funker.telemetry.proxy_stats import Receipt, ServedRequests
 
-#: Seconds for which a visit waits for the next request.
+#: How long an idle lease is kept for the next request.
 KEPT_S = 0.25
-#: The same while no router answers.
+#: How long an idle lease is kept while no router is connected, so that no new lease can be granted.
 ROUTERLESS_KEPT_S = 30.0
-#: Seconds after which a visit ends with its present request.
+#: A lease older than this ends after its current request.
 AGE_S = 3.0
-#: Visits of a function for which the gateway asks at a time. Other requests wait here.
+#: Maximum lease requests in flight per pool. Further HTTP requests queue in the gateway.
 ASKED = 256
-#: Receipts of a visit between two reports. Other requests are only counted.
+#: Maximum request records per lease and report. Further requests are only counted.
 RECEIPTS = 20
-#: Seconds between two remedies for a server that may be held up by another connection.
+#: Minimum interval between closing keep-alive connections to unblock a single-threaded upstream.
 REMEDY_S = 0.05
-#: Milliseconds of waiting for a visit that must not count as the app's own time.
+#: A request that waits this long for a lease gets a record, so that the wait isn't attributed to
+#: the app.
 DELAYED_MS = 250
 #: Errors of a replica that ended while a visit began, and the seconds until the gateway asks for
 #: another visit. No request was sent.
@@ -54,7 +56,7 @@ GOODBYE_S = 0.5
 
 
 class Visitor(Protocol):
-    """A request that needs a visit."""
+    """A request that waits for a lease."""
 
     is_waiting: bool
 
@@ -63,14 +65,19 @@ class Visitor(Protocol):
 
 
 class Server:
-    """What this gateway knows of a web server: the requests without an answer, oldest first."""
+    """Tracks this gateway's pending requests to one upstream."""
 
     def __init__(self) -> None:
+        #: When each request that has no response headers yet was sent, by lease, oldest first.
         self.unanswered: dict[Visit, float] = {}
         self._remedy_at = 0.0
 
     def is_held_up(self, now: float) -> bool:
-        """Return whether to close a connection, because the server may be waiting there."""
+        """Return whether to close a keep-alive connection that may be blocking the upstream.
+
+        A single-threaded server may wait on an idle connection while other requests are pending. A
+        true result starts the next `UNBLOCK_INTERVAL_S`.
+        """
         oldest = next(iter(self.unanswered.values()), now)
         if now < max(oldest + HELD_UP_S, self._remedy_at):
             return False
@@ -79,7 +86,7 @@ class Server:
 
 
 class Visit:
-    """One slot of a replica's web server."""
+    """A lease on one slot of a replica's web server."""
 
     def __init__(self, call: Call, function: FunctionVisits) -> None:
         self.call = call
@@ -90,7 +97,7 @@ class Visit:
         self.begin_s = self.pause_s = 0.0
         #: The name of the key whose owner sends the requests. Empty: anybody.
         self.caller = b""
-        #: The open connection to the server, if any.
+        #: The open connection to the upstream, if any.
         self.connection: ServerConnection | None = None
         #: When the visit began, and when its last request ended.
         self.begun_at = self.unused_since = 0.0
@@ -106,7 +113,7 @@ class Visit:
         return self._answer is not None and self._answer.is_asked_back
 
     async def run(self, router: LoopTransport) -> None:
-        """Begin the visit, and return after its end. Raises `CallError`."""
+        """Request the lease, and return when it has ended. Raises `CallError`."""
         outcome = await router.begin_routed(self.call, body=empty_until(self._end))
         if isinstance(outcome, Error):
             raise outcome.exception()
@@ -129,24 +136,25 @@ class Visit:
         self._function.on_begun(self)
 
     def end(self) -> None:
-        """Return the slot."""
+        """Return the slot to the router."""
         self.is_over = True
         self.drop_connection()
         self.report()
         self._end.set()
 
     def cancel(self) -> None:
-        """End the visit because the server doesn't answer, so that the replica looks after it."""
+        """Cancel the lease of an unresponsive upstream, which makes the replica check on it."""
         self.drop_connection(is_idle=False)
         self.end()
         if self._answer is not None:
             self._answer.close()
 
     async def leave_lost_server(self) -> None:
-        """Close the connection if the server can't be reached any more.
+        """Abort the connection if the upstream has become unreachable.
 
-        The router has ended the visit. The server may go on nevertheless, with a WebSocket, say, if
-        only its router was lost. But a lost node never closes a connection.
+        Called after the router has ended the lease. If only the replica's router was lost, the
+        upstream can still serve the connection, such as a WebSocket. But a lost node never closes a
+        connection.
         """
         if self.connection is None:
             return
@@ -157,7 +165,7 @@ class Visit:
                 self.connection.transport.abort()
 
     def drop_connection(self, *, is_idle: bool = True) -> None:
-        """Close the connection to the server, at once unless the server waits there."""
+        """Close the upstream connection: gracefully if it is idle, otherwise by aborting it."""
         if self.connection is not None:
             self.connection.owner = None
             transport = self.connection.transport
@@ -165,7 +173,7 @@ class Visit:
             self.connection = None
 
     def note(self, served: Receipt) -> None:
-        """Count a request. The first, the slowest, failed and delayed ones get a receipt."""
+        """Count a request, or keep its record if it failed, was delayed, or is the slowest so far."""
         is_notable = served.code or served.status >= 500 or served.took_ms > self._slowest_ms
         if (is_notable or served.waited_ms >= DELAYED_MS) and len(self._served.receipts) < RECEIPTS:
             self._slowest_ms = max(served.took_ms, self._slowest_ms)
@@ -174,7 +182,7 @@ class Visit:
             self._served.count(served.status, served.took_ms)
 
     def report(self) -> None:
-        """Tell the router about the requests since the last report."""
+        """Send the router the stats of the requests since the last report."""
         if self._served:
             body = self._served.to_json()
             self._served = ServedRequests()
@@ -182,7 +190,7 @@ class Visit:
 
 
 class FunctionVisits:
-    """The visits to one function for the owner of one token."""
+    """The leases for one function and one credential, and the requests that wait for them."""
 
     def __init__(self, visits: Visits, name: str, credential: str) -> None:
         self.visits = visits
@@ -190,13 +198,16 @@ class FunctionVisits:
         self._credential = credential
         self._free: list[Visit] = []
         self._waiting: deque[Visitor] = deque()
-        #: The visits that haven't begun, in order.
+        #: Leases that were requested but not yet granted, as an ordered set.
         self._asked: dict[Visit, None] = {}
         self.open: set[Visit] = set()
         self._checking: asyncio.Task[None] | None = None
 
     def take(self, visitor: Visitor) -> Visit | None:
-        """Return a free visit. None: `visitor` hears later."""
+        """Return an idle lease, or queue `waiter` and return None.
+
+        A queued waiter is later notified through `admit` or `reject`.
+        """
         while self._free:
             visit = self._free.pop()
             if not (visit.is_over or visit.is_asked_back):
@@ -207,7 +218,7 @@ class FunctionVisits:
         return None
 
     def leave(self) -> None:
-        """A visitor doesn't wait any more."""
+        """Remove waiters that have stopped waiting, and cancel surplus lease requests."""
         self._waiting = deque(each for each in self._waiting if each.is_waiting)
         while len(self._asked) > len(self._waiting):
             visit, _ = self._asked.popitem()
@@ -215,7 +226,7 @@ class FunctionVisits:
             visit.task.cancel()
 
     def give_back(self, visit: Visit, now: float) -> None:
-        """The request of this visit is over."""
+        """Pass a lease on to the next request, or end it if it has expired or been revoked."""
         is_old = now > visit.begun_at + AGE_S and self.visits.router.is_attached
         if is_old or visit.is_over or visit.is_asked_back:
             visit.end()
@@ -279,8 +290,9 @@ class FunctionVisits:
         self._ask()
 
     def look(self, now: float) -> bool:
-        """End visits that no request needs. Return whether the function has others."""
-        # Without a router no other visit can begin, so these serve until the next router is there.
+        """End idle leases that have timed out. Return whether the pool is still in use."""
+        # Without a router no lease can be granted, so the existing ones must last through a
+        # failover.
         kept_s = KEPT_S if self.visits.router.is_attached else ROUTERLESS_KEPT_S
         kept = [visit for visit in self._free if now < visit.unused_since + kept_s]
         for visit in self._free:
@@ -293,7 +305,7 @@ class FunctionVisits:
         return bool(kept or self._waiting or self._asked or self.open)
 
     async def _check_key(self) -> None:
-        """End requests that last, like WebSockets, if their key is gone."""
+        """Abort long-running requests, such as WebSockets, if their key has been revoked."""
         with contextlib.suppress(CallError):
             router = self.visits.router
             found = await router.query("function", function=self._name, credential=self._credential)
@@ -305,7 +317,7 @@ class FunctionVisits:
 
 
 class Visits:
-    """All visits of this gateway. `patience` is how long a request waits for a slot, in seconds."""
+    """All lease pools of this process. `timeout_s` is how long a request waits for a lease."""
 
     def __init__(self, router: LoopTransport, *, patience: float) -> None:
         self.router = router
@@ -315,7 +327,10 @@ class Visits:
         self._is_looking = False
 
     def of(self, function: str, credential: str) -> FunctionVisits:
-        """Return the visits to a function. Keep the result only while a request needs it."""
+        """Return the pool for a function and credential.
+
+        Unused pools are discarded, so keep the reference only for the duration of a request.
+        """
         key = function, credential
         if (found := self._functions.get(key)) is None:
             found = self._functions[key] = FunctionVisits(self, function, credential)
@@ -328,12 +343,12 @@ class Visits:
         return self._servers.setdefault(address._replace(key=b""), Server())
 
     def report(self) -> None:
-        """Tell the router about the requests of all open visits."""
+        """Send the router the request stats of all active leases."""
         for visit in self._open():
             visit.report()
 
     async def close(self) -> None:
-        """Return all slots."""
+        """Return all slots to the router."""
         for visit in self._open():
             visit.end()
         if tasks := [visit.task for visit in self._open() if visit.task is not None]:

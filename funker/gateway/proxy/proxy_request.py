@@ -1,15 +1,13 @@
-"""One request on its way to a function's web server, and the answer on its way back.
+"""Forwards one request to a web app, and its response back to the client.
 
-    client ── ClientConnection ── Exchange ── ServerConnection ── the server in a replica
+    client ── ClientConnection ── ProxyRequest ── UpstreamConnection ── web server in a replica
 
-An exchange waits for a visit (`visits`), and then passes bytes in both directions, never more than
-the slower side takes.
+A `ProxyRequest` waits for a lease (see `leases`), and then streams both bodies with backpressure.
 
-- A request is sent to one server, once. Only if the server refuses the connection does the request
-  go elsewhere.
-- The length of each body comes from the parser, so no header of a client or server can make bytes
-  of one message look like another message.
-- WebSockets pass as bytes once the server has answered with status 101, and have no time limit.
+- A request is sent at most once. It moves to another replica only if connecting fails.
+- Body lengths come from the parsers and messages are re-framed, which prevents request smuggling and
+  response splitting through the headers of a client or an upstream.
+- After a 101 response, a WebSocket is tunnelled as raw bytes, without a timeout.
 """
 
 from __future__ import annotations
@@ -38,13 +36,13 @@ if TYPE_CHECKING:
     from funker.gateway.request.function_request import Request
     from funker.gateway.request.tracing import RequestTrace
 
-#: The code in the receipt of a request whose client has disconnected.
+#: The error code in the record of a request whose client has disconnected.
 CANCELLED = "cancelled"
 _STARTING = (
     "Try again in a moment. With `--min 1` the app never sleeps, and FUNKER_HTTP_TIMEOUT of "
     "`funker up` lets requests wait longer."
 )
-#: Random names for requests. Asking the kernel for each would take 2 µs.
+#: Pregenerated random request ids. A system call for each id would cost 2 µs.
 _labels: list[str] = []
 
 
@@ -55,6 +53,8 @@ def _new_label() -> str:
 
 
 class Exchange(Answerer):
+    """Proxies one request. Implements `LeaseWaiter` and `UpstreamCallbacks`."""
+
     def __init__(
         self,
         received: Received,
@@ -64,7 +64,7 @@ class Exchange(Answerer):
         trace: RequestTrace | None,
         as_call: Callable[[Received], Answerer],
     ) -> None:
-        """`as_call` returns the handler for a replica that takes calls, but no proxied requests."""
+        """`as_call` returns the fallback handler for replicas that accept calls but no leases."""
         self._as_call = as_call
         self.is_waiting = True
         self._received = received
@@ -94,10 +94,10 @@ class Exchange(Answerer):
         if (visit := self._function.take(self)) is not None:
             self.admit(visit)
 
-    # The visit
+    # Acquiring a lease
 
     def admit(self, visit: Visit) -> None:
-        """Use this visit for the request."""
+        """Send the request with this lease, reusing its connection if possible."""
         self.is_waiting = False
         self._admitted = time.monotonic()
         self._visit = visit
@@ -109,7 +109,7 @@ class Exchange(Answerer):
         self._connecting = asyncio.create_task(self._connect(visit))
 
     def refuse(self, error: Error) -> None:
-        """There is no visit for the request."""
+        """Handle the failure to get a lease."""
         self.is_waiting = False
         if error.code == NO_VISITS:
             self._connection.answer_with(self._as_call(self._received))
@@ -120,19 +120,20 @@ class Exchange(Answerer):
         self._answer_error(error)
 
     def _is_starting(self) -> bool:
-        """Whether the app has no replica at all, rather than busy ones."""
+        """Whether the app is in a cold start: it has no replicas, as opposed to only busy ones."""
         known = self._directory.known(self._request.target)
         return known.is_app and not known.status.replicas
 
     def _show_page(self) -> bool:
-        """Let a page wait in this request's place, if a person waits for a start."""
+        """Switch to the cold start page if this is a page view during a cold start."""
         request = self._request
         if not (request.is_page_view and self._is_starting()):
             return False
         start_s = self._directory.known(request.target).status.start_s
         self.is_waiting = False
         self._connection.answer_with(WakingPage(self._received, request, self._function, start_s))
-        self._function.leave()  # only now, or nobody would wait for a moment
+        # Only after the page has queued, or the pending lease request would be cancelled.
+        self._function.leave()
         if self._trace is not None:
             self._trace.end(503, 0, "", "")
         return True
@@ -153,7 +154,7 @@ class Exchange(Answerer):
             if (other := self._function.take(self)) is not None:
                 self.admit(other)
 
-    # The request
+    # Forwarding the request
 
     def _send(self, server: ServerConnection) -> None:
         assert self._visit is not None
@@ -163,7 +164,7 @@ class Exchange(Answerer):
         server.begin(
             self, self._head() + self._more(), may_switch=bool(self._received.head.upgrade)
         )
-        if self._connection.is_slow:  # because of the answer before this one
+        if self._connection.is_slow:  # the previous response still fills the write buffer
             self.pause_answer()
 
     def _head(self) -> bytes:
@@ -176,7 +177,7 @@ class Exchange(Answerer):
         lines += [name + b": " + value for name, value in request.function_headers()]
         if self._visit is not None and self._visit.caller:
             lines.append(b"x-forwarded-user: " + self._visit.caller)
-        if b"host" not in request.sent:  # HTTP/1.0 needs none
+        if b"host" not in request.sent:  # optional in HTTP/1.0
             lines.append(b"host: localhost")
         if self._is_chunked:
             lines.append(b"transfer-encoding: chunked")
@@ -185,10 +186,12 @@ class Exchange(Answerer):
         return b"\r\n".join([*lines, b"\r\n"])
 
     def _more(self) -> bytes:
-        """Return what the server doesn't have yet of the request's body."""
+        """Return the body bytes that haven't been sent upstream yet, with chunked framing if needed."""
         received = self._received
         if received.head.upgrade and not self.is_tunnel:
-            self._is_sent = True  # what follows is no HTTP, and not for a server that stays with it
+            # Bytes after an upgrade request aren't HTTP. Withhold them until the upstream accepts
+            # it.
+            self._is_sent = True
             return b""
         data = received.take()
         if self._is_chunked and data:
@@ -203,20 +206,20 @@ class Exchange(Answerer):
         received = self._received
         if server is None or server.is_slow or not (received.held or not self._is_sent):
             return
-        # A server may refuse a large body and close the connection. Then writing would fail, and
-        # the answer would be lost. So read the answer first.
+        # An upstream may reject a large body and close the connection. A write would then fail and
+        # discard the response, so read the response first.
         if received.size > AHEAD and not self._framing.is_begun and server.is_readable():
             return
         if more := self._more():
             server.transport.write(more)
             self._extend()
 
-    # The answer
+    # Forwarding the response
 
     def on_head(self, status: int, reason: bytes, headers: list[Header]) -> None:
         dropped = hop_by_hop(dict(headers).get(b"connection", b""))
         passed = [pair for pair in headers if pair[0] not in dropped]
-        if status < 200 and status != SWITCHING:  # the answer follows
+        if status < 200 and status != SWITCHING:  # informational: the final response follows
             passed = kept_below_prefix(passed, self._request)
             self._out.append(self._framing.interim(status, reason, passed))
             return
@@ -244,7 +247,7 @@ class Exchange(Answerer):
             self._finish()
 
     def flush(self) -> None:
-        """Pass on what has come from the server."""
+        """Write the buffered response bytes to the client."""
         if self._out:
             data = b"".join(self._out) if len(self._out) > 1 else self._out[0]
             self._out.clear()
@@ -253,7 +256,7 @@ class Exchange(Answerer):
             self.on_body()
 
     def on_lost(self, *, is_whole: bool, problem: str) -> None:
-        """The server has closed the connection, or has sent no HTTP because of a `problem`."""
+        """Handle a closed upstream connection. `parse_error` is set if the response was malformed."""
         if self.is_tunnel:
             self._finish()
         elif not self._framing.is_begun:
@@ -266,7 +269,7 @@ class Exchange(Answerer):
         else:
             self._break_off(ReplicaLost.code, problem or "the server broke off its answer")
 
-    # Flow control: the slower side decides
+    # Backpressure
 
     def pause_answer(self) -> None:
         if self._server is not None:
@@ -276,12 +279,12 @@ class Exchange(Answerer):
         if self._server is not None:
             self._server.transport.resume_reading()
 
-    # The end
+    # Timeouts and completion
 
     def look(self, now: float) -> None:
-        """Stop the exchange if the server takes too long."""
+        """Check timeouts, and show the cold start page when it is due."""
         if self._connection.is_slow:
-            self._extend()  # the client is the slow one
+            self._extend()  # a slow client doesn't count against the upstream's timeout
         if self.is_waiting and now > self._began + PAGE_S and self._show_page():
             return
         if now < self._due or self.is_tunnel or self._connecting is not None:
@@ -321,7 +324,7 @@ class Exchange(Answerer):
             self._fail(code, why)
 
     def _extend(self) -> None:
-        """Count the server's time from now on, because bytes have passed."""
+        """Restart the upstream's timeout after progress, up to the client's deadline."""
         if self._visit is not None:
             limit = self._visit.pause_s if self._framing.is_begun else self._visit.begin_s
             self._due = min(time.monotonic() + limit, self._latest)
@@ -331,7 +334,7 @@ class Exchange(Answerer):
         self._function.leave()
 
     def _finish(self) -> None:
-        """The answer is complete."""
+        """Complete the response, and release the lease."""
         self._is_over = True
         self.flush()
         self._return_visit()
@@ -355,7 +358,7 @@ class Exchange(Answerer):
         self._received.end(self._received.begin(status, headers) + self._framing.part(body))
 
     def _return_visit(self, code: str = "", message: str = "") -> None:
-        """Note the request, and let the next one have the visit."""
+        """Record the request's stats, and release the lease for the next request."""
         visit = self._visit
         server = self._server
         now = time.monotonic()

@@ -1,4 +1,4 @@
-"""A connection to a function's web server: sends requests one at a time, and reads the answers."""
+"""A connection to an upstream (a replica's web server), which carries one request at a time."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ import httptools
 
 from funker.gateway.http.types import SWITCHING, Header
 
-#: Seconds for the server to accept a connection.
+#: Timeout for connecting, including authentication to the replica's port forwarder.
 CONNECT_S = 5.0
-#: Seconds without a request after which the connection is checked before the next one.
+#: A connection that has been idle for this long is polled for a close before it is reused.
 LOOK_S = 0.005
 
 
 class ServerAddress(NamedTuple):
-    """Where a server is. `key` opens the door of a replica in a container; empty: no door."""
+    """The address of an upstream.
+
+    `key` authenticates to the replica's port forwarder. It is empty for a direct connection.
+    """
 
     host: str
     port: int
@@ -26,7 +29,7 @@ class ServerAddress(NamedTuple):
 
 
 class Answered(Protocol):
-    """Gets the answer to a request, piece by piece. Names of headers are in lower case."""
+    """Receives the events of an `UpstreamConnection`. Header names are lowercase."""
 
     def on_head(self, status: int, reason: bytes, headers: list[Header]) -> None: ...
     def on_part(self, data: bytes) -> None: ...
@@ -37,24 +40,25 @@ class Answered(Protocol):
 
 
 class ServerConnection(asyncio.Protocol):
-    """Use `connect`. `owner` gets the answer to the present request."""
+    """Create with `connect`. `owner` receives the response to the current request."""
 
     transport: Any
 
     def __init__(self, key: bytes) -> None:
         self.owner: Answered | None = None
-        #: When the last answer ended.
+        #: When the last response ended.
         self.unused_since = 0.0
-        #: Whether the server has left HTTP, for a WebSocket.
+        #: Whether the connection has been upgraded from HTTP to a WebSocket.
         self.is_tunnel = False
         self._key = key
         self.opened: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        #: Whether the server reads more slowly than its request comes.
+        #: Whether the write buffer is full because the upstream reads too slowly.
         self.is_slow = False
         self._parser = httptools.HttpResponseParser(self)
-        # Small devices end their lines like this. The client gets other line ends anyway.
+        # Embedded servers may end lines with a bare LF. That is safe, as responses are
+        # re-serialized.
         self._parser.set_dangerous_leniencies(lenient_optional_cr_before_lf=True)
-        # Why the answer can't be read.
+        # The parse error, if the response is malformed.
         self._problem = ""
         self._headers: list[Header] = []
         self._reason = b""
@@ -64,30 +68,29 @@ class ServerConnection(asyncio.Protocol):
 
     @property
     def is_reusable(self) -> bool:
-        """Whether the server has read the last request, and can have another one."""
+        """Whether the last request was fully sent and the connection can carry another one."""
         if self._has_more or self.transport.is_closing():
             return False
         return self._keeps_alive and not self.transport.get_write_buffer_size()
 
     def begin(self, owner: Answered, data: bytes, *, may_switch: bool) -> None:
-        """Send a request, or its beginning. `may_switch`: the request asks for a WebSocket."""
+        """Send a request, or its first bytes. `may_switch` is true for a WebSocket handshake."""
         self.owner = owner
         self._is_whole = False
         self._may_switch = may_switch
         self.transport.write(data)
 
     def has_news(self) -> bool:
-        """Whether the server has closed an unused connection, though the event loop hasn't
-        noticed."""
+        """Whether the upstream has closed this idle connection, unnoticed by the event loop."""
         return time.monotonic() >= self.unused_since + LOOK_S and self.is_readable()
 
     def is_readable(self) -> bool:
-        """Whether the server has sent something that the event loop hasn't read."""
+        """Whether the socket has data or an EOF that the event loop hasn't read yet."""
         poll = select.poll()
         poll.register(self.transport.get_extra_info("socket").fileno(), select.POLLIN)
         return bool(poll.poll(0))
 
-    # From the transport
+    # Transport callbacks
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport
@@ -99,9 +102,9 @@ class ServerConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if (owner := self.owner) is None:
             if self.opened.done():
-                self.transport.abort()  # an answer without a request
+                self.transport.abort()  # an unsolicited response
             else:
-                self.opened.set_result(None)  # the door has opened
+                self.opened.set_result(None)  # the port forwarder has accepted the key
             return
         if self.is_tunnel:
             owner.on_part(data)
@@ -117,7 +120,7 @@ class ServerConnection(asyncio.Protocol):
                 self.transport.abort()
                 return
         if self._is_whole:
-            owner.on_end()  # the next request may follow at once
+            owner.on_end()  # may immediately send the next request on this connection
         else:
             owner.flush()
 
@@ -125,7 +128,7 @@ class ServerConnection(asyncio.Protocol):
         if not self.opened.done():
             self.opened.set_exception(ConnectionRefusedError())
         if self.owner is not None:
-            # An answer without a length ends with the connection.
+            # A response without a length is delimited by closing the connection (RFC 9112, 6.3).
             names = {name for name, _ in self._headers}
             has_end = names.isdisjoint((b"content-length", b"transfer-encoding"))
             is_whole = has_end and error is None and not self._problem
@@ -139,7 +142,7 @@ class ServerConnection(asyncio.Protocol):
         if self.owner is not None:
             self.owner.on_body()
 
-    # From the parser
+    # httptools callbacks
 
     def on_message_begin(self) -> None:
         self._has_more = self._has_more or self._is_whole
@@ -172,7 +175,7 @@ class ServerConnection(asyncio.Protocol):
 
 
 async def connect(address: ServerAddress) -> ServerConnection:
-    """Raises `OSError` if the server refuses the connection. Then no request was sent."""
+    """Connect to an upstream. Raises `OSError` on failure, in which case no request was sent."""
     loop = asyncio.get_running_loop()
     async with asyncio.timeout(CONNECT_S):
         _, connection = await loop.create_connection(
