@@ -59,8 +59,8 @@ _WITHOUT_ROUTER = ("healthz", "metrics")
 #: The error for an unknown host name while no router is available to resolve it.
 _NO_LIST = {
     "error": "router_unavailable",
-    "message": "the gateway can't find out which function has this address",
-    "hint": "Try again in a moment; `funker up` brings the controller up.",
+    "message": "the gateway can't resolve this URL to a function, because no router is available",
+    "hint": "Try again in a moment. `funker up` starts the controller.",
 }
 
 
@@ -269,7 +269,7 @@ class App:
                 return b"".join(parts), None
             if has_more and self._held > self._max_held:
                 raise QueueFull(
-                    f"the gateway already holds {self._max_held} bytes of requests and answers"
+                    f"the gateway already buffers {self._max_held} bytes of requests and responses"
                 )
         return b"", _remaining_body(parts, conversation, has_more=has_more)
 

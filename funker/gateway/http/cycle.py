@@ -74,7 +74,7 @@ class Conversation(Answerer):
         except Exception:
             log.exception("%s %s failed", self.head.method, self.head.path.decode("latin-1"))
             if not (self.is_over or self._framing.is_begun):
-                await self.answer(*text(500, "The gateway has failed. Its log says why."))
+                await self.answer(*text(500, "Internal gateway error. See the gateway's log."))
         if not self.is_over:
             self.break_off()
 

@@ -73,7 +73,7 @@ class Listener:
             connection.leave()
         if not await self._have_ended(give_up - time.monotonic()):
             log.warning(
-                "%d requests take too long, and end with an error", len(self._state.connections)
+                "graceful shutdown timed out, so %d requests fail", len(self._state.connections)
             )
             for connection in list(self._state.connections):
                 connection.stop()

@@ -133,7 +133,7 @@ class RequestReader:
         except httptools.HttpParserError as error:
             if self.is_over:  # these bytes follow the last request
                 return
-            raise Refusal(400, f"The request is no valid HTTP: {error}.") from None
+            raise Refusal(400, f"The request is not valid HTTP: {error}.") from None
 
     def _decline_offer(self, rest: bytes) -> None:
         """Parse the request again without its `Upgrade` header.
@@ -203,7 +203,7 @@ class RequestReader:
             self._is_raw = True
         if not path.startswith(b"/") and path != b"*":
             if not ((found := _absolute(path)) and _is_host(found[1])):
-                raise Refusal(400, "The URL is neither a path, nor http:// with a host name.")
+                raise Refusal(400, "The request target must be a path or an absolute URL.")
             headers = [(b"host", found[1]), *(pair for pair in headers if pair[0] != b"host")]
             path = found[2]
         path, _, query = path.partition(b"#")[0].partition(b"?")
@@ -244,13 +244,13 @@ class RequestReader:
             words = f"The request has {len(hosts)} Host headers instead of one."
             raise Refusal(400, words)
         if hosts and not _is_host(hosts[0]):
-            raise Refusal(400, "The Host header is no host name.")
+            raise Refusal(400, "The Host header is not a valid host name.")
         for name, value in self._decisive:
             if name == b"transfer-encoding" and value.lower() != b"chunked":
                 words = "A body may be sent in chunks, but in no other Transfer-Encoding."
                 raise Refusal(501, words)
             if name == b"transfer-encoding" and version == "1.0":
-                raise Refusal(400, "HTTP/1.0 has no Transfer-Encoding.")
+                raise Refusal(400, "HTTP/1.0 doesn't support Transfer-Encoding.")
 
     def _too_large(self) -> Refusal:
         words = f"The headers have more than {MAX_HEAD} bytes."

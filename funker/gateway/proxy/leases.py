@@ -118,7 +118,7 @@ class Visit:
         if isinstance(outcome, Error):
             raise outcome.exception()
         if not isinstance(outcome, LoopAnswerReader):
-            raise ProtocolError("the replica gave no address of its web server")
+            raise ProtocolError("the replica didn't send the address of its web server")
         self._answer = outcome
         parts = PartReader()
         async for data in outcome:

@@ -267,7 +267,7 @@ class Exchange(Answerer):
         elif is_whole:
             self.on_end()
         else:
-            self._break_off(ReplicaLost.code, problem or "the server broke off its answer")
+            self._break_off(ReplicaLost.code, problem or "the server's response is incomplete")
 
     # Backpressure
 

@@ -155,13 +155,13 @@ class ServerConnection(asyncio.Protocol):
     def on_header(self, name: bytes, value: bytes) -> None:
         name = name.lower()
         if name == b"transfer-encoding" and value.strip().lower() != b"chunked":
-            raise ValueError("it has another Transfer-Encoding than chunked")
+            raise ValueError("its Transfer-Encoding is not chunked")
         self._headers.append((name, value))
 
     def on_headers_complete(self) -> None:
         status = self._parser.get_status_code()
         if not 100 <= status <= 599 or (status == SWITCHING and not self._may_switch):
-            raise ValueError(f"it has the status {status}")
+            raise ValueError(f"unexpected status {status}")
         if self.owner is not None and not self._has_more:
             self.owner.on_head(status, self._reason, self._headers)
 
