@@ -90,8 +90,8 @@ async def _no_route(request: StarletteRequest, error: Exception) -> StarletteRes
         "hint": URL_HINT,
     }
     status, headers, body = refusal(error.status_code, fields)
-    named = {name.decode(): value.decode() for name, value in headers}
-    return StarletteResponse(body, status, {**(error.headers or {}), **named})
+    text_headers = {name.decode(): value.decode() for name, value in headers}
+    return StarletteResponse(body, status, {**(error.headers or {}), **text_headers})
 
 
 class App:
@@ -118,8 +118,9 @@ class App:
         self._clients = clients
         self._sessions = sessions
         self._directory = functions.directory
-        # Bytes of the bodies of all current requests and answers.
-        self._held, self._max_held = 0, max_held
+        # Total bytes of the request and response bodies that are currently in memory.
+        self._held = 0
+        self._max_held = max_held
         self._shared = SharedAnswers()
         self._others = Starlette(routes=ROUTES, exception_handlers={HTTPException: _no_route})
         self._others.state.router = router
@@ -127,61 +128,61 @@ class App:
         self._mcp = Mcp(router, self._directory, patience)
         self._others.state.tools = self._mcp.tools
 
-    async def __call__(self, conversation: Conversation) -> None:
-        path = conversation.head.path.decode("latin-1")
-        if self._directory.hosts.is_page_call(conversation.head.headers, path):
-            _separate(conversation)
-        headers = conversation.head.headers
+    async def __call__(self, cycle: Conversation) -> None:
+        path = cycle.head.path.decode("latin-1")
+        if self._directory.hosts.is_page_call(cycle.head.headers, path):
+            _separate(cycle)
+        headers = cycle.head.headers
         target = self._directory.target(headers, path)
-        if self._may_be_new(target, conversation.head):
+        if self._may_be_new(target, cycle.head):
             if not await self._functions.read_again() and target is None:
-                await conversation.answer(*refusal(503, _NO_LIST, [(b"retry-after", b"1")]))
+                await cycle.answer(*refusal(503, _NO_LIST, [(b"retry-after", b"1")]))
                 return
-            if conversation.pass_on():
+            if cycle.pass_on():
                 return
             target = self._directory.target(headers, path)
         if target is not None:
-            await self._call(target, conversation)
+            await self._call(target, cycle)
         elif path.startswith("/async-function/"):
-            await self._call(_async_target(path), conversation)
+            await self._call(_async_target(path), cycle)
         elif path.rstrip("/") == "/mcp":
-            await self._mcp(conversation)
+            await self._mcp(cycle)
         else:
-            await run_asgi(self._others, conversation)
+            await run_asgi(self._others, cycle)
 
-    async def _call(self, target: Target, conversation: Conversation) -> None:
-        known = self._directory.known(target)
+    async def _call(self, target: Target, cycle: Conversation) -> None:
+        function = self._directory.known(target)
         now = time.time_ns()
         request = Request(
-            conversation.head,
+            cycle.head,
             target,
             now,
             clients=self._clients,
-            known=known,
+            known=function,
             sessions=self._sessions,
         )
         if request.is_at_door:
-            await conversation.answer(*await answer_for(request, self._router, self._sessions))
+            await cycle.answer(*await answer_for(request, self._router, self._sessions))
             return
-        if (own := own_answer(request)) is not None:
-            await conversation.answer(*own)
+        if (intercepted := own_answer(request)) is not None:
+            await cycle.answer(*intercepted)
             return
         if request.is_reconnect:
-            await conversation.answer(204, [], b"")
+            await cycle.answer(204, [], b"")
             return
-        held = 0
+        buffered_bytes = 0
         span = None
 
-        def hold(size: int) -> None:
-            nonlocal held
-            held += size
+        def count_buffered(size: int) -> None:
+            nonlocal buffered_bytes
+            buffered_bytes += size
             self._held += size
 
         try:
             try:
-                body, rest = await self._body(request, conversation, hold)
-                call = request.call(body, self._patience, upload=rest is not None)
-                if rest is not None and target.function == ASYNC:
+                body, body_stream = await self._body(request, cycle, count_buffered)
+                call = request.call(body, self._patience, upload=body_stream is not None)
+                if body_stream is not None and target.function == ASYNC:
                     raise PayloadTooLarge(
                         f"the body of a job may have at most {self._max_body} bytes",
                         hint="Send a reference to the data, or call /function/ and wait.",
@@ -191,31 +192,31 @@ class App:
                 if self._tracer is not None:
                     call, span = self._tracer.begin(call, request)
                 call = call.replace(stream=WINDOW)
-                outcome = await self._outcome(call, rest)
-                if known.status.http is None and _is_redirect(outcome):  # perhaps of a new app
+                outcome = await self._outcome(call, body_stream)
+                if function.status.http is None and _is_redirect(outcome):  # may be a new app
                     await self._functions.read_again()
                     request.known = self._directory.known(target)
                 if isinstance(outcome, LoopAnswerReader):
                     http = outcome.head.http or {"status": 200}
-                    outcome = await streaming.send_stream(outcome, request, conversation)
+                    outcome = await streaming.send_stream(outcome, request, cycle)
                     if self._tracer is not None and span is not None:
                         self._tracer.end(span, outcome, http["status"])
                     return
             except CallError as error:
                 outcome = Error(**error.fields())
             except asyncio.CancelledError:
-                if conversation.is_over:
+                if cycle.is_over:
                     raise
                 outcome = Error(code="router_unavailable", message="the gateway is shutting down")
-            status, headers, answer = respond(
+            status, headers, response_body = respond(
                 request, outcome, time.time_ns(), tracebacks=self._tracebacks
             )
             if self._tracer is not None and span is not None:
                 self._tracer.end(span, outcome, status)
-            hold(len(answer))
-            await conversation.answer(status, headers, answer)
+            count_buffered(len(response_body))
+            await cycle.answer(status, headers, response_body)
         finally:
-            self._held -= held
+            self._held -= buffered_bytes
             if self._tracer is not None and span is not None:
                 self._tracer.abort(span)
 
@@ -223,8 +224,8 @@ class App:
         self, call: Call, body: AsyncIterator[bytes] | None
     ) -> Result | Error | LoopAnswerReader:
         """Make the call and return its outcome, unless the dashboard cache has a fresh result."""
-        if (known := self._shared.find(call)) is not None:
-            return known
+        if (cached := self._shared.find(call)) is not None:
+            return cached
         outcome = await self._router.begin_routed(call, body=body)
         self._shared.keep(call, outcome)
         return outcome
@@ -241,40 +242,40 @@ class App:
 
     def _is_own(self, headers: Headers, path: str) -> bool:
         """Whether the request is for a gateway endpoint, whichever functions have been deployed."""
-        first = path[1:].partition("/")[0]
+        first_segment = path[1:].partition("/")[0]
         host = host_of(headers)
         # Until the cache is loaded, any domain may belong to an app, which can use any path.
         may_be_app = not self._functions.is_read and _is_domain(host)
-        if first in ("", "page") or (may_be_app and first not in _WITHOUT_ROUTER):
+        if first_segment in ("", "page") or (may_be_app and first_segment not in _WITHOUT_ROUTER):
             return self._directory.hosts.is_page(host)
-        return first in OWN_PATHS or first == "async-function"
+        return first_segment in OWN_PATHS or first_segment == "async-function"
 
     async def _body(
-        self, request: Request, conversation: Conversation, hold: Callable[[int], None]
+        self, request: Request, cycle: Conversation, count_buffered: Callable[[int], None]
     ) -> tuple[bytes, AsyncIterator[bytes] | None]:
         """Return `(body, None)`, or `(b"", chunks)` if the body is too large and must be streamed.
 
         Raises `QueueFull` if the gateway already buffers too many bytes. A body that arrives in one
         read is always accepted, so that large uploads can't starve small requests.
         """
-        parts: list[bytes] = []
+        chunks: list[bytes] = []
         size = request.length
         has_more = True
         while has_more and size <= self._max_body:
-            data, has_more = await conversation.read()
-            parts.append(data)
-            hold(len(data))
-            size = sum(map(len, parts))
+            data, has_more = await cycle.read()
+            chunks.append(data)
+            count_buffered(len(data))
+            size = sum(map(len, chunks))
             if not has_more and size <= self._max_body:
-                return b"".join(parts), None
+                return b"".join(chunks), None
             if has_more and self._held > self._max_held:
                 raise QueueFull(
                     f"the gateway already buffers {self._max_held} bytes of requests and responses"
                 )
-        return b"", _remaining_body(parts, conversation, has_more=has_more)
+        return b"", _remaining_body(chunks, cycle, has_more=has_more)
 
 
-def _separate(conversation: Conversation) -> None:
+def _separate(cycle: Conversation) -> None:
     """Strip cookies and browser credentials when one function's web page calls another function.
 
     At `shop.localhost`, `/function/add` routes to the function `add`, but the browser sees a single
@@ -282,10 +283,10 @@ def _separate(conversation: Conversation) -> None:
     token that the user entered for `shop` would let its scripts call every function that the token
     permits.
     """
-    head = conversation.head
-    kept = [(name, value) for name, value in head.headers if not _is_automatic(name, value)]
-    conversation.head = head._replace(headers=kept)
-    conversation.dropped = _OF_THE_HOST
+    head = cycle.head
+    headers = [(name, value) for name, value in head.headers if not _is_automatic(name, value)]
+    cycle.head = head._replace(headers=headers)
+    cycle.dropped = _OF_THE_HOST
 
 
 def _is_automatic(name: bytes, value: bytes) -> bool:
@@ -293,18 +294,18 @@ def _is_automatic(name: bytes, value: bytes) -> bool:
 
     Scripts send their tokens as `Bearer`.
     """
-    is_typed = name == b"authorization" and value.lstrip()[:5].lower() == b"basic"
-    return is_typed or name == b"cookie"
+    is_basic_auth = name == b"authorization" and value.lstrip()[:5].lower() == b"basic"
+    return is_basic_auth or name == b"cookie"
 
 
 async def _remaining_body(
-    parts: list[bytes], conversation: Conversation, *, has_more: bool
+    chunks: list[bytes], cycle: Conversation, *, has_more: bool
 ) -> AsyncIterator[bytes]:
-    parts.reverse()
-    while parts:
-        yield parts.pop()
+    chunks.reverse()
+    while chunks:
+        yield chunks.pop()
     while has_more:
-        data, has_more = await conversation.read()
+        data, has_more = await cycle.read()
         yield data
 
 
@@ -331,10 +332,10 @@ async def _checked_job(call: Call, router: LoopTransport) -> Call:
     """
 
     async def full_name(name: str) -> str:
-        answer = await router.query("function", function=name, credential=call.credential)
-        if "function" not in answer:
-            raise call_error(**answer)
-        return str(answer["function"])
+        reply = await router.query("function", function=name, credential=call.credential)
+        if "function" not in reply:
+            raise call_error(**reply)
+        return str(reply["function"])
 
     assert call.http is not None
     if call.http["method"] != "POST":

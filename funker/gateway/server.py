@@ -68,13 +68,16 @@ class PatientTransport(LoopTransport):
 
 
 async def serve(
-    environ: Mapping[str, str], listener: socket.socket, asked_at: socket.socket | None, crew: Crew
+    environ: Mapping[str, str],
+    listener: socket.socket,
+    tls_check_socket: socket.socket | None,
+    workers: Crew,
 ) -> None:
     """Serve until SIGTERM or SIGINT. Raises `FunkerError`.
 
     `tls_check_socket` accepts Caddy's on-demand TLS checks.
     """
-    patience = parse_duration(
+    request_timeout_s = parse_duration(
         environ.get("FUNKER_HTTP_TIMEOUT") or DEADLINE_S, field="FUNKER_HTTP_TIMEOUT"
     )
     tracebacks = environ.get("FUNKER_HTTP_TRACEBACKS") == "1"
@@ -87,45 +90,45 @@ async def serve(
     keys = client_keys(environ)
     sessions = Sessions(keys.secret if keys else b"")
     async with PatientTransport() as router, contextlib.AsyncExitStack() as stack:
-        functions = FunctionList(router, host_name(environ.get("FUNKER_PAGE_HOST", "")))
-        await stack.enter_async_context(on_demand_tls.answering(asked_at, functions))
-        visits = Visits(router, patience=patience)
+        refresher = FunctionList(router, host_name(environ.get("FUNKER_PAGE_HOST", "")))
+        await stack.enter_async_context(on_demand_tls.answering(tls_check_socket, refresher))
+        leases = Visits(router, patience=request_timeout_s)
         app = App(
             router,
-            patience=patience,
+            patience=request_timeout_s,
             tracebacks=tracebacks,
-            functions=functions,
+            functions=refresher,
             clients=clients,
             sessions=sessions,
             tracer=tracer,
-            max_held=MAX_HELD // crew.size,
+            max_held=MAX_HELD // workers.size,
         )
-        dispatcher = Dispatcher(app, visits, functions.directory, clients, sessions, tracer)
+        dispatcher = Dispatcher(app, leases, refresher.directory, clients, sessions, tracer)
         http = Listener(dispatcher.handler_for, max_connections=max_connections())
-        ended = asyncio.Event()
-        for number in (signal.SIGTERM, signal.SIGINT):
-            asyncio.get_running_loop().add_signal_handler(number, ended.set)
-        crew.watch(ended.set)
+        should_exit = asyncio.Event()
+        for signal_number in (signal.SIGTERM, signal.SIGINT):
+            asyncio.get_running_loop().add_signal_handler(signal_number, should_exit.set)
+        workers.watch(should_exit.set)
         server = await http.listen(listener)
-        if crew.is_first:
+        if workers.is_first:
             host, port = listener.getsockname()[:2]
             log.info("serving http://%s:%d", f"[{host}]" if ":" in host else host, port)
-        following = asyncio.create_task(functions.follow())
-        while not (ended.is_set() or following.done()) and crew.is_whole():
+        refresh_task = asyncio.create_task(refresher.follow())
+        while not (should_exit.is_set() or refresh_task.done()) and workers.is_whole():
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(ended.wait(), LOOK_S)
+                await asyncio.wait_for(should_exit.wait(), LOOK_S)
             http.look()
-            visits.report()
-        if following.done():
-            cause = following.exception() or "the connection to the router is closed"
-            crew.failure = f"the list of functions can't be updated: {cause}"
-        if crew.failure:
-            log.error("%s, so the gateway exits", crew.failure)
-        crew.dismiss()
+            leases.report()
+        if refresh_task.done():
+            cause = refresh_task.exception() or "the connection to the router is closed"
+            workers.failure = f"the function cache can't be refreshed: {cause}"
+        if workers.failure:
+            log.error("%s, so the gateway exits", workers.failure)
+        workers.dismiss()
         await http.close(server, has_others=environ.get("FUNKER_GATEWAYS", "") not in ("", "1"))
-        following.cancel()
-        await asyncio.wait([following])
-        await visits.close()
+        refresh_task.cancel()
+        await asyncio.wait([refresh_task])
+        await leases.close()
     if tracer is not None:
         tracer.close()
 
@@ -137,14 +140,18 @@ def main() -> None:
     gc.set_threshold(GC_THRESHOLD)
     try:
         listener = open_listener(os.environ.get("FUNKER_HTTP") or "8080")
-        questions = os.environ.get("FUNKER_CADDY_QUESTIONS")
-        asked_at = open_listener(questions, "FUNKER_CADDY_QUESTIONS") if questions else None
-        crew = Crew(crew_size(os.environ))
+        tls_check_address = os.environ.get("FUNKER_CADDY_QUESTIONS")
+        tls_check_socket = (
+            open_listener(tls_check_address, "FUNKER_CADDY_QUESTIONS")
+            if tls_check_address
+            else None
+        )
+        workers = Crew(crew_size(os.environ))
         malloc_trim.give_back()
-        uvloop.run(serve(os.environ, listener, asked_at, crew))
+        uvloop.run(serve(os.environ, listener, tls_check_socket, workers))
     except FunkerError as error:
         log.error(error)
         sys.exit(1)
-    crew.wait()
-    if crew.failure:
+    workers.wait()
+    if workers.failure:
         sys.exit(1)

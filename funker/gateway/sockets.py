@@ -32,27 +32,27 @@ def max_connections() -> int:
     return MOST if soft == resource.RLIM_INFINITY else min(MOST, soft - RESERVED_DESCRIPTORS)
 
 
-def open_listener(text: str, field: str = "FUNKER_HTTP") -> socket.socket:
+def open_listener(address: str, field: str = "FUNKER_HTTP") -> socket.socket:
     """Listen on `[HOST:]PORT` or `fd:N`. Accepted connections inherit the socket's options."""
-    listener = _opened(text, field)
+    listener = _opened(address, field)
     listener.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, UNSENT)
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, SILENT_S)
     return listener
 
 
-def _opened(text: str, field: str) -> socket.socket:
-    if text.startswith("fd:"):
-        return socket.socket(fileno=int(text.removeprefix("fd:")))
-    host, port = parse_address(text, field=field)
+def _opened(address: str, field: str) -> socket.socket:
+    if address.startswith("fd:"):
+        return socket.socket(fileno=int(address.removeprefix("fd:")))
+    host, port = parse_address(address, field=field)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
-        made = socket.create_server((host, port), family=family)
+        listener = socket.create_server((host, port), family=family)
     except OSError as error:
         raise FunkerError(
-            f"can't listen at {text}: {os.strerror(error.errno) if error.errno else error}",
+            f"can't listen at {address}: {os.strerror(error.errno) if error.errno else error}",
             hint=f"Stop the program that uses the port, or choose another one with {field}.",
         ) from None
     # Only a socket created from a descriptor has `proto` set to TCP, and asyncio disables Nagle's
     # algorithm only then. Otherwise each response would take 40 ms longer.
-    return socket.socket(fileno=made.detach())
+    return socket.socket(fileno=listener.detach())

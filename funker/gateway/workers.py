@@ -42,16 +42,16 @@ class Crew:
         """Whether this is the parent process. False after `stop_children`."""
         return self._end != -1
 
-    def watch(self, end: Callable[[], None]) -> None:
+    def watch(self, callback: Callable[[], None]) -> None:
         """In a child, run `callback` in the current event loop when the parent closes the pipe."""
         if not self.is_first:
-            asyncio.get_running_loop().add_reader(self._lifeline, end)
+            asyncio.get_running_loop().add_reader(self._lifeline, callback)
 
     def is_whole(self) -> bool:
         """Whether all children are still running. Always true in a child."""
         for pid in self._others:
-            ended, status = os.waitpid(pid, os.WNOHANG)
-            if ended:
+            exited_pid, status = os.waitpid(pid, os.WNOHANG)
+            if exited_pid:
                 self.failure = f"process {pid} {_describe_exit(status)}"
                 return False
         return True

@@ -106,9 +106,12 @@ class Received:
         self.head = head
         self.connection = connection
         self.framing = AnswerFraming(head)
-        self.is_whole = self.is_answered = False
-        #: The bytes of the body that have come, and those that nobody has taken.
-        self.size = self.held = 0
+        self.is_whole = False
+        self.is_answered = False
+        #: Body bytes received so far.
+        self.size = 0
+        #: Body bytes that the handler hasn't taken yet.
+        self.held = 0
         self._parts: list[bytes] = []
 
     def add(self, data: bytes) -> None:
@@ -131,8 +134,8 @@ class Received:
         server = self.connection.server
         # A client that waits for `100 Continue` may or may not send its body after the response, so
         # the connection can't be reused.
-        is_unclear = not self.is_whole and not self.size and self.awaits_continue
-        if server.is_draining or is_unclear:
+        is_body_uncertain = not self.is_whole and not self.size and self.awaits_continue
+        if server.is_draining or is_body_uncertain:
             self.framing.keeps_alive = False
         return self.framing.begin(status, headers, date=server.date, reason=reason)
 
@@ -141,9 +144,9 @@ class Received:
         if data and not transport.is_closing():
             transport.write(data)
 
-    def end(self, last: bytes) -> None:
+    def end(self, data: bytes) -> None:
         """Write the last bytes of the response, and proceed to the next request."""
-        self.write(last + self.framing.end())
+        self.write(data + self.framing.end())
         self.connection.on_answered(self)
 
     @property
@@ -175,10 +178,14 @@ class ClientConnection(asyncio.Protocol):
         self._is_reading = True
         self._is_half_closed = False
         self._lingers_until = math.inf
-        # Whether a request has come since the last look, and when an unused connection ends.
-        self._is_used, self._unused_by = False, math.inf
-        # When the client must have read more, and the bytes that it had not read at the last look.
-        self._send_by, self._unread = math.inf, 0
+        # Whether a request has arrived since the last tick.
+        self._is_used = False
+        # When the connection is closed if it stays idle.
+        self._unused_by = math.inf
+        # When the connection is aborted unless the client reads more.
+        self._send_by = math.inf
+        # The size of the write buffer at the last tick.
+        self._unread = 0
 
     # Transport callbacks
 
@@ -195,8 +202,8 @@ class ClientConnection(asyncio.Protocol):
             return
         try:
             self._reader.feed(data, time.monotonic())
-        except Refusal as refusal:
-            self._refuse(refusal)
+        except Refusal as error:
+            self._refuse(error)
 
     def eof_received(self) -> bool:
         """Keep a half-closed connection open if its complete requests still await responses."""
@@ -228,59 +235,62 @@ class ClientConnection(asyncio.Protocol):
     # Parser callbacks
 
     def on_head(self, head: Head) -> None:
-        self._latest = received = Received(head, self)
+        self._latest = request = Received(head, self)
         self._is_used = True
-        self._requests.append(received)
+        self._requests.append(request)
         if len(self._requests) == 1:
-            self.answer_with(self.server.handler_for(received))
+            self.answer_with(self.server.handler_for(request))
         elif len(self._requests) > MAX_AHEAD:
             self.transport.abort()
         else:
             self.update_reading()  # pausing also suspends the read timeout of the queued request
 
     def on_body(self, data: bytes) -> None:
-        received = self._latest
-        assert received is not None
-        if not received.is_answered:
-            received.add(data)
-            self._on_more(received)
+        request = self._latest
+        assert request is not None
+        if not request.is_answered:
+            request.add(data)
+            self._on_more(request)
 
     def on_whole(self) -> None:
-        received = self._latest
-        assert received is not None
-        received.is_whole = True
-        if not received.is_answered:
-            self._on_more(received)
+        request = self._latest
+        assert request is not None
+        request.is_whole = True
+        if not request.is_answered:
+            self._on_more(request)
 
-    def _on_more(self, received: Received) -> None:
-        if self._answerer is not None and received is self._requests[0]:
+    def _on_more(self, request: Received) -> None:
+        if self._answerer is not None and request is self._requests[0]:
             self._answerer.on_body()
         self.update_reading()
 
     def update_reading(self) -> None:
         """Apply backpressure: pause reading while requests are queued or the body buffer is full."""
         requests = self._requests
-        is_free = not requests or (len(requests) == 1 and requests[0].held <= AHEAD)
-        if is_free != self._is_reading and not self._is_half_closed:
-            self._is_reading = is_free
-            self.transport.resume_reading() if is_free else self.transport.pause_reading()
+        should_read = not requests or (len(requests) == 1 and requests[0].held <= AHEAD)
+        if should_read != self._is_reading and not self._is_half_closed:
+            self._is_reading = should_read
+            if should_read:
+                self.transport.resume_reading()
+            else:
+                self.transport.pause_reading()
 
     # Responses
 
-    def answer_with(self, answerer: Answerer) -> None:
+    def answer_with(self, handler: Answerer) -> None:
         """Start `handler` for the oldest request, replacing the current handler."""
-        self._answerer = answerer
-        answerer.start()
+        self._answerer = handler
+        handler.start()
 
-    def on_answered(self, received: Received) -> None:
+    def on_answered(self, request: Received) -> None:
         """Called when the response to the oldest request is complete."""
         self._requests.popleft()
-        received.is_answered = True
+        request.is_answered = True
         self._answerer = None
-        received.take()
+        request.take()
         if self.transport.is_closing():
             return
-        if not received.framing.keeps_alive or self.server.is_closing:
+        if not request.framing.keeps_alive or self.server.is_closing:
             self._end()
         elif self._requests:
             self.answer_with(self.server.handler_for(self._requests[0]))
@@ -290,20 +300,21 @@ class ClientConnection(asyncio.Protocol):
             self.transport.close()
         self.update_reading()
 
-    def break_off(self, received: Received) -> None:
+    def break_off(self, request: Received) -> None:
         """Close the connection so that the client can tell that the response is incomplete."""
         self._requests.clear()
         self._answerer = None
-        if received.framing.ends_with_connection:
+        if request.framing.ends_with_connection:
             self.transport.get_extra_info("socket").setsockopt(
                 socket.SOL_SOCKET, socket.SO_LINGER, _RESET
             )
         self.transport.close()
 
-    def _refuse(self, refusal: Refusal) -> None:
-        """Answer a request that can't be read, after all requests before it."""
-        self._refusal, latest = refusal, self._latest
-        if latest is not None and not latest.is_whole:  # its body can't be read
+    def _refuse(self, error: Refusal) -> None:
+        """Reject a malformed or stalled request, after responding to all earlier requests."""
+        self._refusal = error
+        latest = self._latest
+        if latest is not None and not latest.is_whole:  # the error is in its body
             if latest.is_answered:
                 self.transport.close()
                 return
@@ -313,19 +324,19 @@ class ClientConnection(asyncio.Protocol):
                     self.break_off(latest)
                     return
         if not self._requests:
-            self._send_refusal(refusal)
+            self._send_refusal(error)
 
-    def _send_refusal(self, refusal: Refusal) -> None:
-        status, headers, body = text(refusal.status, str(refusal))
-        framing = AnswerFraming(Head("GET", keeps_alive=False))
-        self.transport.write(framing.begin(status, headers, date=self.server.date) + body)
+    def _send_refusal(self, error: Refusal) -> None:
+        status, headers, body = text(error.status, str(error))
+        serializer = AnswerFraming(Head("GET", keeps_alive=False))
+        self.transport.write(serializer.begin(status, headers, date=self.server.date) + body)
         self._end()
 
     def _stop_answerer(self) -> None:
-        answerer = self._answerer
+        handler = self._answerer
         self._answerer = None
-        if answerer is not None:
-            answerer.on_disconnect()
+        if handler is not None:
+            handler.on_disconnect()
 
     # Closing and timeouts
 
@@ -365,8 +376,8 @@ class ClientConnection(asyncio.Protocol):
         elif self._lingers_until == math.inf and self._refusal is None:
             try:
                 self._reader.look(now, is_reading=self._is_reading)
-            except Refusal as refusal:
-                self._refuse(refusal)
+            except Refusal as error:
+                self._refuse(error)
         self._look_at_use(now)
         self._look_at_unread(now)
 
@@ -386,11 +397,11 @@ class ClientConnection(asyncio.Protocol):
             self.transport.close()
 
     def _look_at_unread(self, now: float) -> None:
-        unread = self.transport.get_write_buffer_size()
-        if not unread or unread < self._unread:
+        unsent_bytes = self.transport.get_write_buffer_size()
+        if not unsent_bytes or unsent_bytes < self._unread:
             self._send_by = math.inf
         elif self._send_by == math.inf:
             self._send_by = now + STALLED_S
         elif now > self._send_by:
             self.transport.abort()
-        self._unread = unread
+        self._unread = unsent_bytes

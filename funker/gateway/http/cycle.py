@@ -27,20 +27,20 @@ class Conversation(Answerer):
     """
 
     def __init__(
-        self, received: Received, handle: Handle, reroute: Callable[[Received], Answerer | None]
+        self, incoming: Received, handle: Handle, reroute: Callable[[Received], Answerer | None]
     ) -> None:
-        self.head = received.head
+        self.head = incoming.head
         #: Names of headers to remove from the response.
         self.dropped: frozenset[bytes] = frozenset()
         #: Whether the response has ended, the client has disconnected, or the request was rerouted.
         self.is_over = False
-        self._received = received
-        self._framing = received.framing
+        self._received = incoming
+        self._framing = incoming.framing
         self._handle = handle
         self._reroute = reroute
         self._news = asyncio.Event()
         self._is_writable = asyncio.Event()
-        if not received.connection.is_slow:
+        if not incoming.connection.is_slow:
             self._is_writable.set()
         self._task: asyncio.Task[None] | None = None
 
@@ -82,23 +82,23 @@ class Conversation(Answerer):
 
     async def read(self) -> tuple[bytes, bool]:
         """Wait for the next chunk of the body. Return it, and whether more follows."""
-        received = self._received
-        if not (received.size or received.is_whole) and received.awaits_continue:
+        incoming = self._received
+        if not (incoming.size or incoming.is_whole) and incoming.awaits_continue:
             self._received.write(self._framing.interim(100, b"Continue", []))
-        while not (received.held or received.is_whole):
+        while not (incoming.held or incoming.is_whole):
             self._news.clear()
             await self._news.wait()
-        return received.take(), not received.is_whole
+        return incoming.take(), not incoming.is_whole
 
     async def answer(self, status: int, headers: Sequence[Header], body: bytes) -> None:
         """Send a complete response."""
-        first = self._begin(status, headers)
+        response_head = self._begin(status, headers)
         if len(body) <= PART:
-            self._end(first + self._framing.part(body))
+            self._end(response_head + self._framing.part(body))
             return
-        self._received.write(first)
-        for at in range(0, len(body), PART):
-            await self.write(body[at : at + PART])
+        self._received.write(response_head)
+        for offset in range(0, len(body), PART):
+            await self.write(body[offset : offset + PART])
         self._end(b"")
 
     async def begin(self, status: int, headers: Sequence[Header]) -> None:
@@ -126,21 +126,21 @@ class Conversation(Answerer):
         return True
 
     def _begin(self, status: int, headers: Sequence[Header]) -> bytes:
-        kept = [pair for pair in headers if pair[0] not in self.dropped]
-        return self._received.begin(status, kept)
+        allowed_headers = [header for header in headers if header[0] not in self.dropped]
+        return self._received.begin(status, allowed_headers)
 
-    def _end(self, last: bytes) -> None:
+    def _end(self, data: bytes) -> None:
         self.is_over = True
-        self._received.end(last)
+        self._received.end(data)
 
 
 #: A coroutine function that handles a request.
 Handle = Callable[[Conversation], Awaitable[None]]
 
 
-async def run_asgi(application: ASGIApp, conversation: Conversation) -> None:
+async def run_asgi(application: ASGIApp, cycle: Conversation) -> None:
     """Handle a request with an ASGI application."""
-    head = conversation.head
+    head = cycle.head
     has_more = True
     path = head.path.decode("latin-1")
 
@@ -148,16 +148,16 @@ async def run_asgi(application: ASGIApp, conversation: Conversation) -> None:
         nonlocal has_more
         if not has_more:
             await asyncio.Event().wait()  # a disconnect cancels the application
-        data, has_more = await conversation.read()
+        data, has_more = await cycle.read()
         return {"type": "http.request", "body": data, "more_body": has_more}
 
     async def send(message: Message) -> None:
         if message["type"] == "http.response.start":
-            await conversation.begin(message["status"], message["headers"])
+            await cycle.begin(message["status"], message["headers"])
         elif message.get("more_body"):
-            await conversation.write(message["body"])
+            await cycle.write(message["body"])
         else:
-            await conversation.end(message.get("body", b""))
+            await cycle.end(message.get("body", b""))
 
     scope = {
         "type": "http",

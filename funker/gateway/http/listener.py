@@ -59,19 +59,19 @@ class Listener:
         self._state.is_draining = True
         if has_others:
             await asyncio.sleep(HANDOVER_S)
-        give_up = time.monotonic() + GOODBYE_S
+        deadline = time.monotonic() + GOODBYE_S
         self._state.is_closing = True
-        current = set(self._state.connections)
-        for connection in current:
+        draining = set(self._state.connections)
+        for connection in draining:
             connection.leave()
-        while not has_others and current & self._state.connections:
-            if time.monotonic() >= give_up - CLOSED_S:
+        while not has_others and draining & self._state.connections:
+            if time.monotonic() >= deadline - CLOSED_S:
                 break
             await asyncio.sleep(0.02)
         server.close()
         for connection in list(self._state.connections):
             connection.leave()
-        if not await self._have_ended(give_up - time.monotonic()):
+        if not await self._have_ended(deadline - time.monotonic()):
             log.warning(
                 "graceful shutdown timed out, so %d requests fail", len(self._state.connections)
             )
@@ -83,7 +83,7 @@ class Listener:
 
     async def _have_ended(self, timeout: float) -> bool:
         """Wait up to `timeout` seconds for all connections to close. Return whether they did."""
-        until = time.monotonic() + timeout
-        while self._state.connections and time.monotonic() < until:
+        deadline = time.monotonic() + timeout
+        while self._state.connections and time.monotonic() < deadline:
             await asyncio.sleep(0.02)
         return not self._state.connections

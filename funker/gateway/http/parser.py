@@ -48,8 +48,8 @@ class Head(NamedTuple):
 class Refusal(Exception):
     """Raised for a malformed or stalled request. The connection can't carry further requests."""
 
-    def __init__(self, status: int, words: str) -> None:
-        super().__init__(words)
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
         self.status = status
 
 
@@ -66,26 +66,32 @@ class Taker(Protocol):
 class RequestReader:
     """Parses the requests of one connection. Times are in seconds."""
 
-    def __init__(self, taker: Taker, client: str, now: float) -> None:
-        self._taker = taker
+    def __init__(self, callbacks: Taker, client: str, now: float) -> None:
+        self._taker = callbacks
         self._client = client
         self._parser = httptools.HttpRequestParser(self)
         #: Whether the last request that the connection can carry is complete.
         self.is_over = False
-        # Whether the client may have left HTTP, and whether it offers a protocol that no function
-        # speaks.
-        self._is_raw = self._is_offer = False
+        # Whether a WebSocket upgrade was requested, so that further bytes aren't parsed.
+        self._is_raw = False
+        # Whether the current request asks for an upgrade to an unsupported protocol.
+        self._is_offer = False
         self._keeps_alive = True
-        # Whether a request has begun, and whether its first line is incomplete.
-        self._has_begun = self._in_line = False
+        # Whether a request has begun.
+        self._has_begun = False
+        # Whether its request line is incomplete.
+        self._in_line = False
         self._url = b""
         self._headers: list[Header] = []
         # The headers that affect routing and framing: Host, Transfer-Encoding and Upgrade.
         self._decisive: list[Header] = []
-        # The bytes since the last byte of a body, and the bytes of the body since `_due` was set.
-        self._head_size = self._body_size = 0
-        # When more of the request must have come.
-        self._now, self._due = now, now + REQUEST_S
+        # Bytes received since the last body byte.
+        self._head_size = 0
+        # Body bytes received since `_deadline` was set.
+        self._body_size = 0
+        self._now = now
+        # When more of the request must have arrived. Infinite between requests.
+        self._due = now + REQUEST_S
 
     @property
     def is_idle(self) -> bool:
@@ -113,8 +119,8 @@ class RequestReader:
         if not is_reading:
             self._due = now + REQUEST_S
         elif now > self._due:
-            words = f"The request has stalled: hardly any of it came in {REQUEST_S:.0f} s."
-            raise Refusal(408, words)
+            message = f"The request timed out: too little of it arrived in {REQUEST_S:.0f} s."
+            raise Refusal(408, message)
 
     def _parse(self, data: bytes) -> None:
         try:
@@ -128,8 +134,8 @@ class RequestReader:
         except httptools.HttpParserCallbackError as error:
             raise (error.__context__ or error) from None
         except httptools.HttpParserInvalidMethodError:
-            words = "The request begins with no known method. Use http://, not https://, here."
-            raise Refusal(501, words) from None
+            message = "The request has an unknown method. Use http://, not https://, on this port."
+            raise Refusal(501, message) from None
         except httptools.HttpParserError as error:
             if self.is_over:  # these bytes follow the last request
                 return
@@ -141,10 +147,10 @@ class RequestReader:
         httptools treats everything after the headers as the new protocol, including the body.
         """
         self._is_offer = False
-        kept = [pair for pair in self._headers if pair[0] != b"upgrade"]
+        headers = [header for header in self._headers if header[0] != b"upgrade"]
         version = self._parser.get_http_version().encode()
         lines = [b"%b %b HTTP/%b" % (self._parser.get_method(), self._url, version)]
-        lines += [b"%b: %b" % pair for pair in kept]
+        lines += [b"%b: %b" % header for header in headers]
         self._parser = httptools.HttpRequestParser(self)
         self._parse(b"\r\n".join([*lines, b"", rest]))
 
@@ -192,20 +198,19 @@ class RequestReader:
         upgrade = b""
         if self._parser.should_upgrade():
             if method == b"CONNECT":
-                words = "CONNECT is for proxies that lead anywhere, and Funker is none."
-                raise Refusal(400, words)
-            wanted = next((value for name, value in headers if name == b"upgrade"), b"")
+                raise Refusal(400, "CONNECT is not supported.")
+            protocol = next((value for name, value in headers if name == b"upgrade"), b"")
             # An upgrade to `h2c` would let requests bypass the gateway's checks.
-            if method != b"GET" or wanted.lower() != b"websocket":
+            if method != b"GET" or protocol.lower() != b"websocket":
                 self._is_offer = True
                 return
-            upgrade = wanted
+            upgrade = protocol
             self._is_raw = True
         if not path.startswith(b"/") and path != b"*":
-            if not ((found := _absolute(path)) and _is_host(found[1])):
+            if not ((url := _absolute(path)) and _is_host(url[1])):
                 raise Refusal(400, "The request target must be a path or an absolute URL.")
-            headers = [(b"host", found[1]), *(pair for pair in headers if pair[0] != b"host")]
-            path = found[2]
+            headers = [(b"host", url[1]), *(header for header in headers if header[0] != b"host")]
+            path = url[2]
         path, _, query = path.partition(b"#")[0].partition(b"?")
         self._headers = []
         self._head_size = 0
@@ -214,8 +219,14 @@ class RequestReader:
         self._keeps_alive = version != "1.0" and self._parser.should_keep_alive() and not upgrade
         self._taker.on_head(
             Head(
-                *(method.decode(), path.lstrip(b"*") or b"/", query, headers),
-                *(self._client, version, self._keeps_alive, upgrade),
+                method=method.decode(),
+                path=path.lstrip(b"*") or b"/",
+                query=query,
+                headers=headers,
+                client=self._client,
+                version=version,
+                keeps_alive=self._keeps_alive,
+                upgrade=upgrade,
             )
         )
 
@@ -223,7 +234,8 @@ class RequestReader:
         self._head_size = 0
         self._body_size += len(data)
         if self._body_size >= PROGRESS:
-            self._body_size, self._due = 0, self._now + REQUEST_S
+            self._body_size = 0
+            self._due = self._now + REQUEST_S
         self._taker.on_body(data)
 
     def on_message_complete(self) -> None:
@@ -241,17 +253,15 @@ class RequestReader:
         if version not in ("1.0", "1.1"):
             raise Refusal(505, "Use HTTP/1.1.")
         if len(hosts) > 1 or (not hosts and version == "1.1"):
-            words = f"The request has {len(hosts)} Host headers instead of one."
-            raise Refusal(400, words)
+            raise Refusal(400, f"The request has {len(hosts)} Host headers instead of one.")
         if hosts and not _is_host(hosts[0]):
             raise Refusal(400, "The Host header is not a valid host name.")
         for name, value in self._decisive:
             if name == b"transfer-encoding" and value.lower() != b"chunked":
-                words = "A body may be sent in chunks, but in no other Transfer-Encoding."
-                raise Refusal(501, words)
+                raise Refusal(501, "The only supported Transfer-Encoding is chunked.")
             if name == b"transfer-encoding" and version == "1.0":
                 raise Refusal(400, "HTTP/1.0 doesn't support Transfer-Encoding.")
 
     def _too_large(self) -> Refusal:
-        words = f"The headers have more than {MAX_HEAD} bytes."
-        return Refusal(431, words)
+        message = f"The headers have more than {MAX_HEAD} bytes."
+        return Refusal(431, message)

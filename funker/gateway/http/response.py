@@ -18,11 +18,13 @@ class Response(NamedTuple):
     body: bytes
 
 
-def text(status: int, words: str, headers: Sequence[Header] = (), *, kind: str = TEXT) -> Response:
+def text(
+    status: int, content: str, headers: Sequence[Header] = (), *, kind: str = TEXT
+) -> Response:
     """Create a response whose body is `content` and a newline."""
-    body = f"{words}\n".encode(errors="replace")
-    described = [(b"content-type", kind.encode()), (b"content-length", b"%d" % len(body))]
-    return Response(status, [*headers, *described], body)
+    body = f"{content}\n".encode(errors="replace")
+    content_headers = [(b"content-type", kind.encode()), (b"content-length", b"%d" % len(body))]
+    return Response(status, [*headers, *content_headers], body)
 
 
 def refusal(

@@ -19,16 +19,23 @@ class AnswerFraming:
     """
 
     __slots__ = (
-        *("_begins_with", "_has_body", "_head", "_is_chunked"),
-        *("ends_with_connection", "is_begun", "keeps_alive"),
+        "_begins_with",
+        "_has_body",
+        "_head",
+        "_is_chunked",
+        "ends_with_connection",
+        "is_begun",
+        "keeps_alive",
     )
 
     def __init__(self, head: Head) -> None:
         self._head = head
         #: Whether the connection can carry another request after this response.
         self.keeps_alive = head.keeps_alive
-        #: Whether nothing but the end of the connection ends the answer.
-        self.ends_with_connection = self.is_begun = self._is_chunked = False
+        #: Whether only closing the connection marks the end of the body.
+        self.ends_with_connection = False
+        self.is_begun = False
+        self._is_chunked = False
         self._has_body = True
         # Empty if `probe` has already returned the start of the next status line.
         self._begins_with = VERSION
@@ -46,7 +53,7 @@ class AnswerFraming:
         self.is_begun = True
         names = [name for name, _ in headers]
         if status == 204:  # RFC 9110, 8.6
-            headers = [pair for pair in headers if pair[0] != b"content-length"]
+            headers = [header for header in headers if header[0] != b"content-length"]
         if b"date" not in names:
             headers = [(b"date", date), *headers]
         lines = self._first(status, reason, headers)
@@ -82,9 +89,9 @@ class AnswerFraming:
         return b"0" if self._is_chunked else b""
 
     def _first(self, status: int, reason: bytes, headers: list[Header]) -> bytes:
-        begin = self._begins_with
+        prefix = self._begins_with
         self._begins_with = VERSION
-        lines = [b"%b%d %b" % (begin, status, reason or _reason(status))]
+        lines = [b"%b%d %b" % (prefix, status, reason or _reason(status))]
         lines += [name + b": " + value for name, value in headers]
         return b"\r\n".join(lines) + b"\r\n"
 

@@ -30,13 +30,13 @@ class WakingPage(Answerer):
     """Responds with the loading page in place of a request that is waiting for a lease."""
 
     def __init__(
-        self, received: Received, request: Request, visits: FunctionVisits, start_s: float | None
+        self, incoming: Received, request: Request, pool: FunctionVisits, start_s: float | None
     ) -> None:
         """`start_s` is the duration of the app's last cold start, if known."""
         self.is_waiting = True
-        self._received = received
+        self._received = incoming
         self._request = request
-        self._visits = visits
+        self._visits = pool
         self._start_s = start_s
 
     def start(self) -> None:
@@ -51,18 +51,18 @@ class WakingPage(Answerer):
         page = html_pages.starting(name, waited_s=waited_s, start_s=self._start_s).encode()
         # Not 200, or caches and search engines would mistake this page for the app.
         self._received.write(self._received.begin(503, headers) + self._received.framing.part(page))
-        if (visit := self._visits.take(self)) is not None:
-            self.admit(visit)
+        if (lease := self._visits.take(self)) is not None:
+            self.admit(lease)
 
-    def admit(self, visit: Visit) -> None:
+    def admit(self, lease: Visit) -> None:
         # Deferred, because releasing admits the next waiting page, which would recurse.
-        asyncio.get_running_loop().call_soon(self._visits.give_back, visit, time.monotonic())
+        asyncio.get_running_loop().call_soon(self._visits.give_back, lease, time.monotonic())
         self._end(html_pages.AGAIN)
 
     def refuse(self, error: Error) -> None:
         name = self._request.target.function
-        problem = html_pages.problem(name, error.code, hint_for(error, name))
-        self._end(html_pages.AGAIN if error.code in _ASK_AGAIN else problem.encode())
+        error_html = html_pages.problem(name, error.code, hint_for(error, name))
+        self._end(html_pages.AGAIN if error.code in _ASK_AGAIN else error_html.encode())
 
     def on_disconnect(self) -> None:
         self.is_waiting = False
@@ -72,6 +72,6 @@ class WakingPage(Answerer):
         self.on_disconnect()
         self._end(html_pages.AGAIN)
 
-    def _end(self, last: bytes) -> None:
+    def _end(self, html: bytes) -> None:
         self.is_waiting = False
-        self._received.end(self._received.framing.part(last))
+        self._received.end(self._received.framing.part(html))

@@ -22,7 +22,7 @@ class Dispatcher:
     def __init__(
         self,
         app: Handle,
-        visits: Visits,
+        leases: Visits,
         directory: Directory,
         clients: ClientAddresses,
         sessions: Sessions,
@@ -30,30 +30,30 @@ class Dispatcher:
     ) -> None:
         self._app = app
         self._sessions = sessions
-        self._visits = visits
+        self._visits = leases
         self._tracer = tracer
         self._directory = directory
         self._clients = clients
 
-    def handler_for(self, received: Received) -> Answerer:
-        return self._proxied(received) or self._to_app(received)
+    def handler_for(self, incoming: Received) -> Answerer:
+        return self._proxied(incoming) or self._to_app(incoming)
 
-    def _to_app(self, received: Received) -> Answerer:
-        return Conversation(received, self._app, self._proxied)
+    def _to_app(self, incoming: Received) -> Answerer:
+        return Conversation(incoming, self._app, self._proxied)
 
-    def _proxied(self, received: Received) -> Exchange | None:
+    def _proxied(self, incoming: Received) -> Exchange | None:
         """Return a handler that proxies the request.
 
         None if the function has no web server or accepts only calls, or if the gateway responds
         itself.
         """
-        head = received.head
+        head = incoming.head
         path = head.path.decode("latin-1")
         target = self._directory.target(head.headers, path)
         if target is None or not target.is_certain:
             return None
-        known = self._directory.known(target)
-        if not (known.is_visited or (head.upgrade and known.may_be_visited)):
+        function = self._directory.known(target)
+        if not (function.is_visited or (head.upgrade and function.may_be_visited)):
             return None
         if self._directory.hosts.is_page_call(head.headers, path):
             return None
@@ -62,10 +62,10 @@ class Dispatcher:
             target,
             time.time_ns(),
             clients=self._clients,
-            known=known,
+            known=function,
             sessions=self._sessions,
         )
         if request.is_at_door or own_answer(request) is not None:
             return None
         trace = RequestTrace(self._tracer, request) if self._tracer is not None else None
-        return Exchange(received, request, self._visits, self._directory, trace, self._to_app)
+        return Exchange(incoming, request, self._visits, self._directory, trace, self._to_app)

@@ -48,10 +48,11 @@ REMEDY_S = 0.05
 #: A request that waits this long for a lease gets a record, so that the wait isn't attributed to
 #: the app.
 DELAYED_MS = 250
-#: Errors of a replica that ended while a visit began, and the seconds until the gateway asks for
-#: another visit. No request was sent.
-LOST, AGAIN_S = (FunctionCrashed.code, ReplicaLost.code), 0.05
-#: Seconds for the replicas to hear that this gateway ends.
+#: Errors of a replica that exited while granting a lease. No request was sent, so a retry is safe.
+LOST = (FunctionCrashed.code, ReplicaLost.code)
+#: Delay before requesting another lease after one of `REPLICA_LOST_CODES`.
+AGAIN_S = 0.05
+#: How long the gateway waits on shutdown for replicas to confirm that its leases have ended.
 GOODBYE_S = 0.5
 
 
@@ -60,7 +61,7 @@ class Visitor(Protocol):
 
     is_waiting: bool
 
-    def admit(self, visit: Visit) -> None: ...
+    def admit(self, lease: Visit) -> None: ...
     def refuse(self, error: Error) -> None: ...
 
 
@@ -88,19 +89,23 @@ class Server:
 class Visit:
     """A lease on one slot of a replica's web server."""
 
-    def __init__(self, call: Call, function: FunctionVisits) -> None:
+    def __init__(self, call: Call, pool: FunctionVisits) -> None:
         self.call = call
-        self._function = function
+        self._function = pool
         self.address = ServerAddress("", 0, b"")
         self.server = Server()
-        #: Seconds until the server's answer begins, and for each pause of the answer.
-        self.begin_s = self.pause_s = 0.0
-        #: The name of the key whose owner sends the requests. Empty: anybody.
+        #: Timeout for the response headers.
+        self.begin_s = 0.0
+        #: Timeout between two chunks of the response body.
+        self.pause_s = 0.0
+        #: The name of the key that authorizes the requests. Empty for anonymous clients.
         self.caller = b""
         #: The open connection to the upstream, if any.
         self.connection: ServerConnection | None = None
-        #: When the visit began, and when its last request ended.
-        self.begun_at = self.unused_since = 0.0
+        #: When the lease was granted.
+        self.begun_at = 0.0
+        #: When its last request ended.
+        self.unused_since = 0.0
         self.is_over = False
         self.task: asyncio.Task[None] | None = None
         self._answer: LoopAnswerReader | None = None
@@ -120,15 +125,21 @@ class Visit:
         if not isinstance(outcome, LoopAnswerReader):
             raise ProtocolError("the replica didn't send the address of its web server")
         self._answer = outcome
-        parts = PartReader()
+        chunk_reader = PartReader()
         async for data in outcome:
-            for terms in parts.parts(data):
-                self._begin(**json.loads(terms))
+            for grant in chunk_reader.parts(data):
+                self._begin(**json.loads(grant))
 
     def _begin(
-        self, host: str, port: int, key: str, timeout: float, max_stream: float, **more: object
+        self,
+        host: str,
+        port: int,
+        key: str,
+        timeout: float,
+        max_stream: float,
+        **extra_fields: object,
     ) -> None:
-        self.caller = str(more.get("caller") or "").encode()
+        self.caller = str(extra_fields.get("caller") or "").encode()
         self.address = ServerAddress(host, port, key.encode())
         self.begin_s = timeout
         self.pause_s = max_stream
@@ -169,17 +180,20 @@ class Visit:
         if self.connection is not None:
             self.connection.owner = None
             transport = self.connection.transport
-            transport.close() if is_idle else transport.abort()
+            if is_idle:
+                transport.close()
+            else:
+                transport.abort()
             self.connection = None
 
-    def note(self, served: Receipt) -> None:
+    def note(self, record: Receipt) -> None:
         """Count a request, or keep its record if it failed, was delayed, or is the slowest so far."""
-        is_notable = served.code or served.status >= 500 or served.took_ms > self._slowest_ms
-        if (is_notable or served.waited_ms >= DELAYED_MS) and len(self._served.receipts) < RECEIPTS:
-            self._slowest_ms = max(served.took_ms, self._slowest_ms)
-            self._served.receipts.append(served)
+        is_notable = record.code or record.status >= 500 or record.took_ms > self._slowest_ms
+        if (is_notable or record.waited_ms >= DELAYED_MS) and len(self._served.receipts) < RECEIPTS:
+            self._slowest_ms = max(record.took_ms, self._slowest_ms)
+            self._served.receipts.append(record)
         else:
-            self._served.count(served.status, served.took_ms)
+            self._served.count(record.status, record.took_ms)
 
     def report(self) -> None:
         """Send the router the stats of the requests since the last report."""
@@ -192,8 +206,8 @@ class Visit:
 class FunctionVisits:
     """The leases for one function and one credential, and the requests that wait for them."""
 
-    def __init__(self, visits: Visits, name: str, credential: str) -> None:
-        self.visits = visits
+    def __init__(self, leases: Visits, name: str, credential: str) -> None:
+        self.visits = leases
         self._name = name
         self._credential = credential
         self._free: list[Visit] = []
@@ -203,77 +217,77 @@ class FunctionVisits:
         self.open: set[Visit] = set()
         self._checking: asyncio.Task[None] | None = None
 
-    def take(self, visitor: Visitor) -> Visit | None:
+    def take(self, waiter: Visitor) -> Visit | None:
         """Return an idle lease, or queue `waiter` and return None.
 
         A queued waiter is later notified through `admit` or `reject`.
         """
         while self._free:
-            visit = self._free.pop()
-            if not (visit.is_over or visit.is_asked_back):
-                return visit
-            visit.end()
-        self._waiting.append(visitor)
+            lease = self._free.pop()
+            if not (lease.is_over or lease.is_asked_back):
+                return lease
+            lease.end()
+        self._waiting.append(waiter)
         self._ask()
         return None
 
     def leave(self) -> None:
         """Remove waiters that have stopped waiting, and cancel surplus lease requests."""
-        self._waiting = deque(each for each in self._waiting if each.is_waiting)
+        self._waiting = deque(waiter for waiter in self._waiting if waiter.is_waiting)
         while len(self._asked) > len(self._waiting):
-            visit, _ = self._asked.popitem()
-            assert visit.task is not None
-            visit.task.cancel()
+            lease, _ = self._asked.popitem()
+            assert lease.task is not None
+            lease.task.cancel()
 
-    def give_back(self, visit: Visit, now: float) -> None:
+    def give_back(self, lease: Visit, now: float) -> None:
         """Pass a lease on to the next request, or end it if it has expired or been revoked."""
-        is_old = now > visit.begun_at + AGE_S and self.visits.router.is_attached
-        if is_old or visit.is_over or visit.is_asked_back:
-            visit.end()
+        is_expired = now > lease.begun_at + AGE_S and self.visits.router.is_attached
+        if is_expired or lease.is_over or lease.is_asked_back:
+            lease.end()
             self._ask()
         else:
-            self._offer(visit, now)
+            self._offer(lease, now)
 
-    def on_begun(self, visit: Visit) -> None:
-        self._asked.pop(visit, None)
-        self.open.add(visit)
-        visit.server = self.visits.server(visit.address)
-        self._offer(visit, visit.begun_at)
+    def on_begun(self, lease: Visit) -> None:
+        self._asked.pop(lease, None)
+        self.open.add(lease)
+        lease.server = self.visits.server(lease.address)
+        self._offer(lease, lease.begun_at)
 
-    def _offer(self, visit: Visit, now: float) -> None:
+    def _offer(self, lease: Visit, now: float) -> None:
         while self._waiting:
-            visitor = self._waiting.popleft()
-            if visitor.is_waiting:
-                visitor.admit(visit)
+            waiter = self._waiting.popleft()
+            if waiter.is_waiting:
+                waiter.admit(lease)
                 return
-        visit.unused_since = now
-        self._free.append(visit)
+        lease.unused_since = now
+        self._free.append(lease)
 
     def _ask(self) -> None:
         while len(self._asked) < min(len(self._waiting), ASKED):
             call = request(self._name, b"", deadline=self.visits.patience)
             call = call.replace(visit=True, upload=True, stream=WINDOW, credential=self._credential)
-            visit = Visit(call, self)
-            self._asked[visit] = None
-            visit.task = asyncio.create_task(self._run(visit))
+            lease = Visit(call, self)
+            self._asked[lease] = None
+            lease.task = asyncio.create_task(self._run(lease))
 
-    async def _run(self, visit: Visit) -> None:
+    async def _run(self, lease: Visit) -> None:
         error: CallError | None = None
         try:
-            await visit.run(self.visits.router)
-        except CallError as failed:
-            error = failed
-        except (ValueError, TypeError) as failed:
-            error = ProtocolError(f"the replica's answer to a visit can't be read: {failed!r}")
+            await lease.run(self.visits.router)
+        except CallError as failure:
+            error = failure
+        except (ValueError, TypeError) as failure:
+            error = ProtocolError(f"the replica's reply to a lease request is invalid: {failure!r}")
         finally:
-            visit.is_over = True
-            self.open.discard(visit)
-            has_begun = visit not in self._asked
-            self._asked.pop(visit, None)
+            lease.is_over = True
+            self.open.discard(lease)
+            was_granted = lease not in self._asked
+            self._asked.pop(lease, None)
         if error is None:
             return
-        if has_begun:
-            await visit.leave_lost_server()
+        if was_granted:
+            await lease.leave_lost_server()
             return
         if error.code in LOST:
             await asyncio.sleep(AGAIN_S)
@@ -283,9 +297,9 @@ class FunctionVisits:
 
     def _refuse(self, error: Error) -> None:
         while self._waiting:
-            visitor = self._waiting.popleft()
-            if visitor.is_waiting:
-                visitor.refuse(error)
+            waiter = self._waiting.popleft()
+            if waiter.is_waiting:
+                waiter.refuse(error)
                 break
         self._ask()
 
@@ -293,26 +307,30 @@ class FunctionVisits:
         """End idle leases that have timed out. Return whether the pool is still in use."""
         # Without a router no lease can be granted, so the existing ones must last through a
         # failover.
-        kept_s = KEPT_S if self.visits.router.is_attached else ROUTERLESS_KEPT_S
-        kept = [visit for visit in self._free if now < visit.unused_since + kept_s]
-        for visit in self._free:
-            if now >= visit.unused_since + kept_s:
-                visit.end()
-        self._free = kept
-        is_old = any([now > visit.begun_at + AGE_S for visit in self.open])  # noqa: C419
-        if is_old and self._credential and (self._checking is None or self._checking.done()):
+        idle_timeout_s = KEPT_S if self.visits.router.is_attached else ROUTERLESS_KEPT_S
+        idle_leases = [lease for lease in self._free if now < lease.unused_since + idle_timeout_s]
+        for lease in self._free:
+            if now >= lease.unused_since + idle_timeout_s:
+                lease.end()
+        self._free = idle_leases
+        has_expired_lease = any([now > lease.begun_at + AGE_S for lease in self.open])  # noqa: C419
+        if (
+            has_expired_lease
+            and self._credential
+            and (self._checking is None or self._checking.done())
+        ):
             self._checking = asyncio.create_task(self._check_key())
-        return bool(kept or self._waiting or self._asked or self.open)
+        return bool(idle_leases or self._waiting or self._asked or self.open)
 
     async def _check_key(self) -> None:
         """Abort long-running requests, such as WebSockets, if their key has been revoked."""
         with contextlib.suppress(CallError):
             router = self.visits.router
-            found = await router.query("function", function=self._name, credential=self._credential)
-            if found.get("code") == Unauthorized.code:
-                for visit in [*self.open]:
-                    if visit.connection is not None:
-                        visit.connection.transport.abort()
+            reply = await router.query("function", function=self._name, credential=self._credential)
+            if reply.get("code") == Unauthorized.code:
+                for lease in [*self.open]:
+                    if lease.connection is not None:
+                        lease.connection.transport.abort()
         await asyncio.sleep(AGE_S)
 
 
@@ -332,36 +350,34 @@ class Visits:
         Unused pools are discarded, so keep the reference only for the duration of a request.
         """
         key = function, credential
-        if (found := self._functions.get(key)) is None:
-            found = self._functions[key] = FunctionVisits(self, function, credential)
+        if (pool := self._functions.get(key)) is None:
+            pool = self._functions[key] = FunctionVisits(self, function, credential)
             if not self._is_looking:
                 self._is_looking = True
                 asyncio.get_running_loop().call_later(KEPT_S, self._look)
-        return found
+        return pool
 
     def server(self, address: ServerAddress) -> Server:
         return self._servers.setdefault(address._replace(key=b""), Server())
 
     def report(self) -> None:
         """Send the router the request stats of all active leases."""
-        for visit in self._open():
-            visit.report()
+        for lease in self._open():
+            lease.report()
 
     async def close(self) -> None:
         """Return all slots to the router."""
-        for visit in self._open():
-            visit.end()
-        if tasks := [visit.task for visit in self._open() if visit.task is not None]:
+        for lease in self._open():
+            lease.end()
+        if tasks := [lease.task for lease in self._open() if lease.task is not None]:
             await asyncio.wait(tasks, timeout=GOODBYE_S)
 
     def _open(self) -> list[Visit]:
-        return [visit for function in self._functions.values() for visit in function.open]
+        return [lease for pool in self._functions.values() for lease in pool.open]
 
     def _look(self) -> None:
         now = time.monotonic()
-        self._functions = {
-            key: function for key, function in self._functions.items() if function.look(now)
-        }
+        self._functions = {key: pool for key, pool in self._functions.items() if pool.look(now)}
         if self._functions:
             asyncio.get_running_loop().call_later(KEPT_S, self._look)
         else:

@@ -57,7 +57,7 @@ class Exchange(Answerer):
 
     def __init__(
         self,
-        received: Received,
+        incoming: Received,
         request: Request,
         visits: Visits,
         directory: Directory,
@@ -67,22 +67,26 @@ class Exchange(Answerer):
         """`as_call` returns the fallback handler for replicas that accept calls but no leases."""
         self._as_call = as_call
         self.is_waiting = True
-        self._received = received
-        self._framing = received.framing
+        self._received = incoming
+        self._framing = incoming.framing
         self._request = request
-        self._connection = received.connection
+        self._connection = incoming.connection
         self._directory = directory
         self._trace = trace
         self._began = self._admitted = time.monotonic()
-        # When the server must have answered, or sent more of the answer.
         timeout = request.client_timeout()
-        self._due = self._began + (visits.patience if timeout is None else timeout)
+        # When the wait for a lease, or for the next bytes of the response, times out.
+        self._due = self._began + (leases.patience if timeout is None else timeout)
+        # The overall deadline from the client's `X-Timeout` header.
         self._latest = self._due if timeout is not None else math.inf
         self._is_chunked = b"transfer-encoding" in request.sent
-        self._answer_size = self._status = 0
-        # Whether the server has the whole request, and whether the answer has ended.
-        self._is_sent = self._is_over = False
-        # What to write to the client next.
+        self._answer_size = 0
+        self._status = 0
+        # Whether the complete request has been sent upstream.
+        self._is_sent = False
+        # Whether the response has ended or the client has disconnected.
+        self._is_over = False
+        # Response bytes that the next `flush` writes to the client.
         self._out: list[bytes] = []
         self._server: ServerConnection | None = None
         self._visit: Visit | None = None
@@ -91,22 +95,22 @@ class Exchange(Answerer):
         self._function = visits.of(request.target.function, request.credential)
 
     def start(self) -> None:
-        if (visit := self._function.take(self)) is not None:
-            self.admit(visit)
+        if (lease := self._function.take(self)) is not None:
+            self.admit(lease)
 
     # Acquiring a lease
 
-    def admit(self, visit: Visit) -> None:
+    def admit(self, lease: Visit) -> None:
         """Send the request with this lease, reusing its connection if possible."""
         self.is_waiting = False
         self._admitted = time.monotonic()
-        self._visit = visit
-        connection = visit.connection
+        self._visit = lease
+        connection = lease.connection
         if connection is not None and connection.is_reusable and not connection.has_news():
             self._send(connection)
             return
-        visit.drop_connection()
-        self._connecting = asyncio.create_task(self._connect(visit))
+        lease.drop_connection()
+        self._connecting = asyncio.create_task(self._connect(lease))
 
     def refuse(self, error: Error) -> None:
         """Handle the failure to get a lease."""
@@ -121,8 +125,8 @@ class Exchange(Answerer):
 
     def _is_starting(self) -> bool:
         """Whether the app is in a cold start: it has no replicas, as opposed to only busy ones."""
-        known = self._directory.known(self._request.target)
-        return known.is_app and not known.status.replicas
+        function = self._directory.known(self._request.target)
+        return function.is_app and not function.status.replicas
 
     def _show_page(self) -> bool:
         """Switch to the cold start page if this is a page view during a cold start."""
@@ -138,30 +142,31 @@ class Exchange(Answerer):
             self._trace.end(503, 0, "", "")
         return True
 
-    async def _connect(self, visit: Visit) -> None:
+    async def _connect(self, lease: Visit) -> None:
         try:
-            visit.connection = await connect(visit.address)
+            lease.connection = await connect(lease.address)
         except (OSError, TimeoutError):
-            visit.cancel()
+            lease.cancel()
         self._connecting = None
         if self._is_over:
             self._return_visit()
-        elif visit.connection is not None:
-            self._send(visit.connection)
+        elif lease.connection is not None:
+            self._send(lease.connection)
         else:
-            # No byte of the request was sent, so another replica can have the request.
-            self._visit, self.is_waiting = None, True
-            if (other := self._function.take(self)) is not None:
-                self.admit(other)
+            # Nothing has been sent, so the request can safely be retried on another replica.
+            self._visit = None
+            self.is_waiting = True
+            if (next_lease := self._function.take(self)) is not None:
+                self.admit(next_lease)
 
     # Forwarding the request
 
-    def _send(self, server: ServerConnection) -> None:
+    def _send(self, upstream: ServerConnection) -> None:
         assert self._visit is not None
-        self._server = server
+        self._server = upstream
         self._extend()
         self._visit.server.unanswered[self._visit] = time.monotonic()
-        server.begin(
+        upstream.begin(
             self, self._head() + self._more(), may_switch=bool(self._received.head.upgrade)
         )
         if self._connection.is_slow:  # the previous response still fills the write buffer
@@ -187,48 +192,49 @@ class Exchange(Answerer):
 
     def _more(self) -> bytes:
         """Return the body bytes that haven't been sent upstream yet, with chunked framing if needed."""
-        received = self._received
-        if received.head.upgrade and not self.is_tunnel:
+        incoming = self._received
+        if incoming.head.upgrade and not self.is_tunnel:
             # Bytes after an upgrade request aren't HTTP. Withhold them until the upstream accepts
             # it.
             self._is_sent = True
             return b""
-        data = received.take()
+        data = incoming.take()
         if self._is_chunked and data:
             data = b"%x\r\n%b\r\n" % (len(data), data)
-        if received.is_whole and not self._is_sent:
+        if incoming.is_whole and not self._is_sent:
             self._is_sent = True
-            data += b"0\r\n\r\n" * self._is_chunked
+            if self._is_chunked:
+                data += b"0\r\n\r\n"
         return data
 
     def on_body(self) -> None:
-        server = self._server
-        received = self._received
-        if server is None or server.is_slow or not (received.held or not self._is_sent):
+        upstream = self._server
+        incoming = self._received
+        if upstream is None or upstream.is_slow or not (incoming.held or not self._is_sent):
             return
         # An upstream may reject a large body and close the connection. A write would then fail and
         # discard the response, so read the response first.
-        if received.size > AHEAD and not self._framing.is_begun and server.is_readable():
+        if incoming.size > AHEAD and not self._framing.is_begun and upstream.is_readable():
             return
-        if more := self._more():
-            server.transport.write(more)
+        if data := self._more():
+            upstream.transport.write(data)
             self._extend()
 
     # Forwarding the response
 
     def on_head(self, status: int, reason: bytes, headers: list[Header]) -> None:
         dropped = hop_by_hop(dict(headers).get(b"connection", b""))
-        passed = [pair for pair in headers if pair[0] not in dropped]
+        forwarded = [header for header in headers if header[0] not in dropped]
         if status < 200 and status != SWITCHING:  # informational: the final response follows
-            passed = kept_below_prefix(passed, self._request)
-            self._out.append(self._framing.interim(status, reason, passed))
+            forwarded = kept_below_prefix(forwarded, self._request)
+            self._out.append(self._framing.interim(status, reason, forwarded))
             return
         assert self._visit is not None
         assert self._server is not None
         self._status = status
         self._visit.server.unanswered.pop(self._visit, None)
-        passed = for_client(passed, self._request, time.time_ns())
-        self._out.append(self._received.begin(status, passed, reason))
+        forwarded = for_client(forwarded, self._request, time.time_ns())
+        self._out.append(self._received.begin(status, forwarded, reason))
         self._extend()
         if status == SWITCHING:
             self.is_tunnel = True
@@ -260,10 +266,10 @@ class Exchange(Answerer):
         if self.is_tunnel:
             self._finish()
         elif not self._framing.is_begun:
-            why = "the server closed the connection without an answer"
+            reason = "the server closed the connection without a response"
             if problem:
-                why = f"the server's answer is no valid HTTP: {problem}"
-            self._fail(ReplicaLost.code, f"{why}; the request may have run")
+                reason = f"the server's response is not valid HTTP: {problem}"
+            self._fail(ReplicaLost.code, f"{reason}; the request may have run")
         elif is_whole:
             self.on_end()
         else:
@@ -290,18 +296,18 @@ class Exchange(Answerer):
         if now < self._due or self.is_tunnel or self._connecting is not None:
             return
         if self._visit is None:
-            waited = f"waited {now - self._began:.3g} s for a replica"
+            message = f"waited {now - self._began:.3g} s for a replica"
             self._stop_waiting()
-            self.refuse(Error(code=DeadlineExceeded.code, message=waited))
+            self.refuse(Error(code=DeadlineExceeded.code, message=message))
             return
-        visit = self._visit
+        lease = self._visit
         is_deadline = self._due == self._latest
         code = DeadlineExceeded.code if is_deadline else FunctionTimeout.code
-        visit.cancel()
+        lease.cancel()
         if self._framing.is_begun:
-            self._break_off(code, f"the server paused its answer for {visit.pause_s:g} s")
+            self._break_off(code, f"the server's response stalled for {lease.pause_s:g} s")
         else:
-            self._fail(code, f"the server gave no answer within {visit.begin_s:g} s")
+            self._fail(code, f"the server didn't respond within {lease.begin_s:g} s")
 
     def on_disconnect(self) -> None:
         self._is_over = True
@@ -314,20 +320,20 @@ class Exchange(Answerer):
 
     def stop(self) -> None:
         code = RouterUnavailable.code
-        why = "the gateway is shutting down"
+        message = "the gateway is shutting down"
         if self.is_waiting:
             self._stop_waiting()
-            self._answer_error(Error(code=code, message=why))
+            self._answer_error(Error(code=code, message=message))
         elif self._framing.is_begun:
-            self._break_off(code, why)
+            self._break_off(code, message)
         elif self._server is not None:
-            self._fail(code, why)
+            self._fail(code, message)
 
     def _extend(self) -> None:
         """Restart the upstream's timeout after progress, up to the client's deadline."""
         if self._visit is not None:
-            limit = self._visit.pause_s if self._framing.is_begun else self._visit.begin_s
-            self._due = min(time.monotonic() + limit, self._latest)
+            timeout_s = self._visit.pause_s if self._framing.is_begun else self._visit.begin_s
+            self._due = min(time.monotonic() + timeout_s, self._latest)
 
     def _stop_waiting(self) -> None:
         self.is_waiting = False
@@ -359,29 +365,29 @@ class Exchange(Answerer):
 
     def _return_visit(self, code: str = "", message: str = "") -> None:
         """Record the request's stats, and release the lease for the next request."""
-        visit = self._visit
-        server = self._server
+        lease = self._visit
+        upstream = self._server
         now = time.monotonic()
-        assert visit is not None
+        assert lease is not None
         self._visit = self._server = None
-        visit.server.unanswered.pop(visit, None)
-        if server is not None:
-            server.owner = None
-            server.transport.resume_reading()  # this client may have been slow, the next isn't
+        lease.server.unanswered.pop(lease, None)
+        if upstream is not None:
+            upstream.owner = None
+            upstream.transport.resume_reading()  # in case a slow client had paused it
             took_ms = round((now - self._began) * 1000)
             sizes = self._received.size, self._answer_size
             waited_ms = round((self._admitted - self._began) * 1000)
             if self._trace is not None and (self._status or code == CANCELLED):
                 self._trace.end(self._status, took_ms, code, message)
-            label = self._request.label
-            visit.note(Receipt(label, self._status, took_ms, code, message, *sizes, waited_ms))
-            server.unused_since = now
+            request_id = self._request.label
+            lease.note(Receipt(request_id, self._status, took_ms, code, message, *sizes, waited_ms))
+            upstream.unused_since = now
             is_clean = self._is_sent and self._framing.is_begun and not code
             if (
-                not (is_clean and server.is_reusable)
+                not (is_clean and upstream.is_reusable)
                 or self._request.is_head
                 or self.is_tunnel
-                or visit.server.is_held_up(now)
+                or lease.server.is_held_up(now)
             ):
-                visit.drop_connection(is_idle=is_clean)
-        self._function.give_back(visit, now)
+                lease.drop_connection(is_idle=is_clean)
+        self._function.give_back(lease, now)

@@ -62,8 +62,11 @@ class ServerConnection(asyncio.Protocol):
         self._problem = ""
         self._headers: list[Header] = []
         self._reason = b""
-        # Whether the answer is complete, and whether more followed.
-        self._is_whole = self._has_more = self._may_switch = False
+        # Whether the response is complete.
+        self._is_whole = False
+        # Whether the upstream has sent data beyond the end of the response.
+        self._has_more = False
+        self._may_switch = False
         self._keeps_alive = True
 
     @property
@@ -130,9 +133,9 @@ class ServerConnection(asyncio.Protocol):
         if self.owner is not None:
             # A response without a length is delimited by closing the connection (RFC 9112, 6.3).
             names = {name for name, _ in self._headers}
-            has_end = names.isdisjoint((b"content-length", b"transfer-encoding"))
-            is_whole = has_end and error is None and not self._problem
-            self.owner.on_lost(is_whole=is_whole, problem=self._problem)
+            is_close_delimited = names.isdisjoint((b"content-length", b"transfer-encoding"))
+            is_complete = is_close_delimited and error is None and not self._problem
+            self.owner.on_lost(is_whole=is_complete, problem=self._problem)
 
     def pause_writing(self) -> None:
         self.is_slow = True
