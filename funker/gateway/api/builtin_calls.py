@@ -1,4 +1,4 @@
-"""Requests that become calls of the controller's own functions, `funker.fleet` and `funker.jobs`.
+"""Helpers for endpoints that call the built-in functions `funker.fleet` and `funker.jobs`.
 
 `/system/` and `/events/` share this code. Each call uses the request's token.
 """
@@ -17,27 +17,27 @@ from funker.protocol.errors import CallError, PayloadTooLarge
 
 T = TypeVar("T")
 
-#: Seconds to wait for an answer.
+#: Default deadline of a call to a built-in function.
 ANSWER_S = 30.0
-#: Seconds for requests that take longer. A new secret value has a trial in each function.
+#: Longer deadlines by operation, in seconds. A new secret value needs a preflight in each function.
 _SLOW_REQUESTS = {"secret_set": 900.0}
-#: Requests that are repeated if their process dies. Events are deduplicated by their ids.
+#: Operations that are retried if the serving process dies. Events are deduplicated by their ids.
 _IDEMPOTENT_REQUESTS = frozenset({"publish"})
 
 
 def credential(http: Request) -> str:
-    """Return the hash of a request's token, by which the router knows the key."""
+    """Return the SHA-256 of a request's token, by which the router identifies the key."""
     return credential_of(http.headers.get("authorization", ""))
 
 
 def refusal_of(http: Request) -> str:
-    """Return why a request is refused, whatever its token, or ""."""
+    """Return the error message for a cross-site request (CSRF protection), or "" for others."""
     is_foreign = http.headers.get("sec-fetch-site") == "cross-site"
     return "pages of other sites may not use this" if is_foreign else ""
 
 
 async def body_of(http: Request) -> bytes:
-    """Read a request's whole body. Raises `PayloadTooLarge`."""
+    """Read a request's complete body. Raises `PayloadTooLarge`."""
     body = bytearray()
     async for part in http.stream():
         body += part
@@ -59,8 +59,8 @@ async def ask(http: Request, request: BuiltinRequest[T]) -> T:
 def status_of(error: CallError) -> int:
     """Return the HTTP status of a failed call.
 
-    An error that the function raised on purpose is the client's mistake. A traceback shows a
-    failure of the function itself.
+    An error that the function raised deliberately is a client error (400). An error with a
+    traceback is a bug in the function.
     """
     is_clients = error.code == "function_error" and not error.traceback
     return 400 if is_clients else STATUS.get(error.code, 500)

@@ -13,7 +13,7 @@ from funker.telemetry.controller_conditions import problems, silent_router
 
 
 async def controller(request: Request) -> Response:
-    """Say what is wrong with the controller, for the page, even if the jobs' process is silent."""
+    """Return the controller's conditions. This works even while the job service is down."""
     credential = credential_of(request.headers.get("authorization", ""))
     if not credential:
         return JSONResponse([], 401)

@@ -1,6 +1,6 @@
-"""Answers of `funker.page` that serve several open pages, which ask the same with the same key.
+"""Caches results of `funker.page`, so that dashboards that poll with the same key share one call.
 
-An answer says with `max-age` for how many seconds it stays good.
+A result's `Cache-Control: max-age` is its TTL.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Callable
 from funker.protocol.key_permissions import PAGE
 from funker.protocol.messages import Call, Result
 
-#: A caller's token, the question, and the encodings that the browser reads.
+#: The credential, the request body, and `Accept-Encoding`.
 _Key = tuple[str, bytes, str]
 
 
@@ -28,7 +28,7 @@ class SharedAnswers:
         return answer if self._clock() < until else None
 
     def keep(self, call: Call, answer: object) -> None:
-        """Keep an answer if it says that it stays good."""
+        """Cache a result of `funker.page` if it has a `max-age`, and evict expired entries."""
         if call.function != PAGE or not isinstance(answer, Result) or not answer.http:
             return
         headers = dict(answer.http["headers"])

@@ -1,8 +1,8 @@
-"""Serves the files of the page, which shows how functions are.
+"""Serves the dashboard's static files.
 
-The page is at `/` of loopback names and of the host in FUNKER_PAGE_HOST, and of no host that a
-function has: the function's scripts could read the visitor's key. Its data are calls of
-`funker.page` and other functions, with the visitor's key.
+The dashboard is at `/` of the loopback names and of FUNKER_PAGE_HOST. It is never served at a
+function's host, where the function's scripts could read the user's key. It loads its data by
+calling `funker.page` and other functions with that key.
 """
 
 from __future__ import annotations
@@ -32,7 +32,8 @@ _TYPES = {
     ".mjs": "text/javascript; charset=utf-8",
     ".svg": "image/svg+xml",
 }
-#: Browsers ask each time whether a file has changed, so an upgrade shows at once.
+#: Sent with every file. `no-cache` makes browsers revalidate, so an upgrade takes effect
+#: immediately.
 _ALWAYS = {
     "cache-control": "no-cache",
     "cross-origin-opener-policy": "same-origin",
@@ -64,8 +65,8 @@ def _files() -> Mapping[str, _File]:
 def policy(host: str) -> str:
     """Return the Content-Security-Policy for a `Host` header.
 
-    Scripts may only come from below /page/. For most addresses in numbers a policy can't say this,
-    so there scripts may come from anywhere at the host.
+    Scripts may only be loaded from /page/. CSP can't express a path for most IP addresses, so for
+    those the policy allows the entire origin.
     """
     map_text = _import_map.search(_files()[INDEX].content.decode())
     assert map_text is not None
@@ -81,7 +82,7 @@ def policy(host: str) -> str:
 
 
 async def page_file(request: Request) -> Response:
-    """Return the page, or one of its files."""
+    """Serve the dashboard's index page or one of its files."""
     hosts = request.app.state.functions.directory.hosts
     name = request.path_params.get("file", INDEX)
     file = _files().get(name)

@@ -1,8 +1,8 @@
-"""Publishes events over HTTP, in the format of CloudEvents, at `/events/`.
+"""`/events/`: publishes CloudEvents over HTTP.
 
 `POST /events/` accepts an event with its attributes as headers (binary mode) or in JSON (structured
 mode), or several events (batch mode). `POST /events/TYPE` accepts any body as an event's data.
-docs/guides/events.md has the rules for users.
+docs/guides/events.md documents the behaviour for users.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ from funker.protocol.messages import BYTES, media_type
 
 
 def read_events(headers: Mapping[str, str], body: bytes, *, type: str = "") -> list[dict[str, Any]]:
-    """Return a request's events in the JSON format of CloudEvents.
+    """Return a request's events in the CloudEvents JSON format.
 
-    `headers` have lower-case names. With a `type`, which is the path's, the body is the data of one
-    event of this type, whatever the headers say. Raises `ValueError`.
+    Header names must be lowercase. If `type` is given (from the URL's path), the body is the data
+    of a single event of that type, regardless of the headers. Raises `ValueError`.
     """
     kind = media_type(headers.get("content-type", ""))
     if not type and kind.startswith("application/cloudevents"):
@@ -57,13 +57,13 @@ def read_events(headers: Mapping[str, str], body: bytes, *, type: str = "") -> l
 
 
 def _id_for(key: str, event: Mapping[str, Any], place: int) -> str:
-    """Return an id that the same event gets again if its request is repeated with the same key."""
+    """Derive an event id from the idempotency key, so that a retried request yields the same id."""
     said = {name: value for name, value in event.items() if name != "time"}
     return hashlib.sha256(json.dumps([key, place, said], sort_keys=True).encode()).hexdigest()[:32]
 
 
 def _attribute(header: str) -> str:
-    """Decode a header: quoted or not, with either kind of escapes, or as UTF-8."""
+    """Decode a `ce-` header value, which may be quoted, percent-encoded or raw UTF-8."""
     if len(header) > 1 and header[0] == header[-1] == '"':
         header = re.sub(r"\\(.)", r"\1", header[1:-1])
     with contextlib.suppress(UnicodeError):
@@ -82,7 +82,7 @@ async def publish(request: Request) -> Response:
         if key := request.headers.get("idempotency-key"):
             events = [{"id": _id_for(key, each, at), **each} for at, each in enumerate(events)]
         for event in events:
-            if event.get("id") is None:  # the call to `funker.jobs` may be repeated
+            if event.get("id") is None:  # the id deduplicates retries of the call to `funker.jobs`
                 event["id"] = secrets.token_hex(16)
         environment = request.query_params.get("environment")
         answer = await ask(request, jobs_api.publish(events, environment=environment))

@@ -1,4 +1,4 @@
-"""`/mcp`: the functions that a token may call are tools for language models."""
+"""`/mcp`: exposes the functions that a token may call as Model Context Protocol (MCP) tools."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ from funker.protocol.flow_control import WINDOW
 from funker.protocol.framing import PartReader
 from funker.protocol.messages import JSON, Call, Cancel, Error, Result
 
-#: Seconds between two signs of life of a call. Clients give up after 60 s without one.
+#: Interval of heartbeats during a tool call. Clients time out after 60 s without one.
 ALIVE_S = 5.0
-#: Mistakes in arguments to name at once.
+#: Maximum number of argument validation errors in one response.
 _MISTAKES = 10
 _SESSION = b"mcp-session-id"
 _EVENTS = [
@@ -43,7 +43,7 @@ _NO_TOKEN = "This needs a valid token. `funker mcp` prints a line with one."  # 
 
 
 class Mcp:
-    """`patience` is how long a call may wait for its answer to begin, in seconds."""
+    """The MCP endpoint. `timeout_s` is how long a tool call may wait for its result to begin."""
 
     def __init__(self, router: LoopTransport, directory: Directory, patience: float) -> None:
         self._router = router
@@ -52,7 +52,7 @@ class Mcp:
         self.tools = ToolList(router)
 
     async def __call__(self, conversation: Conversation) -> None:
-        """Answer one message of a client."""
+        """Handle one JSON-RPC message."""
         sent = dict(conversation.head.headers)
         message = Message()
         status = 200
@@ -71,7 +71,7 @@ class Mcp:
             if (result := await self._result(message, credential, conversation)) is None:
                 return
             said = message.result(result)
-            if message.method == "initialize":  # only says whose request a client cancels later
+            if message.method == "initialize":  # the session id only scopes later cancellations
                 headers.append((_SESSION, secrets.token_hex(16).encode()))
         except Refused as refused:
             status = refused.status
@@ -88,7 +88,7 @@ class Mcp:
         await conversation.answer(*text(status, json.dumps(said), headers, kind=JSON))
 
     def _check(self, method: str, sent: Mapping[bytes, bytes]) -> None:
-        if method != "POST":  # before the token's check, or clients would look for OAuth
+        if method != "POST":  # checked before the token, or clients would start OAuth discovery
             raise Refused(messages.INVALID, "messages are sent with POST", 405)
         if (origin := sent.get(b"origin")) is not None:
             host = host_of([(b"host", origin.partition(b"://")[2])])
@@ -98,7 +98,7 @@ class Mcp:
     async def _result(
         self, message: Message, credential: str, conversation: Conversation
     ) -> dict[str, Any] | None:
-        """Return the result of a request. None: it was sent as a stream."""
+        """Return the result of a request, or None if it has been sent as an event stream."""
         tools = await self.tools.of(credential, is_new=message.method == "tools/list")
         if message.method == "tools/list":
             return {"tools": [each.described for each in tools.values()], **messages.CACHED}
@@ -108,7 +108,8 @@ class Mcp:
         arguments = message.params.get("arguments") or {}
         tool = tools.get(name)
         if tool is None or any(mistakes(arguments, tool.described["inputSchema"])):
-            tool = (await self.tools.of(credential, is_new=True)).get(name)  # after a deploy
+            # The cached tool may predate a deploy.
+            tool = (await self.tools.of(credential, is_new=True)).get(name)
             if tool is None:
                 raise Refused(messages.WRONG_PARAMS, f"Unknown tool: {name}")
             found = mistakes(arguments, tool.described["inputSchema"])
@@ -130,7 +131,7 @@ class Mcp:
 
 
 class _Running:
-    """A call of a tool. If the call has progress to show or takes long, its answer is a stream."""
+    """A running tool call. The response becomes an event stream at the first progress update."""
 
     def __init__(self, message: Message, conversation: Conversation) -> None:
         self._message = message
@@ -155,7 +156,7 @@ class _Running:
         return None
 
     async def _whole(self, reader: LoopAnswerReader) -> Result:
-        """Return a streamed answer as one. Its parts are the progress."""
+        """Collect a streamed result into one `Result`, reporting each chunk as progress."""
         frames = PartReader()
         parts = []
         size = 0
@@ -192,7 +193,10 @@ def _event(message: Mapping[str, Any]) -> bytes:
 
 
 def _call_id(credential: str, sent: Mapping[bytes, bytes], request_id: object) -> str:
-    """Return an id that every gateway finds again for this request of this session, if any."""
+    """Derive the call id from the session and request id, so that any gateway can cancel the call.
+
+    Without a session, the id is random.
+    """
     session = sent.get(_SESSION) or secrets.token_bytes(16)
     return hashlib.sha256(repr((credential, session, request_id)).encode()).hexdigest()[:32]
 

@@ -1,4 +1,4 @@
-"""Metrics for Prometheus at `/metrics`, for the functions that a token may call.
+"""`/metrics`: Prometheus metrics of the functions that a token may call.
 
 docs/guides/monitoring.md lists them. FUNKER_OPENFAAS_METRICS=1 adds four metrics for OpenFaaS's
 dashboards.
@@ -32,7 +32,7 @@ from funker.protocol.status import BUCKETS_S, RouterStatus
 from funker.telemetry.controller_conditions import problems
 from funker.telemetry.function_conditions import STOPPED, troubles
 
-#: One function in the router's answer to `metrics`.
+#: One function's entry in the router's reply to the `metrics` query.
 Figures = Mapping[str, Any]
 
 _HISTOGRAMS = {
@@ -44,7 +44,7 @@ _STATES = ("free", "busy", "leaving", "starting")
 
 
 class RouterCollector(Collector):
-    """Translates the router's figures into metrics."""
+    """Converts the router's status and stats into Prometheus metrics."""
 
     def __init__(
         self, status: RouterStatus, figures: Mapping[str, Figures], *, openfaas: bool = False
@@ -110,7 +110,7 @@ class RouterCollector(Collector):
             )
 
     def _problems(self) -> GaugeMetricFamily:
-        """What has stopped. The sentences have no times, which would make new series."""
+        """Build `funker_problem`. Its messages contain no times, which would create new series."""
         found = GaugeMetricFamily(
             "funker_problem",
             "1 for each part of the controller and each function that has stopped",
@@ -128,7 +128,7 @@ class RouterCollector(Collector):
         ended = CounterMetricFamily(
             "gateway_function_invocation", "Finished calls", labels=["function_name", "code"]
         )
-        # A counter would get a suffix unknown to the dashboards.
+        # A counter would get the suffix `_total`, which the OpenFaaS dashboards don't expect.
         started = Metric("gateway_function_invocation_started", "Received calls", "unknown")
         times = HistogramMetricFamily(
             "gateway_functions_seconds", "Duration of calls", labels=["function_name", "code"]

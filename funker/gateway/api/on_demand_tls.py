@@ -1,9 +1,9 @@
-"""Tells Caddy which host names may have a certificate.
+"""The `ask` endpoint of Caddy's on-demand TLS: decides which host names may get a certificate.
 
-Clients can ask Caddy for any host name, and certifiers limit the orders. So before Caddy orders a
-certificate or loads a stored one, Caddy sends `GET /?domain=NAME` to this port, and expects 200 or
-an error. The port has no other use: a function with the right host name could otherwise answer for
-the gateway.
+Clients can request any host name from Caddy, and CAs rate-limit orders. So before it orders a
+certificate or loads a stored one, Caddy sends `GET /?domain=NAME` and expects 200 or an error. The
+endpoint has its own port: on the main port, a function with a matching host name could respond
+instead.
 """
 
 from __future__ import annotations
@@ -16,20 +16,20 @@ from collections.abc import AsyncIterator
 
 from funker.gateway.request.cache_refresh import FunctionList
 
-#: Seconds for a question to arrive.
+#: Timeout for reading Caddy's request.
 _QUESTION_S = 10.0
 
 _domain = re.compile(rb"GET /\?domain=([\w.-]{1,253}) ").match
 
 
 class CertificateNames:
-    """The host names of functions and of the page, and `localhost`."""
+    """Allows the host names of functions and of the dashboard, and `localhost`."""
 
     def __init__(self, functions: FunctionList) -> None:
         self._functions = functions
 
     async def status_for(self, name: str) -> int:
-        """Return the HTTP status that answers Caddy."""
+        """Return 200 if `name` is allowed, 404 if not, or 503 if the router is unavailable."""
         # `localhost` is for URLs like https://localhost/function/add.
         if name in ("localhost", self._functions.directory.page_host):
             return 200
@@ -38,7 +38,7 @@ class CertificateNames:
         return 200 if name in self._functions.directory.hosts else 404
 
     async def answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Answer one question, and close the connection."""
+        """Handle one request, and close the connection."""
         with contextlib.suppress(OSError, EOFError, TimeoutError, asyncio.LimitOverrunError):
             async with asyncio.timeout(_QUESTION_S):
                 question = _domain(await reader.readuntil(b"\r\n\r\n"))
@@ -50,7 +50,7 @@ class CertificateNames:
 
 @contextlib.asynccontextmanager
 async def answering(listener: socket.socket | None, functions: FunctionList) -> AsyncIterator[None]:
-    """Answer Caddy's questions at this socket, if there is one."""
+    """Serve Caddy's checks on `listener` inside the context. Does nothing if it is None."""
     if listener is None:
         yield
         return

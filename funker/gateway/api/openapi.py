@@ -25,7 +25,7 @@ _TEXT = {"text/plain": {"schema": {"type": "string"}}}
 #: The described methods. Functions accept any method.
 _METHODS = ("get", "post", "put", "patch", "delete")
 _EXAMPLES = {"name": "add", "namespace": NAMESPACE}
-#: The body that `outcome_to_response.refusal` writes.
+#: The schema of the body that `http.response.error_response` creates.
 _ERROR = {
     "type": "object",
     "properties": {name: {"type": "string"} for name in ("error", "message", "hint")},
@@ -34,7 +34,7 @@ _ERROR = {
 
 
 def description() -> dict[str, Any]:
-    """Build the description from the code that serves the API."""
+    """Build the OpenAPI document from the definitions that serve the API."""
     schemas: dict[str, Any] = {"Error": _ERROR}
     paths: dict[str, Any] = {
         "/function/{name}": {method: _call(method) for method in _METHODS},

@@ -1,4 +1,4 @@
-"""The REST API of OpenFaaS, for clients like `faas-cli`.
+"""`/system/`: the OpenFaaS REST API, for clients like `faas-cli`.
 
 Each request becomes a call of `funker.fleet`, with the token that clients send as a password.
 Names, types and statuses are those of OpenFaaS. Errors are plain text. docs/guides/openfaas.md
@@ -34,10 +34,10 @@ NAMESPACE: Final = "openfaas-fn"
 LABEL, ANNOTATION = "com.openfaas.label.", "com.openfaas.annotation."
 #: The memory limit that the client asked for. The service's limit is higher, for the runtime.
 MEMORY = "com.openfaas.limits.memory"
-#: Seconds between requests for new lines while a client follows a log.
+#: Interval for polling new lines while a client follows a log.
 FOLLOW_S = 1.0
 
-#: Values that mean yes in a query.
+#: Query parameter values that mean true.
 _TRUE = ("1", "t", "true")
 
 B = TypeVar("B", bound=Body)
@@ -50,7 +50,7 @@ class FunctionStatus(Body):
     image: str
     namespace: Namespace = NAMESPACE
     env_process: str = ""
-    #: None leaves the field out.
+    #: Omitted from the response if None.
     env_vars: dict[str, str] | None = None
     constraints: list[str] = Field(default_factory=list)
     secrets: list[str] = Field(default_factory=list)
@@ -60,8 +60,9 @@ class FunctionStatus(Body):
     requests: Resources | None = None
     read_only_root_filesystem: bool = False
     invocation_count: int = 0
-    #: The replicas that should run, and those that can answer.
+    #: The desired number of replicas.
     replicas: int = 0
+    #: Replicas that are ready for calls.
     available_replicas: int = 0
     created_at: str = ""
 
@@ -74,7 +75,7 @@ class FunctionName(Body):
 
 
 class ScaleRequest(Body):
-    """The wanted number of replicas."""
+    """The desired number of replicas."""
 
     service_name: str = ""
     namespace: Namespace = ""
@@ -96,7 +97,7 @@ class Secret(SecretName):
 
 
 class Operation(NamedTuple):
-    """An operation of the API. `body` is the request's body, `answer` the response's."""
+    """An API operation. `body` and `response_type` are the types of the two message bodies."""
 
     method: str
     path: str
@@ -112,13 +113,13 @@ T = TypeVar("T")
 
 
 class FleetCaller:
-    """Asks `funker.fleet` on behalf of a request's token."""
+    """Calls `funker.fleet` with the token of an HTTP request."""
 
     def __init__(self, request: Request) -> None:
         self._request = request
 
     async def ask(self, request: BuiltinRequest[T]) -> T:
-        """Raises `CallError`."""
+        """Send a request and return its result. Raises `CallError`."""
         return await builtin_calls.ask(self._request, request)
 
     async def calls_of(self) -> Mapping[str, int]:
@@ -150,7 +151,8 @@ def status_of(function: fleet_api.FunctionInfo, calls: int) -> FunctionStatus:
     labels = function["labels"]
     env = dict(function["env"])
     process = env.pop("fprocess", "")
-    # A function with no replicas still answers calls, and `faas-cli ready` waits for this number.
+    # A function that is scaled to zero still serves calls, and `faas-cli ready` waits for this
+    # number.
     available = function["running"] or (0 if function["replicas"] else 1)
     limits = {
         **function["limits"],
@@ -374,7 +376,7 @@ OPERATIONS = [
 
 
 class _Refused(Exception):
-    """Raised to answer with a status and a text."""
+    """Raised to respond with an error status and a plain text message."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)

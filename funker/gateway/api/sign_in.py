@@ -1,6 +1,6 @@
-"""Signs people in to an app that isn't public, and out, below `/.funker/` at its host name.
+"""Sign-in and sign-out endpoints of a private web app, under `/.funker/` at the app's host name.
 
-`visitor_pages` has the page, which is also the answer to whatever a browser may not open.
+`html_pages` renders the sign-in page, which is also the response to any unauthorized navigation.
 """
 
 from __future__ import annotations
@@ -18,14 +18,15 @@ from funker.gateway.response.from_outcome import STATUS
 from funker.protocol.errors import CallError, Unauthorized, call_error
 from funker.protocol.http_tokens import FOR_APP, TOKEN_PREFIX, credential
 
-#: Seconds for the controller to read a code.
+#: Timeout for exchanging a sign-in code with the controller.
 CODE_S = 10.0
-#: Has the token or the code. Pages of other sites can't send such a header with cookies.
+#: Carries the token or code. Other origins can't send a custom header with cookies, which prevents
+#: CSRF.
 _OFFER = b"funker-sign-in"
 
 
 async def answer_for(visitor: Request, router: LoopTransport, sessions: Sessions) -> Response:
-    """Answer a request for which `is_at_door`."""
+    """Handle a request for which `Request.is_sign_in_endpoint` is true."""
     if visitor.target.path.endswith("/sign-out"):
         page = html_pages.sign_in(visitor, 200, "You are signed out.")
         return page._replace(headers=[*page.headers, SIGNED_OUT])
@@ -48,9 +49,9 @@ async def answer_for(visitor: Request, router: LoopTransport, sessions: Sessions
 
 
 async def _credential(text: str, visitor: Request, router: LoopTransport) -> str:
-    """Return the credential of a typed token, or of the code in a link. Raises `CallError`.
+    """Return the credential for a token, or for the code in an invitation link. Raises `CallError`.
 
-    Without either, the page asks whether the browser has kept the cookie.
+    The sign-in page sends an empty value to check that the browser has stored the cookie.
     """
     if text.startswith(TOKEN_PREFIX):
         return credential(text)

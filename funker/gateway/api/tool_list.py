@@ -1,4 +1,4 @@
-"""The functions that a token may call, as tools. The router checks each call again."""
+"""Caches the functions that a token may call, as MCP tools. The router still checks each call."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ KEPT_S, MOST = 5.0, 256
 class Tool(NamedTuple):
     function: str
     signature: parameters.Signature
+    #: The tool's entry in the result of `tools/list`.
     described: dict[str, Any]
 
 

@@ -1,1 +1,11 @@
-"""Routes a request to a function, and decides which of its headers the function gets."""
+"""Routes a request to a function, filters its headers, and turns it into a call.
+
+routes            resolves a host and path to a function (pure)
+function_cache    the cached HTTP settings and status of all functions (pure)
+cache_refresh     keeps the function cache up to date
+function_request  turns a request into a call (pure)
+headers           removes hop-by-hop headers and Funker tokens (pure)
+forwarded         `X-Forwarded-*` headers and trusted proxies (pure)
+sessions          session cookies of private web apps (pure)
+tracing           OpenTelemetry spans
+"""

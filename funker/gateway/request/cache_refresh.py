@@ -1,4 +1,4 @@
-"""Keeps what a gateway process knows of the functions up to date."""
+"""Keeps the function cache of a gateway process up to date."""
 
 from __future__ import annotations
 
@@ -11,33 +11,34 @@ from funker.gateway.request.function_cache import Directory
 from funker.protocol.errors import CallError
 from funker.protocol.status import RouterStatus
 
-#: Seconds between two readings for unknown names. Strangers cause most of them.
+#: Rate limit for refreshes on a cache miss. Most misses come from unauthenticated clients.
 GAP_S = 0.1
-#: Seconds for the router to answer. A client with an unknown name waits no longer.
+#: Timeout of a refresh, and thus the longest that a request waits after a cache miss.
 PATIENCE_S = 2.0
 
 
 class FunctionList:
-    """The router's list of functions. The `directory` may be up to a second behind."""
+    """Fills `cache` from the router's status, which it may lag by up to a second."""
 
     def __init__(self, router: LoopTransport, page_host: str = "") -> None:
         self._router = router
         self.directory = Directory(page_host)
-        #: Whether the directory has ever been filled.
+        #: Whether the cache has been filled at least once.
         self.is_read = False
         self._reading = asyncio.Lock()
         self._read_at = -GAP_S
 
     async def follow(self) -> None:
-        """Follow the list until the connection to the router is closed."""
+        """Apply the router's status updates until the connection to the router is closed."""
         async for status in self._router.statuses():
             if status.has_list:
                 self._learn(status)
 
     async def read_again(self) -> bool:
-        """Read the list now, because a name isn't in the directory.
+        """Refresh the cache now, after a cache miss.
 
-        Requests at the same time share a reading. Return False if no router has the list.
+        Concurrent callers share one query. Returns False if no router provides the function list in
+        time.
         """
         asked_at = time.monotonic()
         with contextlib.suppress(CallError, TimeoutError):

@@ -1,9 +1,9 @@
-"""Tells functions who their client is. Pure.
+"""Builds the `Forwarded`, `X-Forwarded-*` and `X-Real-IP` headers that identify the client. Pure.
 
-Clients can write anything into `X-Forwarded-For` and similar headers. So the gateway drops these
-headers and writes its own. Only a trusted proxy can speak for a client: the gateway's own Caddy,
-which sends a secret, and proxies at addresses that the operator trusts. Functions share a network
-with the gateway, so an address on that network proves nothing.
+Clients can spoof these headers, so the gateway strips them and writes its own. It takes their
+values only from trusted proxies: its own Caddy, which sends a secret, and addresses that the
+operator lists. Functions share a network with the gateway, so an address on that network proves
+nothing.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from typing import NamedTuple
 from funker.service.caddy_secret import HEADER
 from funker.spec.parse.values import parse_networks
 
-#: The header with the secret of the gateway's own Caddy.
+#: The header in which the gateway's own Caddy sends its secret.
 SECRET_HEADER = HEADER.encode()
-#: Matches names of headers that functions get from the gateway only. Programs that read headers
-#: from variables can't tell `X_Forwarded_For` from `X-Forwarded-For`.
+#: Matches the names of headers that only the gateway may set. Underscores match too, because
+#: CGI-style programs can't tell `X_Forwarded_For` from `X-Forwarded-For`.
 IS_OURS = re.compile(rb"x[-_]forwarded[-_]|forwarded\Z|x[-_]real[-_]ip\Z|funker[-_]proxy\Z").match
 
 _FOR = b"x-forwarded-for"
@@ -34,11 +34,11 @@ _STANDARD = b"forwarded"
 _READ = frozenset((_FOR, _HOST, _PORT, _PREFIX, _PROTO, _REAL_IP, _STANDARD))
 _RELEVANT = _READ | {b"host", SECRET_HEADER}
 
-#: Addresses to read of a proxy's `X-Forwarded-For`, from the right. Clients can invent the others.
+#: Addresses read from `X-Forwarded-For`, counting from the right. Clients can spoof the rest.
 _MOST = 32
-#: Addresses to warn of. Each new container of a function has another one.
+#: Maximum number of untrusted proxies to warn about. Each new function container has a new address.
 _WARNED = 10
-#: Characters of an address: IPv6 with a zone, in brackets, with a port.
+#: Enough characters for a bracketed IPv6 address with a zone and a port.
 _LONGEST = 80
 _SCHEMES = {b"http": b"http", b"https": b"https", b"ws": b"http", b"wss": b"https"}
 _DEFAULT_PORTS = {b"http": b"80", b"https": b"443"}
@@ -47,7 +47,7 @@ _host_and_port = re.compile(rb"([\w.~%-]{1,255}|\[[\da-fA-F:.]{2,45}\])(?::(\d{1
 _is_port = re.compile(rb"\d{1,5}").fullmatch
 _is_prefix = re.compile(rb"/(?!/)[\w.~%!$&'()*+=:@/-]{0,1023}").fullmatch
 _address_and_port = re.compile(r"(?:\[([^]]+)\]|([\d.]+))(?::\d{1,5})?", re.ASCII).fullmatch
-#: A pair in `Forwarded`, and the separator after the pair.
+#: Matches a `name=value` pair in `Forwarded` (RFC 7239), including the separator after it.
 _pair = re.compile(
     rb"""[\s,;]*([\w!#$%&'*+.^`|~-]+)=(?:"([^"\\]*)"|([^\s",;\\]+))\s*(?:[,;]|\Z)"""
 ).match
@@ -64,7 +64,7 @@ _UNKNOWN = _Address(b"unknown", b"unknown", is_trusted=False)
 
 
 def trusted_proxies(text: str) -> list[IPv4Network | IPv6Network]:
-    """Return this machine's own addresses, and those in the text of FUNKER_TRUSTED_PROXIES.
+    """Return the loopback networks and those in `text`, the value of FUNKER_TRUSTED_PROXIES.
 
     Raises `SpecError`.
     """
@@ -73,10 +73,10 @@ def trusted_proxies(text: str) -> list[IPv4Network | IPv6Network]:
 
 
 class ClientAddresses:
-    """Writes the headers about clients.
+    """Builds the forwarding headers of requests.
 
-    `secret` is what the gateway's own Caddy sends, or empty if there is no such Caddy. `warn` hears
-    of the first few addresses that look like an operator's proxy, but aren't trusted.
+    `secret` authenticates the gateway's own Caddy, and is empty if there is none. `warn` is called
+    for the first few private addresses that send forwarding headers without being trusted.
     """
 
     def __init__(
@@ -90,21 +90,20 @@ class ClientAddresses:
         self._trusted = tuple(trusted)
         self._secret = secret
         self._address = functools.lru_cache(4096)(self._read_address)
-        # At most 16 MiB: the headers of a request have up to 64 KiB.
+        # At most 16 MiB, since the headers of a request are limited to 64 KiB.
         self._cached = functools.lru_cache(256)(self._without_prefix)
 
     def forwarded(
         self, peer: str, headers: Sequence[tuple[bytes, bytes]], *, prefix: bytes = b""
     ) -> list[tuple[bytes, bytes]]:
-        """Return the headers that tell a function about its client; names in lower case.
+        """Return the forwarding headers for a request. All header names are lowercase.
 
-        `peer` is the address of the connection, or "" if unknown. `headers` are those of the
-        request, with names in lower case. `prefix` is the part of the path that the function
-        doesn't see.
+        `peer` is the IP address of the connection's peer, or "" if unknown. `headers` are the
+        request's headers. `prefix` is the path prefix that the gateway strips.
 
-        `X-Forwarded-For` ends with the address of the connection, and `X-Real-IP` is the last
-        address that isn't a trusted proxy's. The gateway's own Caddy counts as a part of the
-        gateway: the connection is the one to Caddy.
+        `X-Forwarded-For` ends with the peer, and `X-Real-IP` is the last address that isn't a
+        trusted proxy. The gateway's own Caddy counts as part of the gateway, so its client becomes
+        the peer.
         """
         relevant = tuple([each for each in headers if each[0] in _RELEVANT])
         written, outer_prefix = self._cached(peer, relevant)
@@ -115,7 +114,7 @@ class ClientAddresses:
     def _without_prefix(
         self, peer: str, headers: Sequence[tuple[bytes, bytes]]
     ) -> tuple[list[tuple[bytes, bytes]], bytes]:
-        """Return the headers, and the part of the path that a trusted proxy has removed."""
+        """Return the forwarding headers, and the path prefix that a trusted proxy has stripped."""
         sent = dict(headers)
         said: dict[bytes, bytes] = {}
         if self._is_secret(sent.get(SECRET_HEADER, b"")):
@@ -154,7 +153,7 @@ class ClientAddresses:
         return bool(self._secret) and hmac.compare_digest(value, self._secret)
 
     def _read_address(self, text: str) -> _Address:
-        """Read an address, without its port and zone."""
+        """Parse and normalize an IP address, dropping its port and zone."""
         if len(text) > _LONGEST:
             return _UNKNOWN
         if found := _address_and_port(text):
@@ -174,10 +173,10 @@ class ClientAddresses:
 
 
 def _read_proxy(headers: Sequence[tuple[bytes, bytes]]) -> tuple[list[bytes], dict[bytes, bytes]]:
-    """Return the addresses that a proxy names, and the last value of each header.
+    """Return the address chain that a proxy has sent, and the last value of each forwarding header.
 
-    The nearest proxy wrote the last value. `X-Forwarded-*` win, because proxies that don't know
-    `Forwarded` pass on what a client wrote there.
+    The nearest proxy wrote the last value. `X-Forwarded-*` takes precedence, because proxies that
+    don't support `Forwarded` pass a client's value on unchanged.
     """
     values: dict[bytes, list[bytes]] = {name: [] for name in _READ}
     for name, value in headers:
@@ -192,9 +191,9 @@ def _read_proxy(headers: Sequence[tuple[bytes, bytes]]) -> tuple[list[bytes], di
 
 
 def _read_standard(text: bytes) -> list[tuple[bytes, bytes]]:
-    """Return the pairs in `Forwarded`, or none if any part can't be read.
+    """Return the pairs in a `Forwarded` header, or [] if any of it is malformed.
 
-    Otherwise a client's open quote could turn a proxy's text inside out.
+    Otherwise a client's unclosed quote could change how the text that a proxy appended is parsed.
     """
     pairs = []
     start = 0
@@ -210,9 +209,9 @@ def _read_standard(text: bytes) -> list[tuple[bytes, bytes]]:
 def _write(
     chain: Sequence[_Address], said: Mapping[bytes, bytes], asked: bytes
 ) -> list[tuple[bytes, bytes]]:
-    """Write the headers for a chain of addresses, the client first.
+    """Build the forwarding headers for a chain of addresses that starts with the client.
 
-    `said` has the headers of a trusted proxy, and `asked` is the request's own host.
+    `proxy_values` contains the header values from a trusted proxy, if there is one.
     """
     client = _client(chain)
     scheme = _SCHEMES.get(said.get(_PROTO, b"").lower(), b"http")
@@ -233,7 +232,7 @@ def _write(
 
 
 def _client(chain: Sequence[_Address]) -> _Address:
-    """Return the last address that isn't a trusted proxy's, or else the first known address."""
+    """Return the last address that isn't a trusted proxy, or else the first known address."""
     client = chain[-1]
     for address in reversed(chain):
         if address is _UNKNOWN:

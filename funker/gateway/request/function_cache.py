@@ -1,4 +1,4 @@
-"""What the gateway knows of the functions, from the router's list. Pure."""
+"""The gateway's cache of the router's function list. Pure."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from funker.protocol.status import FunctionStatus
 
 
 class Known(NamedTuple):
-    """What the gateway needs to pass a request on."""
+    """The properties of a function that determine how its requests are handled."""
 
-    #: Whether anyone may call the function. Then `Authorization` is for the function.
+    #: Whether the function needs no token. `Authorization` is then passed on to the function.
     is_public: bool = False
-    #: Whether requests go straight to the function's web server.
+    #: Whether requests are proxied directly to the function's web server.
     is_visited: bool = False
-    #: Whether a WebSocket may find a web server there, as far as the gateway knows.
+    #: Whether to try proxying a WebSocket handshake, even if no web server is known.
     may_be_visited: bool = True
-    #: Whether the function was deployed with `--port`, so that people may open it in a browser.
+    #: Whether the function is a web app: deployed with `--port`, for use in a browser.
     is_app: bool = False
-    #: The sites whose pages may call the function.
+    #: The origins that may call the function (CORS).
     origins: Sequence[str] = ()
     status: FunctionStatus = FunctionStatus()
 
@@ -32,7 +32,7 @@ UNKNOWN = Known()
 
 
 class KnownFunctions:
-    """Finds functions by the names in URLs."""
+    """Looks up functions by any name that can appear in a URL."""
 
     def __init__(self, functions: Mapping[str, FunctionStatus]) -> None:
         self._functions = functions
@@ -50,9 +50,9 @@ class KnownFunctions:
 def _known(status: FunctionStatus) -> Known:
     http = status.http or {}
     policy = status.policy
-    # Only the router can run a call again.
+    # Only the router can retry a call, so functions with retries are never proxied.
     is_retried = policy is not None and bool(policy.retries or policy.idempotent)
-    # Only replicas know for certain whether they take visits.
+    # Only replicas report whether they accept leases. Without replicas, infer it from the port.
     has_server = status.visits or (not status.replicas and bool(http.get("port")))
     return Known(
         is_public=bool(http.get("public")),
@@ -65,10 +65,10 @@ def _known(status: FunctionStatus) -> Known:
 
 
 class Directory:
-    """Finds the function of a request."""
+    """Resolves requests to functions."""
 
     def __init__(self, page_host: str = "") -> None:
-        """`page_host` is the host name of the page, beside those of this machine."""
+        """`dashboard_host` is the dashboard's host name, in addition to the loopback names."""
         self.page_host = page_host
         self.learn({})
 
@@ -77,7 +77,7 @@ class Directory:
         self._known = KnownFunctions(functions)
 
     def target(self, headers: Sequence[Header], path: str) -> Target | None:
-        """Return the function that the host name or the path names. None: the gateway's own."""
+        """Return the function for a host and path, or None if the request is for the gateway."""
         if target := self.hosts.target(headers, path):
             return target
         return target_of(path) if path.startswith("/function/") else None

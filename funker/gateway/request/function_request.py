@@ -1,7 +1,7 @@
 """Turns a request into a call. Pure.
 
-A function receives the body and its content type, as with any call. Everything else about the
-request is in the call's `http`. docs/guides/http.md has the rules for users.
+A function receives the body and its content type, as with any call. The method, path, query and
+headers are in the call's `http` field. docs/guides/http.md documents the behaviour for users.
 """
 
 from __future__ import annotations
@@ -23,20 +23,21 @@ from funker.spec.parse.values import SpecError, parse_duration
 
 URL_HINT = "The URL of a function is /function/NAME."
 
-#: The prefix of event ids that the gateway generates. The call's id follows.
+#: Prefix of the ids of server-sent events that the gateway generates. The call id follows.
 EVENT_ID = "funker/"
 
-#: Bytes of a call's header. The router accepts 16 KiB, and a repeated call needs a little more.
+#: Size limit of a call's encoded header. The router accepts 16 KiB, and a resent call adds fields.
 MAX_CALL_HEADER = 15 * 1024
-#: How many times longer a text can become in JSON.
+#: Worst-case growth of a string through JSON escaping (`\u00ff`).
 _ESCAPED = 6
 
 _is_function = re.compile(r"[-\w.:]{1,128}", re.ASCII).fullmatch
 _is_id = re.compile(r"[0-9a-f]{32}").fullmatch
 _is_label = re.compile(r"[!-~]{1,128}").fullmatch
 
-#: For requests from anywhere, without a trusted proxy.
+#: The default for `Request`: trusts no proxy.
 _UNTRUSTED = ClientAddresses((), b"")
+#: The default for `Request`: has a random secret, so no session cookie is valid.
 _NOBODYS = Sessions()
 
 
@@ -52,7 +53,7 @@ class HeadersTooLarge(CallError):
 class Request:
     """A request for a function, without its body.
 
-    `started` is in nanoseconds since 1970.
+    `started` is Unix time in nanoseconds.
     """
 
     def __init__(
@@ -71,7 +72,7 @@ class Request:
         self.method = head.method
         self.path = head.path
         self.query = head.query
-        #: All headers of the request. Of several with one name, the last.
+        #: The headers as the client sent them. For a repeated header, the last value.
         self.sent: dict[bytes, bytes] = dict(head.headers)
         headers = head.headers
         session = ""
@@ -86,15 +87,15 @@ class Request:
             prefix=head.path[: len(head.path) - len(target.path)],
             is_public=known.is_public or bool(session),  # `Authorization` may be the app's own
         )
-        #: The hash of the client's token. Empty: the client has sent none, and isn't signed in.
+        #: The SHA-256 of the client's token. Empty without a token or a session.
         self.credential = token or session
         self.has_session = bool(session) and not token
-        #: The trace of the function's own calls.
+        #: The W3C trace context for the calls that the function makes.
         self.traceparent = self._header(b"traceparent")
-        #: The call whose function sends the request. Strangers can't say this.
+        #: The id of the call that sends this request. Ignored for unauthenticated clients.
         self.parent = self._header(PARENT) if token else ""
         label = self._header(b"x-call-id")
-        #: The caller's own name for the call, or else the call's id.
+        #: The client's `X-Call-Id`. If it is empty, the gateway assigns an id later.
         self.label = label if _is_label(label) else ""
 
     def _header(self, name: bytes) -> str:
@@ -102,12 +103,12 @@ class Request:
 
     @property
     def prefix(self) -> bytes:
-        """The part of the URL's path that the function doesn't see, as the client knows the URL."""
+        """The path prefix that the function doesn't see, including that of a proxy in front."""
         return dict(self.headers).get(b"x-forwarded-prefix", b"")
 
     @property
     def scheme(self) -> str:
-        """`https` if the client uses HTTPS, perhaps to a proxy in front."""
+        """The scheme that the client used, to the gateway or to a proxy in front."""
         return dict(self.headers).get(b"x-forwarded-proto", b"http").decode()
 
     @property
@@ -117,10 +118,10 @@ class Request:
         return int(text) if text.isdecimal() else 0
 
     def call(self, body: bytes, patience: float = DEADLINE_S, *, upload: bool = False) -> Call:
-        """Create the call, which must be answered within `patience` seconds.
+        """Create the call, with a deadline of at most `timeout_s`.
 
-        `upload` announces a body in parts. Raises `FunctionNotFound` for an invalid name,
-        `PayloadTooLarge` or `HeadersTooLarge`.
+        `upload` means that the body follows as a stream. Raises `FunctionNotFound` for an invalid
+        name, `PayloadTooLarge` or `HeadersTooLarge`.
         """
         function, path = self.target[:2]
         if not _is_function(function):
@@ -157,14 +158,14 @@ class Request:
         return call
 
     def function_headers(self) -> list[Header]:
-        """Return the headers for the function, with the request's name and start."""
+        """Return the headers for the function, including the request's id and start time."""
         own = [(b"x-call-id", self.label.encode()), (b"x-start-time", b"%d" % self.started)]
         if self.traceparent:
             own.append((b"traceparent", self.traceparent.encode("latin-1")))
         return self.headers + own
 
     def client_timeout(self) -> float | None:
-        """Return the seconds that the client is willing to wait, if given."""
+        """Return the client's `X-Timeout` in seconds, or None if it is missing or invalid."""
         if text := self._header(b"x-timeout"):
             try:
                 return parse_duration(text)
@@ -178,12 +179,15 @@ class Request:
 
     @property
     def is_page_view(self) -> bool:
-        """Whether a person opens a web app. Without HTTPS, browsers send no `Sec-Fetch-Mode`."""
+        """Whether a browser navigates to a web app.
+
+        This checks `Accept`, because browsers send `Sec-Fetch-Mode` only over HTTPS.
+        """
         return self.known.is_app and self.method == "GET" and "text/html" in self._header(b"accept")
 
     @property
     def has_door(self) -> bool:
-        """Whether people can sign in here: to an app that isn't public, at its own host name."""
+        """Whether the target has a sign-in endpoint: it is a private web app at its own host."""
         return self.known.is_app and self.target.own_host and not self.known.is_public
 
     @property
@@ -192,20 +196,20 @@ class Request:
 
     @property
     def wants_events(self) -> bool:
-        """Whether the client accepts a streamed answer as server-sent events."""
+        """Whether the client accepts server-sent events (SSE)."""
         return "text/event-stream" in self._header(b"accept")
 
     @property
     def wants_text(self) -> bool:
-        """Whether the client wants errors as plain text."""
+        """Whether the client prefers errors as plain text instead of JSON."""
         return self._header(b"accept").startswith("text/plain") or (
             self._header(b"user-agent").startswith("faas-cli")
         )
 
     @property
     def is_reconnect(self) -> bool:
-        """Whether a browser's `EventSource` has reconnected after the end of an answer.
+        """Whether a browser's `EventSource` is reconnecting after a stream has ended.
 
-        Every `EventSource` does so, and must not call the function a second time.
+        `EventSource` always reconnects, which must not call the function a second time.
         """
         return self._header(b"last-event-id").startswith(EVENT_ID)

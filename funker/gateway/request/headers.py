@@ -1,7 +1,7 @@
-"""Which headers of a request a function gets, and which of an answer the client gets. Pure.
+"""Filters the headers that the gateway forwards between clients and functions. Pure.
 
-Headers pass unchanged, except those that belong to one connection, tokens of Funker, and what
-clients say about themselves (`client_address`).
+Headers pass unchanged, except for hop-by-hop headers, Funker tokens, and the forwarding headers
+that a client could spoof (see `forwarded`).
 """
 
 from __future__ import annotations
@@ -15,27 +15,27 @@ from funker.gateway.http.types import Header
 from funker.gateway.request.forwarded import IS_OURS, ClientAddresses
 from funker.protocol.http_tokens import TOKEN_PREFIX, credential
 
-#: Headers between two neighbours only, in both directions.
+#: Hop-by-hop headers (RFC 9110, 7.6.1). Stripped in both directions.
 HOP_BY_HOP = frozenset(
     b"connection keep-alive proxy-authenticate proxy-authorization proxy-connection te trailer"
     b" transfer-encoding upgrade".split()
 )
-#: The id of the call whose function sends the request. For the gateway alone.
+#: Carries the id of the call that sends the request. Never forwarded to the function.
 PARENT = b"x-parent-call-id"
-#: Headers that the gateway writes anew for each request.
+#: Headers that the gateway removes from each request, and consumes or sets itself.
 RENEWED = frozenset((b"traceparent", b"x-call-id", b"x-start-time", PARENT))
-#: Headers that a client's `Connection` can't have removed: without its length, a body would be the
-#: server's next request.
+#: Headers that `Connection` can't mark as hop-by-hop. Without its length, the upstream would parse
+#: a body as the next request (request smuggling).
 _KEPT = frozenset((b"content-length", b"host"))
 
-#: Most requests have the same headers.
+#: Cached, because most requests have the same header names.
 _is_ours = functools.lru_cache(1024)(IS_OURS)
 
 
 class PassedHeaders(NamedTuple):
-    #: Without `authorization`, if the header has a token for the gateway.
+    #: Excludes `authorization` if it contains a Funker token.
     headers: list[Header]
-    #: The SHA-256 of that token. Empty: the client sent none.
+    #: The SHA-256 of that token. Empty if the client sent none.
     credential: str
 
 
@@ -48,9 +48,11 @@ def passed_headers(
     prefix: bytes = b"",
     is_public: bool = False,
 ) -> PassedHeaders:
-    """Return what a function gets, except the headers in `RENEWED`. `sent` has the last value of
-    each header, `peer` is the address of the connection, `prefix` the beginning
-    of the URL's path that the function doesn't see. Names are in lower case."""
+    """Return the headers to forward to a function, excluding `REGENERATED_HEADERS`.
+
+    `header_map` has the last value of each header, `peer` is the IP address of the connection's
+    peer, and `prefix` is the path prefix that the gateway strips. Header names are lowercase.
+    """
     dropped = _not_passed(sent.get(b"connection", b""))
     whose = ""
     if authorization := sent.get(b"authorization"):
@@ -64,7 +66,7 @@ def passed_headers(
 
 @functools.lru_cache(256)
 def hop_by_hop(connection: bytes) -> frozenset[bytes]:
-    """Return the names of the headers that belong to one connection, from its `Connection`."""
+    """Return the names of all hop-by-hop headers, given the value of the `Connection` header."""
     return HOP_BY_HOP | ({each.strip() for each in connection.lower().split(b",")} - _KEPT)
 
 
@@ -87,7 +89,7 @@ def credential_of(authorization: str) -> str:
 def _token(authorization: str) -> str:
     """Return the token in an Authorization header, or "".
 
-    Clients that can't send a bearer token send the token as the password of any user.
+    Clients that can't send a bearer token use Basic authentication, with the token as the password.
     """
     scheme, _, token = authorization.strip().partition(" ")
     token = token.strip()

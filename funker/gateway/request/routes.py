@@ -1,10 +1,10 @@
-"""Finds the function that a request's host and path belong to. Pure.
+"""Resolves a request's host and path to a function. Pure.
 
 A function has up to three addresses:
 
-    any host/function/NAME       all functions share this host name
-    NAME.localhost               of its own, on the machine that runs the browser
-    http_host and http_path      as its deploy says; comes before a NAME.localhost
+    any host/function/NAME       the host name is shared by all functions
+    NAME.localhost               a dedicated host name, for browsers on the gateway's machine
+    http_host and http_path      as deployed; takes precedence over NAME.localhost
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ Headers = Iterable[tuple[bytes, bytes]]
 _FUNCTION = "/function/"
 _ASYNC = "/async-function/"
 _LOCAL = ".localhost"
-#: The first part of all other paths that the gateway answers itself.
+#: The first path segment of the gateway's own endpoints.
 OWN_PATHS = frozenset({"events", "healthz", "mcp", "metrics", "openapi.json", "page", "system"})
-#: Names of this machine, at which the gateway shows the page.
+#: Loopback host names, at which the gateway serves the dashboard.
 LOOPBACK = frozenset({"localhost", "127.0.0.1", "[::1]"})
 
 
@@ -34,9 +34,9 @@ class Target(NamedTuple):
     path: str
     #: Whether the request used the function's own host name.
     own_host: bool = False
-    #: False for NAME.localhost if no function NAME is known. Another one may have this host name.
+    #: False for NAME.localhost if NAME isn't cached: a new function may be deployed to this host.
     is_certain: bool = True
-    #: The paths below which functions are at the same host name.
+    #: The path prefixes of all functions at the same host name.
     neighbours: tuple[str, ...] = (_FUNCTION[:-1], _ASYNC[:-1])
 
 
@@ -46,19 +46,20 @@ def target_of(path: str) -> Target:
 
 
 class HostNames:
-    """The functions with their own host names, from the router's list."""
+    """The routing table for functions with their own host names."""
 
     def __init__(self, functions: Mapping[str, FunctionStatus], page_host: str = "") -> None:
         self._page_hosts = LOOPBACK | {page_host}
-        # By host, the longest path first. The reconciler reports no address for two functions.
+        # (path, function) by host, longest path first. The reconciler has resolved any conflicts.
         self._hosts: dict[str, list[tuple[str, str]]] = {}
-        # By the name in lower case, as browsers send host names. Of `Add` and `add`, `add` counts.
+        # By lowercase name, since browsers lowercase host names. `add` wins over `Add`.
         self._names = {name.lower(): name for name in sorted(functions)}
         for function, status in functions.items():
             address = Address.read(status.http or {})
-            if address and address.host != page_host:  # a function could read the page's key
+            # A function at the dashboard's host could read the user's key.
+            if address and address.host != page_host:
                 self._hosts.setdefault(address.host, []).append((address.path, function))
-            for name in status.names or ():  # a full name comes first
+            for name in status.names or ():  # full names take precedence
                 self._names.setdefault(name.lower(), name)
         for paths in self._hosts.values():
             paths.sort(key=lambda each: -len(each[0]))
@@ -68,7 +69,7 @@ class HostNames:
         return host in self._hosts or self._local_name(host).lower() in self._names
 
     def is_page(self, host: str) -> bool:
-        """Whether the gateway shows the page at this host name, which no function may have."""
+        """Whether this host name serves the dashboard, which never shares it with a function."""
         return host in self._page_hosts and host not in self._hosts
 
     def target(self, headers: Headers, path: str) -> Target | None:
@@ -87,11 +88,11 @@ class HostNames:
             return None
         is_known = name.lower() in self._names
         if not is_known and path[1:].partition("/")[0] in OWN_PATHS:
-            return None  # a name that somebody has given to the gateway
+            return None  # the host name is an alias of the gateway
         return Target(name, path, own_host=True, is_certain=is_known)
 
     def is_page_call(self, headers: Headers, path: str) -> bool:
-        """Whether a request at a function's NAME.localhost is a job or for another function."""
+        """Whether a request to a function's NAME.localhost is for another function or for a job."""
         if not path.startswith((_FUNCTION, _ASYNC)):
             return False
         name = self._local_name(host_of(headers))
@@ -106,7 +107,7 @@ class HostNames:
 
 
 def host_of(headers: Headers) -> str:
-    """Return the host name of a request. Empty: the request names none."""
+    """Return the host name of a request, or "" if it has no `Host` header."""
     for name, value in headers:
         if name == b"host":
             return _host_name(value)

@@ -1,8 +1,8 @@
-"""The cookie of a person who has signed in to an app that isn't public. Pure.
+"""The session cookie of a user who has signed in to a private web app. Pure.
 
-The cookie has the SHA-256 by which the router knows a key's token. So the router still decides, and
-nobody can make a token of a stolen cookie. The gateway signs the cookie for one host name, because
-others may know the SHA-256, too. Functions never get the cookie.
+The cookie contains the SHA-256 of a token, by which the router identifies the key. The router thus
+still authorizes each request, and a stolen cookie doesn't reveal the token. The gateway signs the
+cookie for one host name, because the hash isn't secret. Functions never receive the cookie.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from collections.abc import Mapping, Sequence
 from funker.gateway.http.types import Header
 from funker.gateway.request.routes import host_of
 
-#: Browsers accept this prefix only over HTTPS or on their own machine, and only for one host name.
+#: Browsers accept the `__Host-` prefix only over HTTPS or on localhost, and bind it to one host.
 COOKIE = b"__Host-funker="
-#: Seconds for which a browser stays signed in, if the key is valid for as long.
+#: Lifetime of a session, unless its key expires earlier.
 LASTS_S = 30 * 86_400
 _ATTRIBUTES = b"; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age="
 SIGNED_OUT: Header = (b"set-cookie", COOKIE + _ATTRIBUTES + b"0")
 
 
 class Sessions:
-    """Times are seconds since 1970."""
+    """Issues and verifies session cookies. Times are Unix time in seconds."""
 
     def __init__(self, secret: bytes = b"") -> None:
         """All gateways need the same `secret`."""
@@ -35,7 +35,7 @@ class Sessions:
         return b"set-cookie", b"%b%b%b%d" % (COOKIE, signed, _ATTRIBUTES, LASTS_S)
 
     def taken_out(self, headers: Sequence[Header], now: float) -> tuple[Sequence[Header], str]:
-        """Return a request's headers without the cookie, and the credential of a valid session."""
+        """Return the headers without the session cookie, and its credential ("" unless valid)."""
         if not any([name == b"cookie" and COOKIE in value for name, value in headers]):  # noqa: C419
             return headers, ""
         pairs = [
@@ -57,9 +57,9 @@ class Sessions:
 
 
 def _is_from_app(sent: Mapping[bytes, bytes]) -> bool:
-    """Whether a request comes from the app's own pages, or opens one of them in a window.
+    """Whether a request is same-origin or a top-level navigation. This is the CSRF protection.
 
-    Browsers also add the cookie to requests from other apps below the same domain.
+    `SameSite` isn't enough: browsers also send the cookie from other apps under the same domain.
     """
     site = sent.get(b"sec-fetch-site", b"")
     origin = sent.get(b"origin")

@@ -1,8 +1,8 @@
-"""Sends a span for each request to OpenTelemetry, over OTLP/HTTP.
+"""Exports an OpenTelemetry span for each request, over OTLP/HTTP.
 
-Tracing needs the extra `tracing` and OTEL_EXPORTER_OTLP_ENDPOINT, or another setting of
-OpenTelemetry. Each request has a span, with another one inside while the function runs. Calls by
-the function belong to the same trace (`funker.client.call_context`).
+Tracing requires the `tracing` extra and an OTLP endpoint, such as OTEL_EXPORTER_OTLP_ENDPOINT. Each
+request has a span, with a child span for the time that the function runs. Calls that the function
+makes belong to the same trace (`funker.client.call_context`).
 
 Names and statuses follow OpenTelemetry's semantic conventions for HTTP servers: a status of 500 or
 more is an error, 400 to 499 is not.
@@ -36,7 +36,7 @@ _ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT
 
 
 class Tracer:
-    """Creates spans, and sends them from its own thread."""
+    """Creates spans, and exports them from a background thread."""
 
     def __init__(self) -> None:
         from opentelemetry import trace
@@ -54,7 +54,7 @@ class Tracer:
         self._propagator = tracecontext.TraceContextTextMapPropagator()
 
     def begin(self, call: Call, request: Request) -> tuple[Call, Span]:
-        """Start a span for a request, and make the call a part of the same trace."""
+        """Start a span for a request, and propagate its trace context to the call."""
         context = self._propagator.extract({"traceparent": call.traceparent})
         attributes = {
             "faas.trigger": "http",
@@ -70,7 +70,7 @@ class Tracer:
         return call.replace(traceparent=carrier["traceparent"]), span
 
     def end(self, span: Span, outcome: Result | Error, status: int) -> None:
-        """Finish the span of an answered request."""
+        """End the span of a request that has a response."""
         now = time.time_ns()
         span.set_attribute("http.response.status_code", status)
         if isinstance(outcome, Error):
@@ -85,7 +85,7 @@ class Tracer:
         span.end(now)
 
     def abort(self, span: Span) -> None:
-        """Finish the span with an error, if the request was not answered completely."""
+        """End the span as an incomplete response, unless it has already ended."""
         if span.is_recording():
             self._fail(span, _INCOMPLETE)
             span.end()
@@ -95,12 +95,12 @@ class Tracer:
         span.set_status(self._trace.StatusCode.ERROR, message)
 
     def close(self) -> None:
-        """Send the remaining spans."""
+        """Flush the remaining spans, and stop the exporter."""
         self._provider.shutdown()
 
 
 class RequestTrace:
-    """The span of a request to a web server."""
+    """The span of a proxied request."""
 
     def __init__(self, tracer: Tracer, request: Request) -> None:
         call = encoded(request.target.function, b"").replace(traceparent=request.traceparent)
@@ -110,7 +110,7 @@ class RequestTrace:
         request.traceparent = call.traceparent
 
     def end(self, status: int, took_ms: int, code: str, message: str) -> None:
-        """Finish the span. `code` and `message` are those of an error, if any."""
+        """End the span. `code` and `message` describe the error, and are empty on success."""
         if not self._span.is_recording():
             return
         outcome: Result | Error = Result(id=self._id, times={"run": took_ms})

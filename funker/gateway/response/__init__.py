@@ -1,1 +1,9 @@
-"""Builds the response that the client gets."""
+"""Builds the response that the client receives.
+
+from_outcome    turns a call's result or error into a response (pure)
+streaming       streamed results: raw bytes, JSON arrays and server-sent events
+intercepts      responses that don't reach the function: preflights, monitors, redirects (pure)
+cors            CORS headers (pure)
+prefix_rewrite  rewrites cookies and redirects for functions under a path prefix (pure)
+html_pages      the sign-in, cold start and error pages of web apps (pure)
+"""

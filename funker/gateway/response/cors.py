@@ -1,7 +1,7 @@
-"""Lets pages of the sites in `--allow-origin` call a function (CORS). Pure.
+"""Cross-origin resource sharing (CORS) for the origins in `--allow-origin`. Pure.
 
-Without the setting, the function's own headers decide. With it, the gateway's decide alone. They
-never allow credentials: a page has to know a token, and can't use its visitor's cookies.
+Without that option, the function's own CORS headers pass through. With it, the gateway replaces
+them. Credentials are never allowed: a script must send a token, and can't use the user's cookies.
 """
 
 from __future__ import annotations
@@ -9,25 +9,25 @@ from __future__ import annotations
 from funker.gateway.http.types import Header
 from funker.gateway.request.function_request import Request
 
-#: Seconds for which a browser may remember a permission.
+#: How long a browser may cache a preflight response (`Access-Control-Max-Age`).
 _REMEMBERED_S = 600
 
 
 def permission(request: Request) -> list[Header]:
-    """Return the headers that answer a preflight, or none if the page's site isn't allowed."""
+    """Return the headers of a preflight response, or [] if the origin isn't allowed."""
     if not (origin := _allowed(request)):
         return []
     return [
         (b"access-control-allow-origin", origin),
         (b"access-control-allow-methods", request.sent[b"access-control-request-method"]),
-        # Not `*`, which leaves `Authorization` out.
+        # Not `*`, which doesn't cover `Authorization`.
         (b"access-control-allow-headers", request.sent.get(b"access-control-request-headers", b"")),
         (b"access-control-max-age", b"%d" % _REMEMBERED_S),
     ]
 
 
 def readable(headers: list[Header], request: Request) -> list[Header]:
-    """Return the headers of an answer or error, so that only allowed pages can read it."""
+    """Replace a response's CORS headers, so that only allowed origins can read it."""
     if not request.known.origins:
         return headers
     kept = [pair for pair in headers if not pair[0].startswith(b"access-control-")]

@@ -1,6 +1,6 @@
 """Turns a call's outcome into the response to its request. Pure.
 
-docs/guides/http.md has the rules for users.
+docs/guides/http.md documents the behaviour for users.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from funker.protocol.errors import CODES, ProtocolError
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.messages import Error, Part, Result
 
-#: What to do about an error without a hint of its own.
+#: Default hints by error code, for errors that have none.
 _HINTS = {
     "unauthorized": "The token may not call this function. `funker keys ls` lists permissions.",
     "function_not_found": "`funker ls` lists the functions.",
@@ -36,20 +36,20 @@ _NO_TOKEN = (
     "Send `Authorization: Bearer TOKEN` (see `funker keys create`), or deploy with `--public`."  # noqa: S105
 )
 
-#: Headers of an answer that the gateway sets itself.
+#: Response headers that the gateway controls. A function's values are dropped.
 _NOT_ANSWERED = frozenset(name.decode() for name in HOP_BY_HOP) | {"content-length"}
 
-#: Tells clients of OpenFaaS that the gateway answers, not the function.
+#: Marks a response for OpenFaaS clients as coming from the gateway, not from the function.
 _INTERNAL = (b"x-openfaas-internal", b"proxy")
 _SERVED_BY = (b"x-served-by", f"funker/{__version__}".encode())
-#: Functions below /function/ share an origin with each other and with the gateway's own pages. This
-#: header makes a browser give every page its own origin.
+#: Functions under /function/ share an origin with each other and with the dashboard. This CSP
+#: sandbox makes the browser give each of their pages a unique origin.
 _SANDBOX = (
     b"content-security-policy",
     b"sandbox allow-scripts allow-forms allow-downloads allow-popups allow-modals",
 )
 
-#: The HTTP status of each error, as `funker.protocol.errors` says. Unknown errors have 500.
+#: The HTTP status of each error code, from `funker.protocol.errors`. Unknown codes map to 500.
 STATUS = {code: error.status for code, error in CODES.items()} | {
     HeadersTooLarge.code: HeadersTooLarge.status
 }
@@ -62,7 +62,7 @@ _is_header_value = re.compile(r"[\t\x20-\x7e\x80-\xff]*").fullmatch
 def respond(
     request: Request, outcome: Result | Part | Error, now: int, *, tracebacks: bool = False
 ) -> Response:
-    """Create the response for an outcome, or the beginning of a streamed response."""
+    """Create the response for an outcome, or only its head for the first chunk of a stream."""
     try:
         if isinstance(outcome, Error):
             made = _error_response(request, outcome, tracebacks)
@@ -74,7 +74,7 @@ def respond(
 
 
 def for_client(headers: list[Header], request: Request, now: int) -> list[Header]:
-    """Return the headers of any answer as its client gets them. `now` is in ns since 1970."""
+    """Return a response's final headers, with the gateway's own. `now` is Unix time in ns."""
     headers = [
         *cors.readable(kept_below_prefix(headers, request), request),
         (b"x-start-time", b"%d" % request.started),
@@ -83,7 +83,7 @@ def for_client(headers: list[Header], request: Request, now: int) -> list[Header
     ]
     if request.label and request.target.function != ASYNC:  # `funker.async` sets the header itself
         headers.append((b"x-call-id", request.label.encode()))
-    if request.has_session:  # unlike `Authorization`, a cookie doesn't keep shared caches away
+    if request.has_session:  # unlike `Authorization`, a cookie doesn't prevent shared caching
         headers.append((b"cache-control", b"private"))
     if not request.target.own_host:
         headers.append(_SANDBOX)
@@ -91,7 +91,7 @@ def for_client(headers: list[Header], request: Request, now: int) -> list[Header
 
 
 def hint_for(error: Error, function: str) -> str:
-    """Return what to do about an error of a request to this function."""
+    """Return the error's hint, or else the default hint for its code."""
     return error.hint or _HINTS.get(error.code, "").format(function=error.function or function)
 
 
@@ -103,11 +103,12 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
     if error.code not in CODES or CODES[error.code].fault != "function":
         headers.append(_INTERNAL)
     if error.code == "unauthorized" and (request.has_session or not request.credential):
-        # Browsers send this header exactly where they keep the cookie.
+        # Browsers send this header only in secure contexts, where they also accept the session
+        # cookie.
         mode = request.sent.get(b"sec-fetch-mode") if request.has_door else None
         if mode == b"navigate":
             return html_pages.refused(request)
-        # With `Basic`, a browser would ask for a password, even for a script's request.
+        # With `Basic`, a browser would prompt for a password, even for a script's request.
         challenge = b"Bearer" if mode or request.has_session else b"Basic"
         status = 401
         hint = _NO_TOKEN
@@ -124,7 +125,7 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
 
 
 def _answer_response(result: Result | Part, *, is_head: bool) -> Response:
-    """Create the response for an answer. Raises `ProtocolError` if HTTP can't express the answer.
+    """Create the response for a result. Raises `ProtocolError` for an invalid status or header.
 
     For HEAD and for streams, the function's own content length is used.
     """

@@ -1,7 +1,6 @@
-"""What a person sees in the place of a web app. Pure.
+"""The HTML pages that the gateway shows in place of a web app: sign-in, cold start, error. Pure.
 
-There are pages to sign in, for an app that starts, and for one that can't answer. All paths at an
-app's host name belong to the app, so a page links to no other file.
+All paths at an app's host name belong to the app, so these pages inline their styles and scripts.
 """
 
 from __future__ import annotations
@@ -18,9 +17,9 @@ from funker.gateway.http.types import Header
 from funker.gateway.request.function_request import Request
 
 HTML = "text/html; charset=utf-8"
-# `<meta http-equiv="refresh">` only scrolls if the address has a part after #.
+# `<meta http-equiv="refresh">` only scrolls, without reloading, if the URL has a fragment.
 _RELOAD = b"location.reload()"
-#: Ends the page of a starting app: the browser asks again.
+#: Ends the cold start page, and makes the browser reload.
 AGAIN = b"</main><script>%b</script>" % _RELOAD
 
 
@@ -31,14 +30,14 @@ def _headers(script: bytes, more: bytes = b"") -> list[Header]:
 
 
 HEADERS = _headers(_RELOAD)
-#: What people read instead of an error's code.
+#: User-facing text by error code.
 _PROBLEMS = {"init_failed": "This app can't start.", "queue_full": "This app is busy."}
 #: Seconds after which a start of unknown length counts as long, and the least for a known one.
 _LONG_S, _LEAST_S = 30.0, 5.0
 
 
 def starting(name: str, *, waited_s: float, start_s: float | None) -> str:
-    """Return the beginning of a page. `start_s` is how long the last start took."""
+    """Return the cold start page without its end. `start_s` is the last cold start's duration."""
     if start_s is None:
         bar = "unknown"
         words = "This may take a moment."
@@ -77,7 +76,7 @@ def problem(name: str, code: str, hint: str) -> str:
 
 
 def refused(request: Request) -> Response:
-    """Return the page for a browser that isn't signed in, at the address that it has asked for."""
+    """Return the sign-in page as a 401 response, served at the URL that the browser requested."""
     words = "Your access has ended." if request.has_session else "Sign in to open this app."
     if request.method != "GET":
         words = "You aren't signed in any more, so the form wasn't sent."

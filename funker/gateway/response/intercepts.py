@@ -1,4 +1,4 @@
-"""Answers that the gateway gives in a function's place, so that they wake nothing. Pure."""
+"""Responses that the gateway sends on a function's behalf, to avoid a cold start. Pure."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from funker.gateway.http.types import Header
 from funker.gateway.request.function_request import Request
 from funker.gateway.response import cors
 
-#: Parts of what uptime monitors say in `User-Agent`. The word "monitor" alone is also in the names
-#: of programs that use an app.
+#: Matches the `User-Agent` of uptime monitors. "monitor" alone would also match real clients of an
+#: app.
 _MONITORS = re.compile(
     rb"uptime|pingdom|statuscake|updown\.io|gatus|blackbox|kube-probe|freshping|hetrixtools"
     rb"|elb-healthchecker|route53-health-check|monitoring-plugins",
@@ -22,7 +22,7 @@ _NO_STORE: Header = (b"cache-control", b"no-store")
 
 
 def own_answer(request: Request) -> Response | None:
-    """Return the gateway's answer, or None if the function has to answer."""
+    """Return the gateway's response, or None if the request must reach the function."""
     known = request.known
     if request.method == "OPTIONS":
         return _preflight(request) if known.origins else None
@@ -40,7 +40,7 @@ def own_answer(request: Request) -> Response | None:
 
 
 def _preflight(request: Request) -> Response | None:
-    """Tell a browser whether a page of another site may send its request."""
+    """Respond to a CORS preflight request. None if this OPTIONS request isn't one."""
     if b"access-control-request-method" not in request.sent:
         return None
     if headers := cors.permission(request):
@@ -55,18 +55,18 @@ def _preflight(request: Request) -> Response | None:
 
 
 def _state(request: Request) -> Response:
-    """Tell an uptime monitor of an app that may sleep. Its questions would keep the app awake."""
+    """Respond to an uptime monitor, whose checks would keep the app from scaling to zero."""
     name = request.target.function
     status = request.known.status
     if not status.replicas and (status.failing or (status.problem and not status.warned)):
-        # Not the reason, which may quote the app's output.
+        # The reason is omitted because it may quote the app's output.
         return text(503, f"{name} can't start", [_NO_STORE])
     return text(200, f"{name} is {'awake' if status.replicas else 'asleep'}", [_NO_STORE])
 
 
 def _to_directory(request: Request) -> Response:
-    """Lead from /function/shop to /function/shop/, where the page's relative links are right."""
-    # A relative address is right behind any proxy.
+    """Redirect /function/shop to /function/shop/, so that the app's relative links work."""
+    # A relative URL is correct behind any proxy.
     there = b"./%b/" % request.path.rpartition(b"/")[2]
     if request.query:
         there += b"?" + request.query

@@ -1,6 +1,7 @@
-"""Keeps cookies and redirects with a function that has only a part of a host name's paths. Pure.
+"""Rewrites `Set-Cookie` and `Location` for a function that is served under a path prefix. Pure.
 
-Most apps believe that they are at `/`: they set cookies for all paths, and redirect to `/login`.
+Most apps assume that they are served at `/`: they set cookies for all paths and redirect to
+`/login`.
 """
 
 from __future__ import annotations
@@ -11,14 +12,14 @@ from funker.gateway.http.types import Header
 from funker.gateway.request.function_request import Request
 from funker.protocol.key_permissions import ASYNC
 
-#: Browsers ignore longer attributes of a cookie (RFC 6265bis, 5.6).
+#: Browsers ignore cookie attributes with more bytes than this (RFC 6265bis, 5.6).
 _LONGEST = 1024
-#: A URL's scheme and host, the host, the path, and the rest.
+#: Splits a URL into its origin, host, path, and query with fragment.
 _url = re.compile(rb"(https?://([^/?#]*)|)(/(?!/)[^?#]*)(.*)", re.IGNORECASE).fullmatch
 
 
 def kept_below_prefix(headers: list[Header], request: Request) -> list[Header]:
-    """Return the headers of a function's answer for its client. Names are in lower case."""
+    """Return response headers with cookies and redirects rewritten. Names are lowercase."""
     if len(request.path) == len(request.target.path):
         return headers
     if request.known.is_app:
@@ -30,7 +31,7 @@ def kept_below_prefix(headers: list[Header], request: Request) -> list[Header]:
 
 
 def redirected(location: bytes, request: Request) -> bytes:
-    """Return a `Location` that leads back to the app, unless it leads to a function already."""
+    """Add the app's prefix to a `Location`, unless it points to another host or to a function."""
     url = _url(location)
     prefix = request.prefix
     seen = request.target.path.encode("latin-1")
@@ -38,20 +39,20 @@ def redirected(location: bytes, request: Request) -> bytes:
         return location
     outer = prefix[: len(prefix) - len(request.path) + len(seen)]  # of a proxy in front
     taken = tuple(b"%b%b/" % (outer, each.encode()) for each in request.target.neighbours)
-    # Servers add a slash to the name of a directory, which is never a neighbour's.
+    # A redirect that only appends a slash to a directory always stays within the app.
     if (url[3] + b"/").startswith(taken) and url[3] != seen + b"/":
         return location
     return url[1] + prefix + url[3] + url[4]
 
 
 def with_own_cookies(headers: list[Header], request: Request) -> list[Header]:
-    """Return the headers of an answer with cookies that only this function gets.
+    """Scope the cookies of a response to the function's path prefix.
 
-    A function at a host name or path of its own chooses for itself.
+    Cookies of a function with its own host name or path are left unchanged.
     """
     if request.target.own_host or all(name != b"set-cookie" for name, _ in headers):
         return headers
-    if request.target.function == ASYNC:  # a job's result, whose URL is no function's
+    if request.target.function == ASYNC:  # a job's result isn't served at the function's URL
         return [pair for pair in headers if pair[0] != b"set-cookie"]
     prefix = request.prefix
     path = request.target.path.encode("latin-1")
@@ -62,10 +63,10 @@ def with_own_cookies(headers: list[Header], request: Request) -> list[Header]:
 
 
 def narrowed(set_cookie: bytes, prefix: bytes, path: bytes) -> bytes:
-    """Return a `Set-Cookie` for URLs below `prefix` alone.
+    """Restrict a `Set-Cookie` value to URLs under `prefix`, and remove its `Domain`.
 
-    `prefix` is the part of the URL's path that the function doesn't see, and `path` the rest. The
-    function may have chosen a path with or without the prefix.
+    `prefix` is the path prefix that the function doesn't see, and `path` is the rest of the
+    request's path. The function's `Path` attribute may or may not include the prefix.
     """
     pair, *attributes = set_cookie.split(b";")
     kept = [pair]

@@ -1,8 +1,8 @@
-"""Sends streamed answers over HTTP, each part as soon as it arrives.
+"""Sends a streamed result over HTTP, forwarding each chunk as soon as it arrives.
 
-Text and bytes become the response's body. Other values become the items of a JSON array. A client
-that accepts `text/event-stream` gets each part as an event, unless the function writes events
-itself.
+Text and bytes become the response body. Other values become the items of a JSON array. A client
+that accepts `text/event-stream` gets each chunk as a server-sent event (SSE), unless the function
+already produces events.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from funker.protocol.framing import PartReader
 from funker.protocol.messages import Error, Result, media_type
 
 EVENTS = "text/event-stream"
-#: Seconds without an event before a comment is sent. Proxies close connections that are silent for
-#: 60 s (nginx, AWS).
+#: An idle event stream gets a comment at this interval, because proxies such as nginx and AWS load
+#: balancers close connections that are idle for 60 s.
 QUIET_S = 15.0
 #: Keeps proxies from buffering events.
 _NO_BUFFERING = [(b"cache-control", b"no-cache"), (b"x-accel-buffering", b"no")]
@@ -30,10 +30,10 @@ _NO_BUFFERING = [(b"cache-control", b"no-cache"), (b"x-accel-buffering", b"no")]
 async def send_stream(
     reader: LoopAnswerReader, request: Request, conversation: Conversation
 ) -> Result | Error:
-    """Stream an answer as the response to a request, and return the outcome.
+    """Stream a result as the response to a request, and return the call's outcome.
 
-    After the first byte, an error can't change the status any more. The connection then closes
-    early, or the last event contains the error.
+    Once the headers are sent, an error can't change the status. The connection is then closed
+    early, or the error is sent as the last event.
     """
     head = reader.head
     body = _Array() if head.items else _Body()
@@ -81,9 +81,9 @@ async def send_stream(
 
 
 class _Body:
-    """Text or bytes, unchanged."""
+    """Passes text or bytes through unchanged."""
 
-    #: Bytes left of the length that the function announced, if any.
+    #: Bytes remaining of the function's `Content-Length`, or None if it set none.
     left: int | None = None
     _ends_line = True
 
@@ -99,19 +99,19 @@ class _Body:
         return more
 
     def comment(self) -> bytes:
-        """Return an event that clients ignore, or b"" in the middle of a line."""
+        """Return an SSE comment for use as a heartbeat, or b"" in the middle of a line."""
         return b":\n" if self._ends_line else b""
 
     def end(self) -> bytes:
         return b""
 
     def failed(self, _: CallError) -> bytes | None:
-        """Return the last bytes to send after an error, or None."""
+        """Return the bytes that report an error, or None if the format can't express one."""
         return None
 
 
 class _Array(_Body):
-    """A JSON array of all parts."""
+    """Encodes the chunks as the items of a JSON array."""
 
     _before = b"["
 
@@ -127,9 +127,9 @@ class _Array(_Body):
 
 
 class _Events(_Body):
-    """Each part as a server-sent event.
+    """Encodes each chunk as a server-sent event.
 
-    The first event has an id, which a browser sends when it reconnects.
+    The first event has an id, which lets the gateway recognize a browser's automatic reconnect.
     """
 
     def __init__(self, call: str) -> None:
