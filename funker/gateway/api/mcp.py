@@ -39,7 +39,7 @@ _EVENTS = [
     (b"cache-control", b"no-cache"),
     (b"x-accel-buffering", b"no"),
 ]
-_NO_TOKEN = "This needs a valid token. `funker mcp` prints a line with one."  # noqa: S105
+_NO_TOKEN = "A valid token is required. `funker mcp` prints a command with one."  # noqa: S105
 
 
 class Mcp:
@@ -93,7 +93,7 @@ class Mcp:
         if (origin := sent.get(b"origin")) is not None:
             host = host_of([(b"host", origin.partition(b"://")[2])])
             if not self._directory.hosts.is_page(host):
-                raise Refused(messages.INVALID, "pages of other sites may not use this", 403)
+                raise Refused(messages.INVALID, "cross-origin requests are not allowed", 403)
 
     async def _result(
         self, message: Message, credential: str, conversation: Conversation
@@ -163,7 +163,7 @@ class _Running:
         try:
             async for data in reader:
                 if (size := size + len(data)) > max_body():
-                    raise PayloadTooLarge(f"the answer has more than {max_body()} bytes")
+                    raise PayloadTooLarge(f"the result has more than {max_body()} bytes")
                 for part in frames.parts(data):
                     parts.append(part)
                     if self._token is not None:

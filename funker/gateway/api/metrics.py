@@ -35,8 +35,9 @@ from funker.telemetry.function_conditions import STOPPED, troubles
 #: One function's entry in the router's reply to the `metrics` query.
 Figures = Mapping[str, Any]
 
+#: By metric name: the key in `FunctionMetrics`, and the help text.
 _HISTOGRAMS = {
-    "funker_call_seconds": ("runs", "From handing a call to a replica to its outcome"),
+    "funker_call_seconds": ("runs", "Time from dispatching a call to a replica until its outcome"),
     "funker_queue_seconds": ("queued", "Time that a call waits for a replica"),
     "funker_recycle_seconds": ("recycled", "From a replica's outcome to its successor's start"),
 }
@@ -113,7 +114,7 @@ class RouterCollector(Collector):
         """Build `funker_problem`. Its messages contain no times, which would create new series."""
         found = GaugeMetricFamily(
             "funker_problem",
-            "1 for each part of the controller and each function that has stopped",
+            "1 for each controller component and each function that has stopped",
             labels=["kind", "function", "says"],
         )
         for each in problems(self._status):

@@ -104,7 +104,7 @@ def _async_functions() -> dict[str, Any]:
     }
     result = _call("get")
     wait = {"name": "wait", "in": "query", "schema": {"type": "string"}, "example": "30s"}
-    result |= {"summary": "Get the function's answer", "parameters": [id, wait]}
+    result |= {"summary": "Get the job's result", "parameters": [id, wait]}
     result["responses"] |= bad | no_job | {"202": {"description": "Not yet", "content": job}}
 
     def of_job(summary: str, status: str) -> dict[str, Any]:

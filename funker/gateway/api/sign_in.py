@@ -64,5 +64,5 @@ async def _credential(text: str, visitor: Request, router: LoopTransport) -> str
         "token", ""
     )
     if not found.startswith(FOR_APP):
-        raise Unauthorized("This link has been used, or is too old. Ask for a new one.")
+        raise Unauthorized("This link has been used, or has expired. Ask for a new one.")
     return found.removeprefix(FOR_APP)

@@ -23,14 +23,14 @@ _HINTS = {
     "unauthorized": "The token may not call this function. `funker keys ls` lists permissions.",
     "function_not_found": "`funker ls` lists the functions.",
     "queue_full": "Try again after the seconds in Retry-After.",
-    "bad_request": "Send a body that fits its Content-Type.",
+    "bad_request": "Send a body that matches its Content-Type.",
     "function_error": "`funker logs {function}` has the traceback.",
     "function_crashed": "`funker logs {function}` has its last output.",
     "init_failed": "`funker logs {function}` has the reason.",
-    "replica_lost": "The function may have run. Call it again only if a second run does no harm.",
-    "router_unavailable": "Try again in a moment; `funker up` brings the controller up.",
+    "replica_lost": "The function may have run. Retry only if it is safe to run twice.",
+    "router_unavailable": "Try again in a moment. `funker up` starts the controller.",
     "deadline_exceeded": "`funker ls` shows whether its replicas are busy or failing.",
-    "function_timeout": "`funker deploy --timeout` sets a longer time.",
+    "function_timeout": "`funker deploy --timeout` sets a longer timeout.",
 }
 _NO_TOKEN = (
     "Send `Authorization: Bearer TOKEN` (see `funker keys create`), or deploy with `--public`."  # noqa: S105
@@ -133,14 +133,14 @@ def _answer_response(result: Result | Part, *, is_head: bool) -> Response:
     http = result.http or {"status": 200, "headers": ()}
     status: int = http["status"]
     if not 200 <= status <= 599:
-        raise ProtocolError(f"the function answered with the invalid status {status}")
+        raise ProtocolError(f"the function returned the invalid status {status}")
     given = [(name.lower(), value) for name, value in http["headers"]]
     if not any(name == "content-type" for name, _ in given):
         given.append(("content-type", result.content_type))
     headers: list[Header] = []
     for name, value in given:
         if not (_is_header_name(name) and _is_header_value(value)):
-            raise ProtocolError(f"the function answered with an invalid header: {name!r}")
+            raise ProtocolError(f"the function returned an invalid header: {name!r}")
         if name not in _NOT_ANSWERED:
             headers.append((name.encode(), value.encode("latin-1")))
     if status in (204, 304):  # no body is allowed

@@ -51,7 +51,8 @@ def starting(name: str, *, waited_s: float, start_s: float | None) -> str:
     return beginning(f"{name} is starting") + (
         f'<section role="status" style="{times}"><h1>{escape(name)}</h1><p>Starting. {words}</p>'
         f'<div class="track {bar}"><i></i></div>'
-        '<p class="soft long">It takes longer today. This page goes on by itself.</p></section>'
+        '<p class="soft long">This is taking longer than usual. The page reloads automatically.</p>'
+        "</section>"
     )
 
 

@@ -48,8 +48,8 @@ def _preflight(request: Request) -> Response | None:
     origin = request.sent.get(b"origin", b"").decode("latin-1")
     fields = {
         "error": "unauthorized",
-        "message": f"pages at {origin} may not call {request.target.function}",
-        "hint": "`funker deploy --allow-origin` names the sites that may.",
+        "message": f"the origin {origin} may not call {request.target.function}",
+        "hint": "`funker deploy --allow-origin` sets the allowed origins.",
     }
     return refusal(403, fields)
 
