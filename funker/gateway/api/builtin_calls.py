@@ -32,15 +32,15 @@ def credential(http: Request) -> str:
 
 def refusal_of(http: Request) -> str:
     """Return the error message for a cross-site request (CSRF protection), or "" for others."""
-    is_foreign = http.headers.get("sec-fetch-site") == "cross-site"
-    return "pages of other sites may not use this" if is_foreign else ""
+    is_cross_site = http.headers.get("sec-fetch-site") == "cross-site"
+    return "cross-site requests are not allowed" if is_cross_site else ""
 
 
 async def body_of(http: Request) -> bytes:
     """Read a request's complete body. Raises `PayloadTooLarge`."""
     body = bytearray()
-    async for part in http.stream():
-        body += part
+    async for chunk in http.stream():
+        body += chunk
         if len(body) > max_body():
             raise PayloadTooLarge(f"the body has more than {max_body()} bytes")
     return bytes(body)
@@ -62,5 +62,5 @@ def status_of(error: CallError) -> int:
     An error that the function raised deliberately is a client error (400). An error with a
     traceback is a bug in the function.
     """
-    is_clients = error.code == "function_error" and not error.traceback
-    return 400 if is_clients else STATUS.get(error.code, 500)
+    is_client_error = error.code == "function_error" and not error.traceback
+    return 400 if is_client_error else STATUS.get(error.code, 500)

@@ -18,11 +18,11 @@ async def controller(request: Request) -> Response:
     if not credential:
         return JSONResponse([], 401)
     try:
-        answer = await request.app.state.router.query("controller", credential=credential)
-        found = problems(RouterStatus.from_json(answer))
+        reply = await request.app.state.router.query("controller", credential=credential)
+        conditions = problems(RouterStatus.from_json(reply))
     except RouterUnavailable as error:
-        found = [silent_router(error.message)]
-    return JSONResponse([each.to_json() for each in found])
+        conditions = [silent_router(error.message)]
+    return JSONResponse([condition.to_json() for condition in conditions])
 
 
 ROUTES = [Route("/page/controller", controller)]

@@ -24,18 +24,18 @@ class SharedAnswers:
     def find(self, call: Call) -> Result | None:
         if call.function != PAGE:
             return None
-        until, answer = self._known.get(_key(call), (0.0, None))
-        return answer if self._clock() < until else None
+        expires_at, result = self._known.get(_key(call), (0.0, None))
+        return result if self._clock() < expires_at else None
 
-    def keep(self, call: Call, answer: object) -> None:
+    def keep(self, call: Call, outcome: object) -> None:
         """Cache a result of `funker.page` if it has a `max-age`, and evict expired entries."""
-        if call.function != PAGE or not isinstance(answer, Result) or not answer.http:
+        if call.function != PAGE or not isinstance(outcome, Result) or not outcome.http:
             return
-        headers = dict(answer.http["headers"])
-        if found := re.search(r"max-age=(\d+)", headers.get("cache-control", "")):
+        headers = dict(outcome.http["headers"])
+        if max_age := re.search(r"max-age=(\d+)", headers.get("cache-control", "")):
             now = self._clock()
-            known = {key: each for key, each in self._known.items() if now < each[0]}
-            self._known = {**known, _key(call): (now + int(found[1]), answer)}
+            unexpired = {key: entry for key, entry in self._known.items() if now < entry[0]}
+            self._known = {**unexpired, _key(call): (now + int(max_age[1]), outcome)}
 
 
 def _key(call: Call) -> _Key:

@@ -52,14 +52,14 @@ class _File(NamedTuple):
 
 @cache
 def _files() -> Mapping[str, _File]:
-    found = {}
+    files = {}
     for path in sorted(FILES.rglob("*")):
-        if kind := _TYPES.get(path.suffix):
+        if content_type := _TYPES.get(path.suffix):
             content = path.read_bytes()
-            packed = gzip.compress(content, mtime=0)
-            tag = f'"{hashlib.sha256(content).hexdigest()[:16]}"'
-            found[path.relative_to(FILES).as_posix()] = _File(content, packed, kind, tag)
-    return found
+            gzipped = gzip.compress(content, mtime=0)
+            etag = f'"{hashlib.sha256(content).hexdigest()[:16]}"'
+            files[path.relative_to(FILES).as_posix()] = _File(content, gzipped, content_type, etag)
+    return files
 
 
 def policy(host: str) -> str:
@@ -68,15 +68,15 @@ def policy(host: str) -> str:
     Scripts may only be loaded from /page/. CSP can't express a path for most IP addresses, so for
     those the policy allows the entire origin.
     """
-    map_text = _import_map.search(_files()[INDEX].content.decode())
-    assert map_text is not None
-    digest = base64.b64encode(hashlib.sha256(map_text[1].encode()).digest()).decode()
+    import_map = _import_map.search(_files()[INDEX].content.decode())
+    assert import_map is not None
+    digest = base64.b64encode(hashlib.sha256(import_map[1].encode()).digest()).decode()
     name = host.rpartition(":")[0] or host
     is_name = name == "127.0.0.1" or re.fullmatch(r"(?=.*[a-z])[a-z0-9.-]+", name.lower())
-    own = f"{host}/page/" if is_name else "'self'"
+    source = f"{host}/page/" if is_name else "'self'"
     return (
-        f"default-src 'none'; script-src {own} 'sha256-{digest}'; style-src {own}; "
-        f"img-src {own}; connect-src 'self'; base-uri 'none'; form-action 'none'; "
+        f"default-src 'none'; script-src {source} 'sha256-{digest}'; style-src {source}; "
+        f"img-src {source}; connect-src 'self'; base-uri 'none'; form-action 'none'; "
         "frame-ancestors 'none'"
     )
 

@@ -33,14 +33,14 @@ def read_events(headers: Mapping[str, str], body: bytes, *, type: str = "") -> l
     Header names must be lowercase. If `type` is given (from the URL's path), the body is the data
     of a single event of that type, regardless of the headers. Raises `ValueError`.
     """
-    kind = media_type(headers.get("content-type", ""))
-    if not type and kind.startswith("application/cloudevents"):
-        if not kind.endswith("+json"):
-            raise ValueError(f"{kind}: only JSON is supported")
-        found = json.loads(body)
-        events = found if kind.startswith("application/cloudevents-batch") else [found]
-        if not isinstance(events, list) or not all(isinstance(each, dict) for each in events):
-            raise ValueError(f"the body is not {kind}")
+    content_type = media_type(headers.get("content-type", ""))
+    if not type and content_type.startswith("application/cloudevents"):
+        if not content_type.endswith("+json"):
+            raise ValueError(f"{content_type}: only JSON is supported")
+        parsed = json.loads(body)
+        events = parsed if content_type.startswith("application/cloudevents-batch") else [parsed]
+        if not isinstance(events, list) or not all(isinstance(item, dict) for item in events):
+            raise ValueError(f"the body is not {content_type}")
         return events
     event: dict[str, Any] = {}
     for name, value in headers.items():
@@ -56,10 +56,12 @@ def read_events(headers: Mapping[str, str], body: bytes, *, type: str = "") -> l
     return [event]
 
 
-def _id_for(key: str, event: Mapping[str, Any], place: int) -> str:
+def _id_for(key: str, event: Mapping[str, Any], index: int) -> str:
     """Derive an event id from the idempotency key, so that a retried request yields the same id."""
-    said = {name: value for name, value in event.items() if name != "time"}
-    return hashlib.sha256(json.dumps([key, place, said], sort_keys=True).encode()).hexdigest()[:32]
+    attributes = {name: value for name, value in event.items() if name != "time"}
+    return hashlib.sha256(
+        json.dumps([key, index, attributes], sort_keys=True).encode()
+    ).hexdigest()[:32]
 
 
 def _attribute(header: str) -> str:
@@ -73,20 +75,22 @@ def _attribute(header: str) -> str:
 
 async def publish(request: Request) -> Response:
     """Store events for their subscribers."""
-    if why := refusal_of(request):
-        return _refused(403, "unauthorized", why)
+    if reason := refusal_of(request):
+        return _refused(403, "unauthorized", reason)
     try:
         body = await body_of(request)
         type = request.path_params.get("type", "")
         events = read_events(request.headers, body, type=type)
         if key := request.headers.get("idempotency-key"):
-            events = [{"id": _id_for(key, each, at), **each} for at, each in enumerate(events)]
+            events = [
+                {"id": _id_for(key, event, index), **event} for index, event in enumerate(events)
+            ]
         for event in events:
             if event.get("id") is None:  # the id deduplicates retries of the call to `funker.jobs`
                 event["id"] = secrets.token_hex(16)
         environment = request.query_params.get("environment")
-        answer = await ask(request, jobs_api.publish(events, environment=environment))
-        return JSONResponse(answer, 202)
+        result = await ask(request, jobs_api.publish(events, environment=environment))
+        return JSONResponse(result, 202)
     except ValueError as error:
         return _refused(400, "bad_event", str(error))
     except CallError as error:

@@ -45,63 +45,65 @@ _NO_TOKEN = "A valid token is required. `funker mcp` prints a command with one."
 class Mcp:
     """The MCP endpoint. `timeout_s` is how long a tool call may wait for its result to begin."""
 
-    def __init__(self, router: LoopTransport, directory: Directory, patience: float) -> None:
+    def __init__(self, router: LoopTransport, cache: Directory, timeout_s: float) -> None:
         self._router = router
-        self._directory = directory
-        self._patience = patience
+        self._directory = cache
+        self._patience = timeout_s
         self.tools = ToolList(router)
 
-    async def __call__(self, conversation: Conversation) -> None:
+    async def __call__(self, cycle: Conversation) -> None:
         """Handle one JSON-RPC message."""
-        sent = dict(conversation.head.headers)
+        request_headers = dict(cycle.head.headers)
         message = Message()
         status = 200
         headers: list[Header] = []
         try:
-            self._check(conversation.head.method, sent)
-            message = messages.read(await _body(conversation))
-            credential = credential_of(sent.get(b"authorization", b"").decode("latin-1"))
+            self._check(cycle.head.method, request_headers)
+            message = messages.read(await _body(cycle))
+            credential = credential_of(request_headers.get(b"authorization", b"").decode("latin-1"))
             if message.id is None or not message.method:
-                if message.method == "notifications/cancelled":  # the call may be another process's
-                    id = _call_id(credential, sent, message.params.get("requestId"))
+                if message.method == "notifications/cancelled":
+                    # Cancel through the router, since another gateway process may own the call.
+                    id = _call_id(credential, request_headers, message.params.get("requestId"))
                     self._router.report(Cancel(id=id))
-                await conversation.answer(202, [(b"content-length", b"0")], b"")
+                await cycle.answer(202, [(b"content-length", b"0")], b"")
                 return
-            messages.check_version(message, sent)
-            if (result := await self._result(message, credential, conversation)) is None:
+            messages.check_version(message, request_headers)
+            if (result := await self._result(message, credential, cycle)) is None:
                 return
-            said = message.result(result)
+            payload = message.result(result)
             if message.method == "initialize":  # the session id only scopes later cancellations
                 headers.append((_SESSION, secrets.token_hex(16).encode()))
         except Refused as refused:
             status = refused.status
-            said = message.answer(error=refused.error)
-            headers += [(b"allow", b"POST")] * (status == 405)
+            payload = message.answer(error=refused.error)
+            if status == 405:
+                headers.append((b"allow", b"POST"))
         except CallError as error:
             status = error.status
-            words = f"{error.message}. {error.hint}"
+            error_message = f"{error.message}. {error.hint}"
             if isinstance(error, Unauthorized):  # without `resource_metadata`: there is no OAuth
                 status = 401
-                words = _NO_TOKEN
+                error_message = _NO_TOKEN
                 headers.append((b"www-authenticate", b'Bearer realm="funker"'))
-            said = message.answer(error={"code": messages.INTERNAL, "message": words})
-        await conversation.answer(*text(status, json.dumps(said), headers, kind=JSON))
+            payload = message.answer(error={"code": messages.INTERNAL, "message": error_message})
+        await cycle.answer(*text(status, json.dumps(payload), headers, kind=JSON))
 
-    def _check(self, method: str, sent: Mapping[bytes, bytes]) -> None:
+    def _check(self, method: str, request_headers: Mapping[bytes, bytes]) -> None:
         if method != "POST":  # checked before the token, or clients would start OAuth discovery
             raise Refused(messages.INVALID, "messages are sent with POST", 405)
-        if (origin := sent.get(b"origin")) is not None:
+        if (origin := request_headers.get(b"origin")) is not None:
             host = host_of([(b"host", origin.partition(b"://")[2])])
             if not self._directory.hosts.is_page(host):
                 raise Refused(messages.INVALID, "cross-origin requests are not allowed", 403)
 
     async def _result(
-        self, message: Message, credential: str, conversation: Conversation
+        self, message: Message, credential: str, cycle: Conversation
     ) -> dict[str, Any] | None:
         """Return the result of a request, or None if it has been sent as an event stream."""
         tools = await self.tools.of(credential, is_new=message.method == "tools/list")
         if message.method == "tools/list":
-            return {"tools": [each.described for each in tools.values()], **messages.CACHED}
+            return {"tools": [tool.described for tool in tools.values()], **messages.CACHED}
         if message.method != "tools/call":
             return messages.about(message)
         name = str(message.params.get("name"))
@@ -112,35 +114,35 @@ class Mcp:
             tool = (await self.tools.of(credential, is_new=True)).get(name)
             if tool is None:
                 raise Refused(messages.WRONG_PARAMS, f"Unknown tool: {name}")
-            found = mistakes(arguments, tool.described["inputSchema"])
-            if wrong := [*itertools.islice(found, _MISTAKES)]:
-                return tool_calls.failure(*wrong, "Nothing was done. Correct the arguments.")
+            errors = mistakes(arguments, tool.described["inputSchema"])
+            if first_errors := [*itertools.islice(errors, _MISTAKES)]:
+                return tool_calls.failure(*first_errors, "Nothing was done. Correct the arguments.")
         try:
-            kind, body = tool_calls.body_for(arguments, tool.signature)
+            content_type, body = tool_calls.body_for(arguments, tool.signature)
         except ValueError as error:
             return tool_calls.failure(f"a text or data URL can't be read: {error}")
-        sent = dict(conversation.head.headers)
-        call = request(tool.function, body, kind, deadline=self._patience).replace(
-            id=_call_id(credential, sent, message.id),
+        request_headers = dict(cycle.head.headers)
+        call = request(tool.function, body, content_type, deadline=self._patience).replace(
+            id=_call_id(credential, request_headers, message.id),
             credential=credential,
             source="mcp",
             stream=WINDOW,
-            traceparent=sent.get(b"traceparent", b"").decode("latin-1"),
+            traceparent=request_headers.get(b"traceparent", b"").decode("latin-1"),
         )
-        return await _Running(message, conversation).result(self._router, call)
+        return await _Running(message, cycle).result(self._router, call)
 
 
 class _Running:
     """A running tool call. The response becomes an event stream at the first progress update."""
 
-    def __init__(self, message: Message, conversation: Conversation) -> None:
+    def __init__(self, message: Message, cycle: Conversation) -> None:
         self._message = message
-        self._conversation = conversation
+        self._conversation = cycle
         self._token = message.meta.get("progressToken")
         self._signs = 0
 
     async def result(self, router: LoopTransport, call: Call) -> dict[str, Any] | None:
-        alive = asyncio.create_task(self._show_life(call.function))
+        heartbeat_task = asyncio.create_task(self._show_life(call.function))
         try:
             outcome = await router.begin_routed(call)
             if isinstance(outcome, LoopAnswerReader):
@@ -148,7 +150,7 @@ class _Running:
         except CallError as error:
             outcome = Error(**error.fields())
         finally:
-            alive.cancel()
+            heartbeat_task.cancel()
         result = tool_calls.tool_result(outcome)
         if not self._signs:
             return result
@@ -157,21 +159,21 @@ class _Running:
 
     async def _whole(self, reader: LoopAnswerReader) -> Result:
         """Collect a streamed result into one `Result`, reporting each chunk as progress."""
-        frames = PartReader()
-        parts = []
+        chunk_reader = PartReader()
+        chunks = []
         size = 0
         try:
             async for data in reader:
                 if (size := size + len(data)) > max_body():
                     raise PayloadTooLarge(f"the result has more than {max_body()} bytes")
-                for part in frames.parts(data):
-                    parts.append(part)
+                for chunk in chunk_reader.parts(data):
+                    chunks.append(chunk)
                     if self._token is not None:
-                        await self._sign(part[:1000].decode(errors="replace"))
+                        await self._sign(chunk[:1000].decode(errors="replace"))
         finally:
             reader.close()
         head = reader.head
-        body = b"[%b]" % b",".join(parts) if head.items else b"".join(parts)
+        body = b"[%b]" % b",".join(chunks) if head.items else b"".join(chunks)
         return Result(id=head.id, content_type=head.content_type, http=head.http, body=body)
 
     async def _show_life(self, function: str) -> None:
@@ -179,33 +181,33 @@ class _Running:
             await asyncio.sleep(ALIVE_S)
             await self._sign(f"{function} is running")
 
-    async def _sign(self, words: str) -> None:
+    async def _sign(self, message: str) -> None:
         self._signs += 1
-        progress = {"progressToken": self._token, "progress": self._signs, "message": words}
+        progress = {"progressToken": self._token, "progress": self._signs, "message": message}
         if self._signs == 1:
             await self._conversation.begin(200, _EVENTS)
-        told = {"jsonrpc": "2.0", "method": "notifications/progress", "params": progress}
-        await self._conversation.write(b":\n\n" if self._token is None else _event(told))
+        notification = {"jsonrpc": "2.0", "method": "notifications/progress", "params": progress}
+        await self._conversation.write(b":\n\n" if self._token is None else _event(notification))
 
 
 def _event(message: Mapping[str, Any]) -> bytes:
     return f"event: message\ndata: {json.dumps(message)}\n\n".encode()
 
 
-def _call_id(credential: str, sent: Mapping[bytes, bytes], request_id: object) -> str:
+def _call_id(credential: str, request_headers: Mapping[bytes, bytes], request_id: object) -> str:
     """Derive the call id from the session and request id, so that any gateway can cancel the call.
 
     Without a session, the id is random.
     """
-    session = sent.get(_SESSION) or secrets.token_bytes(16)
+    session = request_headers.get(_SESSION) or secrets.token_bytes(16)
     return hashlib.sha256(repr((credential, session, request_id)).encode()).hexdigest()[:32]
 
 
-async def _body(conversation: Conversation) -> bytes:
+async def _body(cycle: Conversation) -> bytes:
     body = bytearray()
     has_more = True
     while has_more:
-        data, has_more = await conversation.read()
+        data, has_more = await cycle.read()
         body += data
         if len(body) > max_body():
             raise PayloadTooLarge(f"the message has more than {max_body()} bytes")

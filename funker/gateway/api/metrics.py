@@ -48,29 +48,29 @@ class RouterCollector(Collector):
     """Converts the router's status and stats into Prometheus metrics."""
 
     def __init__(
-        self, status: RouterStatus, figures: Mapping[str, Figures], *, openfaas: bool = False
+        self, status: RouterStatus, stats: Mapping[str, Figures], *, openfaas: bool = False
     ) -> None:
         self._status = status
-        self._figures = figures
+        self._figures = stats
         self._openfaas = openfaas
 
     def collect(self) -> Iterator[Metric]:
         calls = CounterMetricFamily(
             "funker_calls", "Finished calls", labels=["function", "outcome"]
         )
-        for function, figures in self._figures.items():
-            for outcome, number in figures["outcomes"].items():
-                calls.add_metric([function, outcome], number)
+        for function, stats in self._figures.items():
+            for outcome, count in stats["outcomes"].items():
+                calls.add_metric([function, outcome], count)
         yield calls
-        for name, (what, about) in _HISTOGRAMS.items():
-            times = HistogramMetricFamily(name, about, labels=["function"])
-            for function, figures in self._figures.items():
+        for name, (key, help_text) in _HISTOGRAMS.items():
+            histogram = HistogramMetricFamily(name, help_text, labels=["function"])
+            for function, stats in self._figures.items():
                 _add_histogram(
-                    times,
+                    histogram,
                     [function],
-                    [*figures[what].values()] if what == "runs" else [figures[what]],
+                    [*stats[key].values()] if key == "runs" else [stats[key]],
                 )
-            yield times
+            yield histogram
         replicas = GaugeMetricFamily(
             "funker_replicas", "Replicas by state", labels=["function", "state"]
         )
@@ -112,54 +112,65 @@ class RouterCollector(Collector):
 
     def _problems(self) -> GaugeMetricFamily:
         """Build `funker_problem`. Its messages contain no times, which would create new series."""
-        found = GaugeMetricFamily(
+        gauge = GaugeMetricFamily(
             "funker_problem",
             "1 for each controller component and each function that has stopped",
             labels=["kind", "function", "says"],
         )
-        for each in problems(self._status):
-            found.add_metric([each.kind, "", each.says], 1)
-        for function, its in troubles(self._status.functions, facts=self._status.facts).items():
-            for trouble in its:
-                if trouble.kind in STOPPED:
-                    found.add_metric([trouble.kind, function, trouble.says], 1)
-        return found
+        for condition in problems(self._status):
+            gauge.add_metric([condition.kind, "", condition.says], 1)
+        for function, conditions in troubles(
+            self._status.functions, facts=self._status.facts
+        ).items():
+            for function_condition in conditions:
+                if function_condition.kind in STOPPED:
+                    gauge.add_metric(
+                        [function_condition.kind, function, function_condition.says], 1
+                    )
+        return gauge
 
     def _openfaas_metrics(self) -> Iterator[Metric]:
-        ended = CounterMetricFamily(
+        finished = CounterMetricFamily(
             "gateway_function_invocation", "Finished calls", labels=["function_name", "code"]
         )
         # A counter would get the suffix `_total`, which the OpenFaaS dashboards don't expect.
         started = Metric("gateway_function_invocation_started", "Received calls", "unknown")
-        times = HistogramMetricFamily(
+        durations = HistogramMetricFamily(
             "gateway_functions_seconds", "Duration of calls", labels=["function_name", "code"]
         )
         count = GaugeMetricFamily(
             "gateway_service_count", "Replicas of a function", labels=["function_name"]
         )
-        for function, figures in self._figures.items():
+        for function, stats in self._figures.items():
             name = f"{function}.openfaas-fn"
             codes: Counter[int] = Counter()
-            for outcome, number in figures["outcomes"].items():
+            for outcome, number in stats["outcomes"].items():
                 codes[_http_status(outcome)] += number
             for code, number in codes.items():
-                ended.add_metric([name, str(code)], number)
+                finished.add_metric([name, str(code)], number)
             started.add_sample(started.name, {"function_name": name}, codes.total())
             for code in codes:
-                runs = [run for each, run in figures["runs"].items() if _http_status(each) == code]
-                _add_histogram(times, [name, str(code)], runs)
+                runs = [
+                    run
+                    for run_outcome, run in stats["runs"].items()
+                    if _http_status(run_outcome) == code
+                ]
+                _add_histogram(durations, [name, str(code)], runs)
         for function, status in self._status.functions.items():
             count.add_metric([f"{function}.openfaas-fn"], status.wanted or 0)
-        yield from (ended, started, times, count)
+        yield from (finished, started, durations, count)
 
 
 def _add_histogram(
-    family: HistogramMetricFamily, labels: Sequence[str], times: Sequence[Figures]
+    family: HistogramMetricFamily, labels: Sequence[str], histograms: Sequence[Figures]
 ) -> None:
     bounds = [*(f"{bound:g}" for bound in BUCKETS_S), "+Inf"]
-    counts = [sum(each["counts"][place] for each in times) for place in range(len(bounds))]
+    counts = [
+        sum(histogram["counts"][bucket] for histogram in histograms)
+        for bucket in range(len(bounds))
+    ]
     buckets = list(zip(bounds, accumulate(counts), strict=True))
-    family.add_metric(labels, buckets, sum(each["sum"] for each in times))
+    family.add_metric(labels, buckets, sum(histogram["sum"] for histogram in histograms))
 
 
 def _http_status(outcome: str) -> int:
@@ -174,12 +185,12 @@ async def metrics(request: Request) -> Response:
     router = request.app.state.router
     try:
         status = RouterStatus.from_json(await router.query("status", credential=credential))
-        figures = await router.query("metrics", credential=credential)
+        stats = await router.query("metrics", credential=credential)
     except CallError as error:
         return PlainTextResponse(f"Metrics are unavailable: {error.message}\n", 503)
     registry = CollectorRegistry()
     openfaas = os.environ.get("FUNKER_OPENFAAS_METRICS") == "1"
-    registry.register(RouterCollector(status, figures, openfaas=openfaas))
+    registry.register(RouterCollector(status, stats, openfaas=openfaas))
     return Response(generate_latest(registry), media_type=CONTENT_TYPE_LATEST)
 
 

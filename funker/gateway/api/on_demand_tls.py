@@ -25,8 +25,8 @@ _domain = re.compile(rb"GET /\?domain=([\w.-]{1,253}) ").match
 class CertificateNames:
     """Allows the host names of functions and of the dashboard, and `localhost`."""
 
-    def __init__(self, functions: FunctionList) -> None:
-        self._functions = functions
+    def __init__(self, refresher: FunctionList) -> None:
+        self._functions = refresher
 
     async def status_for(self, name: str) -> int:
         """Return 200 if `name` is allowed, 404 if not, or 503 if the router is unavailable."""
@@ -41,20 +41,20 @@ class CertificateNames:
         """Handle one request, and close the connection."""
         with contextlib.suppress(OSError, EOFError, TimeoutError, asyncio.LimitOverrunError):
             async with asyncio.timeout(_QUESTION_S):
-                question = _domain(await reader.readuntil(b"\r\n\r\n"))
-            status = await self.status_for(question[1].decode().lower()) if question else 400
+                match = _domain(await reader.readuntil(b"\r\n\r\n"))
+            status = await self.status_for(match[1].decode().lower()) if match else 400
             writer.write(b"HTTP/1.1 %d\r\nconnection: close\r\ncontent-length: 0\r\n\r\n" % status)
             await writer.drain()
         writer.close()
 
 
 @contextlib.asynccontextmanager
-async def answering(listener: socket.socket | None, functions: FunctionList) -> AsyncIterator[None]:
+async def answering(listener: socket.socket | None, refresher: FunctionList) -> AsyncIterator[None]:
     """Serve Caddy's checks on `listener` inside the context. Does nothing if it is None."""
     if listener is None:
         yield
         return
-    server = await asyncio.start_server(CertificateNames(functions).answer, sock=listener)
+    server = await asyncio.start_server(CertificateNames(refresher).answer, sock=listener)
     try:
         yield
     finally:

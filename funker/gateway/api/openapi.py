@@ -60,32 +60,38 @@ def description() -> dict[str, Any]:
 
 
 def _call(method: str) -> dict[str, Any]:
-    anything: dict[str, Any] = {"*/*": {"schema": {}}}
-    refused = {"application/json": {"schema": {"$ref": f"{_SCHEMAS}Error"}}}
-    described: dict[str, Any] = {
+    any_content: dict[str, Any] = {"*/*": {"schema": {}}}
+    error_content = {"application/json": {"schema": {"$ref": f"{_SCHEMAS}Error"}}}
+    operation: dict[str, Any] = {
         "summary": "Call a function",
         "parameters": [_parameter("name")],
         "responses": {
-            "default": {"description": "The function's answer", "content": anything},
+            "default": {"description": "The function's response", "content": any_content},
             **{
-                str(status): {"description": "The call failed", "content": refused | anything}
+                str(status): {
+                    "description": "The call failed",
+                    "content": error_content | any_content,
+                }
                 for status in sorted({401, *STATUS.values()})
             },
         },
     }
     if method not in ("get", "delete"):
-        described["requestBody"] = {"content": anything}
-    return described
+        operation["requestBody"] = {"content": any_content}
+    return operation
 
 
 def _async_functions() -> dict[str, Any]:
     """Describe `/async-function/`, which `funker.jobs.api.async_function` serves."""
     job = {"application/json": {"schema": {"type": "object", "required": ["id", "state"]}}}
-    refused = {"application/json": {"schema": {"$ref": f"{_SCHEMAS}Error"}}}
+    error_content = {"application/json": {"schema": {"$ref": f"{_SCHEMAS}Error"}}}
     no_job = {
-        "404": {"description": "No such job, or it belongs to someone else", "content": refused}
+        "404": {
+            "description": "No such job, or it belongs to another key",
+            "content": error_content,
+        }
     }
-    bad = {"400": {"description": "The request is invalid", "content": refused}}
+    bad_request = {"400": {"description": "The request is invalid", "content": error_content}}
     # OpenAPI allows one name per path, but POST expects a function here and GET a job's id.
     id = {**_parameter("name"), "description": "The job's id", "example": "0" * 32}
     headers = [
@@ -95,57 +101,65 @@ def _async_functions() -> dict[str, Any]:
             ("Idempotency-Key", "Repeated requests with this key create only one job"),
         )
     ]
-    promise = _call("post")
-    promise["summary"] = "Call a function later, as a job"
-    promise["parameters"] += headers
-    promise["responses"]["202"] = {"description": "The job is stored: `Location` has its URL"}
-    promise["responses"] |= bad | {
-        "422": {"description": "The idempotency key was used with another body", "content": refused}
+    submit = _call("post")
+    submit["summary"] = "Call a function later, as a job"
+    submit["parameters"] += headers
+    submit["responses"]["202"] = {"description": "The job is stored: `Location` has its URL"}
+    submit["responses"] |= bad_request | {
+        "422": {
+            "description": "The idempotency key was used with another body",
+            "content": error_content,
+        }
     }
     result = _call("get")
     wait = {"name": "wait", "in": "query", "schema": {"type": "string"}, "example": "30s"}
     result |= {"summary": "Get the job's result", "parameters": [id, wait]}
-    result["responses"] |= bad | no_job | {"202": {"description": "Not yet", "content": job}}
+    result["responses"] |= (
+        bad_request | no_job | {"202": {"description": "Not yet", "content": job}}
+    )
 
-    def of_job(summary: str, status: str) -> dict[str, Any]:
-        answers = {status: {"description": "Its state", "content": job}, **no_job}
-        return {"summary": summary, "parameters": [id], "responses": answers}
+    def job_operation(summary: str, status: str) -> dict[str, Any]:
+        responses = {status: {"description": "Its state", "content": job}, **no_job}
+        return {"summary": summary, "parameters": [id], "responses": responses}
 
     return {
         "/async-function/{name}": {
-            "post": promise,
-            "get": of_job("Get the state of a job", "200"),
-            "delete": of_job("Cancel a job", "202"),
+            "post": submit,
+            "get": job_operation("Get the state of a job", "200"),
+            "delete": job_operation("Cancel a job", "202"),
         },
         "/async-function/{name}/result": {"get": result},
     }
 
 
 def _operation(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
-    answer: dict[str, Any] = {"description": "Done"}
+    response: dict[str, Any] = {"description": "Done"}
     if operation.answer is not None:
         schema = _schema(operation.answer, schemas, mode="serialization")
-        answer["content"] = {"application/json": {"schema": schema}}
+        response["content"] = {"application/json": {"schema": schema}}
     elif operation.status == 200:
-        answer["content"] = {"application/x-ndjson": {"schema": {"type": "string"}}}
-    described: dict[str, Any] = {
+        response["content"] = {"application/x-ndjson": {"schema": {"type": "string"}}}
+    spec: dict[str, Any] = {
         "summary": (operation.handler.__doc__ or "").partition("\n")[0],
         "parameters": [
             *map(_parameter, re.findall(r"\{(\w+)\}", operation.path)),
-            *({"name": name, "in": "query", "schema": kind} for name, kind in operation.query),
+            *(
+                {"name": name, "in": "query", "schema": query_schema}
+                for name, query_schema in operation.query
+            ),
         ],
         "responses": {
-            str(operation.status): answer,
+            str(operation.status): response,
             "default": {"description": "The reason for the failure", "content": _TEXT},
         },
     }
     if operation.body is not None:
         schema = _schema(operation.body, schemas, mode="validation")
-        described["requestBody"] = {
+        spec["requestBody"] = {
             "required": True,
             "content": {"application/json": {"schema": schema}},
         }
-    return described
+    return spec
 
 
 def _parameter(name: str) -> dict[str, Any]:
@@ -159,39 +173,41 @@ def _parameter(name: str) -> dict[str, Any]:
     }
 
 
-def _schema(kind: Any, schemas: dict[str, Any], *, mode: Any) -> dict[str, Any]:
-    made = TypeAdapter(kind).json_schema(mode=mode, ref_template=f"{_SCHEMAS}{{model}}")
-    schemas.update(made.pop("$defs", {}))
-    return made
+def _schema(annotation: Any, schemas: dict[str, Any], *, mode: Any) -> dict[str, Any]:
+    schema = TypeAdapter(annotation).json_schema(mode=mode, ref_template=f"{_SCHEMAS}{{model}}")
+    schemas.update(schema.pop("$defs", {}))
+    return schema
 
 
 def _function(tool: Tool) -> dict[str, Any]:
-    summary, _, more = tool.described["description"].partition("\n")
+    summary, _, details = tool.described["description"].partition("\n")
     kind = JSON
     schema = tool.described["inputSchema"]
-    if any(each.type in BODIES for each in tool.signature.parameters or ()):
-        kind, schema = (BYTES, {}) if tool.signature.takes_body else ("multipart/form-data", schema)
+    if any(parameter.type in BODIES for parameter in tool.signature.parameters or ()):
+        kind = BYTES if tool.signature.takes_body else "multipart/form-data"
+        if tool.signature.takes_body:
+            schema = {}
     elif tool.signature.takes_body:
         (schema,) = schema["properties"].values()
     return _call("post") | {
         "operationId": tool.function,
         "summary": summary,
-        "description": more.strip(),
+        "description": details.strip(),
         "parameters": [],
         "requestBody": {"content": {kind: {"schema": schema}}},
     }
 
 
 async def openapi(http: Request) -> Response:
-    """Return the description. With a valid token, it has the functions that the token may call."""
-    described = description()
-    with contextlib.suppress(CallError):
-        tools = (
-            await http.app.state.tools.of(whose, is_new=True) if (whose := credential(http)) else {}
-        )
-        for tool in tools.values():
-            described["paths"][f"/function/{tool.function}"] = {"post": _function(tool)}
-    return JSONResponse(described)
+    """Serve the OpenAPI document. With a valid token, it lists the functions that it may call."""
+    document = description()
+    if token_hash := credential(http):
+        tool_cache: ToolList = http.app.state.tools
+        with contextlib.suppress(CallError):
+            tools = await tool_cache.of(token_hash, is_new=True)
+            for tool in tools.values():
+                document["paths"][f"/function/{tool.function}"] = {"post": _function(tool)}
+    return JSONResponse(document)
 
 
 ROUTES = [Route("/openapi.json", openapi)]

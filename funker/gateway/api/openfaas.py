@@ -30,9 +30,11 @@ from funker.spec.openfaas import Body, FunctionDeployment, Namespace, Resources,
 
 #: The only namespace.
 NAMESPACE: Final = "openfaas-fn"
-#: Prefixes that mark labels and annotations of OpenFaaS among a function's labels.
-LABEL, ANNOTATION = "com.openfaas.label.", "com.openfaas.annotation."
-#: The memory limit that the client asked for. The service's limit is higher, for the runtime.
+#: Prefix under which OpenFaaS labels are stored among a function's labels.
+LABEL = "com.openfaas.label."
+#: Prefix under which OpenFaaS annotations are stored among a function's labels.
+ANNOTATION = "com.openfaas.annotation."
+#: Label for the requested memory limit. The service's limit is higher, to allow for the runtime.
 MEMORY = "com.openfaas.limits.memory"
 #: Interval for polling new lines while a client follows a log.
 FOLLOW_S = 1.0
@@ -198,7 +200,7 @@ def _resources(amounts: Mapping[str, Any]) -> Resources | None:
 async def list_functions(fleet: FleetCaller, _: None, __: Request) -> object:
     """List all functions."""
     functions, calls = await asyncio.gather(fleet.ask(fleet_api.ls()), fleet.calls_of())
-    return [status_of(each, calls.get(each["name"], 0)) for each in functions]
+    return [status_of(function, calls.get(function["name"], 0)) for function in functions]
 
 
 async def describe_function(fleet: FleetCaller, _: None, request: Request) -> object:
@@ -224,29 +226,27 @@ async def update_function(
     return await create_function(fleet, deployment, request)
 
 
-async def delete_function(fleet: FleetCaller, which: FunctionName, _: Request) -> object:
+async def delete_function(fleet: FleetCaller, body: FunctionName, _: Request) -> object:
     """Remove a function."""
-    await fleet.ask(fleet_api.remove(without_namespace(which.function_name)))
+    await fleet.ask(fleet_api.remove(without_namespace(body.function_name)))
     return None
 
 
-async def scale_function(fleet: FleetCaller, wanted: ScaleRequest, request: Request) -> object:
+async def scale_function(fleet: FleetCaller, body: ScaleRequest, request: Request) -> object:
     """Change the number of a function's replicas."""
-    await fleet.ask(
-        fleet_api.scale(without_namespace(request.path_params["name"]), wanted.replicas)
-    )
+    await fleet.ask(fleet_api.scale(without_namespace(request.path_params["name"]), body.replicas))
     return None
 
 
 async def info(fleet: FleetCaller, _: None, __: Request) -> object:
     """Describe the gateway and the controller."""
-    known = await fleet.ask(fleet_api.info())
+    controller = await fleet.ask(fleet_api.info())
     # A hash of all files, since an installed package has no commit.
-    sha = known.get("program", "")  # missing in older releases
-    version = {"sha": sha, "release": known["version"], "commit_message": ""}
-    provider = {"provider": "funker", "version": version, "orchestration": known["backend"]}
-    own = {"sha": sha, "release": __version__, "commit_message": ""}
-    return {"provider": provider, "version": own, "arch": known["arch"]}
+    sha = controller.get("program", "")  # missing in older releases
+    version = {"sha": sha, "release": controller["version"], "commit_message": ""}
+    provider = {"provider": "funker", "version": version, "orchestration": controller["backend"]}
+    gateway_version = {"sha": sha, "release": __version__, "commit_message": ""}
+    return {"provider": provider, "version": gateway_version, "arch": controller["arch"]}
 
 
 async def list_secrets(fleet: FleetCaller, _: None, __: Request) -> object:
@@ -269,10 +269,10 @@ async def update_secret(fleet: FleetCaller, secret: Secret, _: Request) -> objec
     return None
 
 
-async def delete_secret(fleet: FleetCaller, which: SecretName, _: Request) -> object:
+async def delete_secret(fleet: FleetCaller, secret: SecretName, _: Request) -> object:
     """Remove a secret."""
-    await _existing(fleet, which.name)
-    await fleet.ask(fleet_api.remove_secret(which.name))
+    await _existing(fleet, secret.name)
+    await fleet.ask(fleet_api.remove_secret(secret.name))
     return None
 
 
@@ -302,25 +302,25 @@ async def namespace(fleet: FleetCaller, _: None, request: Request) -> object:
 
 async def logs(fleet: FleetCaller, _: None, request: Request) -> object:
     """Return the output of a function's replicas, one JSON object per line."""
-    asked = request.query_params
-    name = without_namespace(asked.get("name", ""))
+    query = request.query_params
+    name = without_namespace(query.get("name", ""))
     try:
-        tail = int(asked.get("tail") or 0)
+        tail = int(query.get("tail") or 0)
     except ValueError:
         raise _Refused(400, "tail: not a number") from None
-    instance = asked.get("instance", "")
-    first = await fleet.ask(
+    instance = query.get("instance", "")
+    first_page = await fleet.ask(
         fleet_api.logs(
             name,
             instance=instance,
-            since=asked.get("since", ""),
+            since=query.get("since", ""),
             tail=min(tail, 1000) if tail > 0 else None,
         )
     )
-    follows = asked.get("follow", "").lower() in _TRUE
+    follows = query.get("follow", "").lower() in _TRUE
 
     async def lines() -> AsyncIterator[str]:
-        page = first
+        page = first_page
         while True:
             for line in page["lines"]:
                 yield json.dumps(_log_entry(name, line)) + "\n"
@@ -388,39 +388,39 @@ Endpoint = Callable[[Request], Awaitable[Response]]
 
 def _endpoint(operation: Operation) -> Endpoint:
     async def endpoint(request: Request) -> Response:
-        if why := builtin_calls.refusal_of(request):
-            return _text(403, why)
+        if reason := builtin_calls.refusal_of(request):
+            return _text(403, reason)
         if request.query_params.get("namespace", "") not in get_args(Namespace):
             return _text(400, f"namespace: the only one is {NAMESPACE}")
         try:
             body = await _body(request, operation.body) if operation.body else None
-            answer = await operation.handler(FleetCaller(request), body, request)
+            result = await operation.handler(FleetCaller(request), body, request)
         except _Refused as error:
             return _text(error.status, str(error))
         except CallError as error:
             return _failed(error)
-        if isinstance(answer, Response):
-            return answer
+        if isinstance(result, Response):
+            return result
         if operation.answer is None:
             return Response(status_code=operation.status)
-        return JSONResponse(_as_json(answer), operation.status)
+        return JSONResponse(_as_json(result), operation.status)
 
     return endpoint
 
 
-async def _body(request: Request, kind: type[B]) -> B:
+async def _body(request: Request, model: type[B]) -> B:
     try:
-        return kind.model_validate_json(await builtin_calls.body_of(request), strict=True)
+        return model.model_validate_json(await builtin_calls.body_of(request), strict=True)
     except ValidationError as error:
-        first = error.errors()[0]
-        where = ".".join(map(str, first["loc"]))
-        raise _Refused(400, f"{where or 'body'}: {first['msg']}") from None
+        first_error = error.errors()[0]
+        location = ".".join(map(str, first_error["loc"]))
+        raise _Refused(400, f"{location or 'body'}: {first_error['msg']}") from None
 
 
 def _as_json(value: object) -> object:
     if isinstance(value, Body):
         return value.model_dump(by_alias=True, exclude_none=True)
-    return [_as_json(each) for each in value] if isinstance(value, list) else value
+    return [_as_json(item) for item in value] if isinstance(value, list) else value
 
 
 def _failed(error: CallError) -> Response:
@@ -442,7 +442,10 @@ def _routes() -> list[Route]:
     paths: dict[str, dict[str, Endpoint]] = {}
     for operation in OPERATIONS:
         paths.setdefault(operation.path, {})[operation.method] = _endpoint(operation)
-    return [Route(path, _by_method(given), methods=[*given]) for path, given in paths.items()]
+    return [
+        Route(path, _by_method(endpoints), methods=[*endpoints])
+        for path, endpoints in paths.items()
+    ]
 
 
 def _by_method(endpoints: Mapping[str, Endpoint]) -> Endpoint:

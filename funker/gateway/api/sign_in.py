@@ -25,44 +25,45 @@ CODE_S = 10.0
 _OFFER = b"funker-sign-in"
 
 
-async def answer_for(visitor: Request, router: LoopTransport, sessions: Sessions) -> Response:
+async def answer_for(request: Request, router: LoopTransport, sessions: Sessions) -> Response:
     """Handle a request for which `Request.is_sign_in_endpoint` is true."""
-    if visitor.target.path.endswith("/sign-out"):
-        page = html_pages.sign_in(visitor, 200, "You are signed out.")
+    if request.target.path.endswith("/sign-out"):
+        page = html_pages.sign_in(request, 200, "You are signed out.")
         return page._replace(headers=[*page.headers, SIGNED_OUT])
-    if (offered := visitor.sent.get(_OFFER)) is None:
-        return html_pages.sign_in(visitor, 200, "Sign in to open this app.")
+    if (token_or_code := request.sent.get(_OFFER)) is None:
+        return html_pages.sign_in(request, 200, "Sign in to open this app.")
     try:
-        whose = await _credential(offered.decode("latin-1"), visitor, router)
-        found = await router.query("function", function=visitor.target.function, credential=whose)
-        if found.get("code") == Unauthorized.code:
+        token_hash = await _credential(token_or_code.decode("latin-1"), request, router)
+        reply = await router.query(
+            "function", function=request.target.function, credential=token_hash
+        )
+        if reply.get("code") == Unauthorized.code:
             raise Unauthorized("This token or link doesn't open this app.")
-        if "function" not in found:
-            raise call_error(**found)
+        if "function" not in reply:
+            raise call_error(**reply)
     except CallError as error:
         fields = {"error": error.code, "message": error.message}
         return refusal(STATUS.get(error.code, 500), fields)
     headers = [(b"cache-control", b"no-store")]
-    if offered:
-        headers.append(sessions.cookie(whose, host_of(visitor.sent.items()), time.time()))
+    if token_or_code:
+        headers.append(sessions.cookie(token_hash, host_of(request.sent.items()), time.time()))
     return Response(204, headers, b"")
 
 
-async def _credential(text: str, visitor: Request, router: LoopTransport) -> str:
+async def _credential(token_or_code: str, request: Request, router: LoopTransport) -> str:
     """Return the credential for a token, or for the code in an invitation link. Raises `CallError`.
 
     The sign-in page sends an empty value to check that the browser has stored the cookie.
     """
-    if text.startswith(TOKEN_PREFIX):
-        return credential(text)
-    if not text:
-        if not visitor.has_session:
+    if token_or_code.startswith(TOKEN_PREFIX):
+        return credential(token_or_code)
+    if not token_or_code:
+        if not request.has_session:
             raise Unauthorized("This browser doesn't keep the cookie. Allow cookies for this site.")
-        return visitor.credential
-    exchange = dashboard_api.sign_in(text[:100])
-    found = exchange.result(await router.run_routed(exchange.call(deadline=CODE_S))).get(
-        "token", ""
-    )
-    if not found.startswith(FOR_APP):
+        return request.credential
+    exchange = dashboard_api.sign_in(token_or_code[:100])
+    outcome = await router.run_routed(exchange.call(deadline=CODE_S))
+    token = exchange.result(outcome).get("token", "")
+    if not token.startswith(FOR_APP):
         raise Unauthorized("This link has been used, or has expired. Ask for a new one.")
-    return found.removeprefix(FOR_APP)
+    return token.removeprefix(FOR_APP)

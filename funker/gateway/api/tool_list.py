@@ -11,8 +11,10 @@ from funker.gateway.api.builtin_calls import ANSWER_S
 from funker.mcp import tool_schema
 from funker.spec import signature as parameters
 
-#: Seconds for which a list is used again, and the most lists to keep.
-KEPT_S, MOST = 5.0, 256
+#: How long a token's tool list is reused.
+KEPT_S = 5.0
+#: Maximum number of cached tool lists. The cache is cleared when it is full.
+MOST = 256
 
 
 class Tool(NamedTuple):
@@ -29,15 +31,18 @@ class ToolList:
 
     async def of(self, credential: str, *, is_new: bool = False) -> dict[str, Tool]:
         """Return the tools by name. Raises `CallError`, also for an unknown token."""
-        at, found = self._kept.get(credential, (-KEPT_S, {}))
-        if is_new or time.monotonic() > at + KEPT_S:
+        fetched_at, tools = self._kept.get(credential, (-KEPT_S, {}))
+        if is_new or time.monotonic() > fetched_at + KEPT_S:
             request = dashboard_api.tools(bypass_cache=is_new)
             call = request.call(deadline=ANSWER_S).replace(credential=credential)
-            listed = [_tool(**each) for each in request.result(await self._router.run_routed(call))]
-            found = {each.described["name"]: each for each in listed}
-            self._kept = self._kept if len(self._kept) < MOST else {}
-            self._kept[credential] = time.monotonic(), found
-        return found
+            listed = [
+                _tool(**fields) for fields in request.result(await self._router.run_routed(call))
+            ]
+            tools = {tool.described["name"]: tool for tool in listed}
+            if len(self._kept) >= MOST:
+                self._kept = {}
+            self._kept[credential] = time.monotonic(), tools
+        return tools
 
 
 def _tool(name: str, label: str, is_idempotent: bool, **_: object) -> Tool:

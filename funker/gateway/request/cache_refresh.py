@@ -40,16 +40,16 @@ class FunctionList:
         Concurrent callers share one query. Returns False if no router provides the function list in
         time.
         """
-        asked_at = time.monotonic()
+        requested_at = time.monotonic()
         with contextlib.suppress(CallError, TimeoutError):
             async with asyncio.timeout(PATIENCE_S), self._reading:
-                while self._read_at < asked_at:
+                while self._read_at < requested_at:
                     await asyncio.sleep(self._read_at + GAP_S - time.monotonic())
-                    began_at = time.monotonic()
+                    started_at = time.monotonic()
                     status = RouterStatus.from_json(await self._router.query("status"))
                     if status.has_list:
                         self._learn(status)
-                        self._read_at = began_at
+                        self._read_at = started_at
                     else:
                         await asyncio.sleep(GAP_S)
                 return True

@@ -105,35 +105,35 @@ class ClientAddresses:
         trusted proxy. The gateway's own Caddy counts as part of the gateway, so its client becomes
         the peer.
         """
-        relevant = tuple([each for each in headers if each[0] in _RELEVANT])
-        written, outer_prefix = self._cached(peer, relevant)
+        relevant = tuple([header for header in headers if header[0] in _RELEVANT])
+        forwarding_headers, outer_prefix = self._cached(peer, relevant)
         if outer_prefix or prefix:
-            return [*written, (_PREFIX, outer_prefix + prefix)]
-        return list(written)
+            return [*forwarding_headers, (_PREFIX, outer_prefix + prefix)]
+        return list(forwarding_headers)
 
     def _without_prefix(
         self, peer: str, headers: Sequence[tuple[bytes, bytes]]
     ) -> tuple[list[tuple[bytes, bytes]], bytes]:
         """Return the forwarding headers, and the path prefix that a trusted proxy has stripped."""
-        sent = dict(headers)
-        said: dict[bytes, bytes] = {}
-        if self._is_secret(sent.get(SECRET_HEADER, b"")):
+        header_map = dict(headers)
+        proxy_values: dict[bytes, bytes] = {}
+        if self._is_secret(header_map.get(SECRET_HEADER, b"")):
             # Caddy has appended its client's address, and accepts only HTTPS.
-            before, _, last = sent.get(_FOR, b"").rpartition(b",")
-            peer = last.decode("latin-1").strip()
-            headers = [*(each for each in headers if each[0] != _FOR), (_FOR, before)]
-            said = {_PROTO: b"https"}
+            earlier_hops, _, last_hop = header_map.get(_FOR, b"").rpartition(b",")
+            peer = last_hop.decode("latin-1").strip()
+            headers = [*(header for header in headers if header[0] != _FOR), (_FOR, earlier_hops)]
+            proxy_values = {_PROTO: b"https"}
         address = self._address(peer)
         chain = [address]
         if address.is_trusted:
-            addresses, by_proxy = _read_proxy(headers)
-            chain = [*(self._address(each.decode("latin-1")) for each in addresses), address]
-            said |= by_proxy
-        elif not said and (sent.get(_FOR) or _PROTO in sent):
+            addresses, values = _read_proxy(headers)
+            chain = [*(self._address(hop.decode("latin-1")) for hop in addresses), address]
+            proxy_values |= values
+        elif not proxy_values and (header_map.get(_FOR) or _PROTO in header_map):
             self._distrust(address)
-        prefix = said.get(_PREFIX, b"")
-        written = _write(chain, said, sent.get(b"host", b""))
-        return written, prefix.rstrip(b"/") if _is_prefix(prefix) else b""
+        prefix = proxy_values.get(_PREFIX, b"")
+        forwarding_headers = _write(chain, proxy_values, header_map.get(b"host", b""))
+        return forwarding_headers, prefix.rstrip(b"/") if _is_prefix(prefix) else b""
 
     def _distrust(self, address: _Address) -> None:
         if (
@@ -156,18 +156,18 @@ class ClientAddresses:
         """Parse and normalize an IP address, dropping its port and zone."""
         if len(text) > _LONGEST:
             return _UNKNOWN
-        if found := _address_and_port(text):
-            text = found[1] or found[2]
+        if match := _address_and_port(text):
+            text = match[1] or match[2]
         try:
             address = ip_address(text)
         except ValueError:
             return _UNKNOWN
         if isinstance(address, IPv6Address):
             address = address.ipv4_mapped or IPv6Address(int(address))
-        plain = str(address).encode()
+        normalized = str(address).encode()
         return _Address(
-            plain,
-            b'"[%b]"' % plain if b":" in plain else plain,
+            normalized,
+            b'"[%b]"' % normalized if b":" in normalized else normalized,
             is_trusted=any(address in network for network in self._trusted),
         )
 
@@ -181,13 +181,13 @@ def _read_proxy(headers: Sequence[tuple[bytes, bytes]]) -> tuple[list[bytes], di
     values: dict[bytes, list[bytes]] = {name: [] for name in _READ}
     for name, value in headers:
         if name in _READ:
-            values[name] += [each for part in value.split(b",") if (each := part.strip())]
+            values[name] += [stripped for item in value.split(b",") if (stripped := item.strip())]
     if not values[_FOR]:
         text = b",".join(value for name, value in headers if name == _STANDARD)
         for name, value in _read_standard(text):
             values.setdefault(b"x-forwarded-" + name.lower(), []).append(value)
     addresses = values[_FOR] or values[_REAL_IP]
-    return addresses[-_MOST:], {name: all_[-1] for name, all_ in values.items() if all_}
+    return addresses[-_MOST:], {name: items[-1] for name, items in values.items() if items}
 
 
 def _read_standard(text: bytes) -> list[tuple[bytes, bytes]]:
@@ -198,35 +198,35 @@ def _read_standard(text: bytes) -> list[tuple[bytes, bytes]]:
     pairs = []
     start = 0
     while start < len(text):
-        found = _pair(text, start)
-        if not found:
+        match = _pair(text, start)
+        if not match:
             return []
-        pairs.append((found[1], found[2] or found[3] or b""))
-        start = found.end()
+        pairs.append((match[1], match[2] or match[3] or b""))
+        start = match.end()
     return pairs
 
 
 def _write(
-    chain: Sequence[_Address], said: Mapping[bytes, bytes], asked: bytes
+    chain: Sequence[_Address], proxy_values: Mapping[bytes, bytes], host_header: bytes
 ) -> list[tuple[bytes, bytes]]:
     """Build the forwarding headers for a chain of addresses that starts with the client.
 
     `proxy_values` contains the header values from a trusted proxy, if there is one.
     """
     client = _client(chain)
-    scheme = _SCHEMES.get(said.get(_PROTO, b"").lower(), b"http")
-    host = _host_and_port(said.get(_HOST, b"")) or _host_and_port(asked)
+    scheme = _SCHEMES.get(proxy_values.get(_PROTO, b"").lower(), b"http")
+    host = _host_and_port(proxy_values.get(_HOST, b"")) or _host_and_port(host_header)
     details = b";proto=" + scheme
     headers = [(_PROTO, scheme)]
     if host:
-        port = _is_port(said.get(_PORT, b""))
+        port = _is_port(proxy_values.get(_PORT, b""))
         headers.append((_HOST, host[0]))
         headers.append((_PORT, port[0] if port else host[2] or _DEFAULT_PORTS[scheme]))
         details = (b';host="%b"' if b":" in host[0] else b";host=%b") % host[0] + details
     if client is not _UNKNOWN:
-        headers.append((_FOR, b", ".join([each.text for each in chain])))
+        headers.append((_FOR, b", ".join([hop.text for hop in chain])))
         headers.append((_REAL_IP, client.text))
-    nodes = [b"for=" + each.node + (details if each is client else b"") for each in chain]
+    nodes = [b"for=" + hop.node + (details if hop is client else b"") for hop in chain]
     headers.append((_STANDARD, b", ".join(nodes)))
     return headers
 

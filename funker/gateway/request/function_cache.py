@@ -36,15 +36,17 @@ class KnownFunctions:
 
     def __init__(self, functions: Mapping[str, FunctionStatus]) -> None:
         self._functions = functions
-        self._names = FunctionNames({name: each.names or () for name, each in functions.items()})
+        self._names = FunctionNames(
+            {name: status.names or () for name, status in functions.items()}
+        )
         self._known: dict[str, Known] = {}
 
     def find(self, name: str) -> Known:
-        if (known := self._known.get(name)) is None:
-            if len(meant := self._names.meant_by(name)) != 1:
+        if (function := self._known.get(name)) is None:
+            if len(candidates := self._names.meant_by(name)) != 1:
                 return UNKNOWN
-            known = self._known[name] = _known(self._functions[meant[0]])
-        return known
+            function = self._known[name] = _known(self._functions[candidates[0]])
+        return function
 
 
 def _known(status: FunctionStatus) -> Known:

@@ -94,9 +94,9 @@ class Request:
         self.traceparent = self._header(b"traceparent")
         #: The id of the call that sends this request. Ignored for unauthenticated clients.
         self.parent = self._header(PARENT) if token else ""
-        label = self._header(b"x-call-id")
+        request_id = self._header(b"x-call-id")
         #: The client's `X-Call-Id`. If it is empty, the gateway assigns an id later.
-        self.label = label if _is_label(label) else ""
+        self.label = request_id if _is_label(request_id) else ""
 
     def _header(self, name: bytes) -> str:
         return self.sent.get(name, b"").decode("latin-1")
@@ -126,12 +126,12 @@ class Request:
         function, path = self.target[:2]
         if not _is_function(function):
             raise FunctionNotFound(f"no function {function[:128]!r}", hint=URL_HINT)
-        default = BYTES if body or upload else JSON
-        content_type = self._header(b"content-type") or default
+        default_type = BYTES if body or upload else JSON
+        content_type = self._header(b"content-type") or default_type
         timeout = self.client_timeout()
         deadline = patience if timeout is None else min(timeout, patience)
-        made = request(function, body, content_type, deadline=deadline)
-        self.label = self.label or made.id
+        base_call = request(function, body, content_type, deadline=deadline)
+        self.label = self.label or base_call.id
         headers = [
             [name.decode("latin-1"), value.decode("latin-1")]
             for name, value in self.function_headers()
@@ -139,7 +139,7 @@ class Request:
         ]
         query = self.query.decode("latin-1")
         http = {"method": self.method, "path": path, "query": query, "headers": headers}
-        call = made.replace(
+        call = base_call.replace(
             http=http,
             credential=self.credential,
             traceparent=self.traceparent,
@@ -159,10 +159,10 @@ class Request:
 
     def function_headers(self) -> list[Header]:
         """Return the headers for the function, including the request's id and start time."""
-        own = [(b"x-call-id", self.label.encode()), (b"x-start-time", b"%d" % self.started)]
+        added = [(b"x-call-id", self.label.encode()), (b"x-start-time", b"%d" % self.started)]
         if self.traceparent:
-            own.append((b"traceparent", self.traceparent.encode("latin-1")))
-        return self.headers + own
+            added.append((b"traceparent", self.traceparent.encode("latin-1")))
+        return self.headers + added
 
     def client_timeout(self) -> float | None:
         """Return the client's `X-Timeout` in seconds, or None if it is missing or invalid."""

@@ -41,7 +41,7 @@ class PassedHeaders(NamedTuple):
 
 def passed_headers(
     headers: Sequence[Header],
-    sent: Mapping[bytes, bytes],
+    header_map: Mapping[bytes, bytes],
     clients: ClientAddresses,
     *,
     peer: str,
@@ -53,21 +53,21 @@ def passed_headers(
     `header_map` has the last value of each header, `peer` is the IP address of the connection's
     peer, and `prefix` is the path prefix that the gateway strips. Header names are lowercase.
     """
-    dropped = _not_passed(sent.get(b"connection", b""))
-    whose = ""
-    if authorization := sent.get(b"authorization"):
-        whose = _credential(authorization.decode("latin-1"), is_public=is_public)
-        if whose or not is_public:
+    dropped = _not_passed(header_map.get(b"connection", b""))
+    token_hash = ""
+    if authorization := header_map.get(b"authorization"):
+        token_hash = _credential(authorization.decode("latin-1"), is_public=is_public)
+        if token_hash or not is_public:
             dropped |= {b"authorization"}
-    passed = [pair for pair in headers if not (pair[0] in dropped or _is_ours(pair[0]))]
-    passed += clients.forwarded(peer, headers, prefix=prefix)
-    return PassedHeaders(passed, whose)
+    forwarded = [header for header in headers if not (header[0] in dropped or _is_ours(header[0]))]
+    forwarded += clients.forwarded(peer, headers, prefix=prefix)
+    return PassedHeaders(forwarded, token_hash)
 
 
 @functools.lru_cache(256)
 def hop_by_hop(connection: bytes) -> frozenset[bytes]:
     """Return the names of all hop-by-hop headers, given the value of the `Connection` header."""
-    return HOP_BY_HOP | ({each.strip() for each in connection.lower().split(b",")} - _KEPT)
+    return HOP_BY_HOP | ({name.strip() for name in connection.lower().split(b",")} - _KEPT)
 
 
 @functools.lru_cache(256)
@@ -76,8 +76,8 @@ def _not_passed(connection: bytes) -> frozenset[bytes]:
 
 
 def _credential(authorization: str, *, is_public: bool) -> str:
-    is_ours = not is_public or _token(authorization).startswith(TOKEN_PREFIX)
-    return credential_of(authorization) if is_ours else ""
+    is_funker_token = not is_public or _token(authorization).startswith(TOKEN_PREFIX)
+    return credential_of(authorization) if is_funker_token else ""
 
 
 def credential_of(authorization: str) -> str:

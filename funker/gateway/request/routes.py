@@ -62,7 +62,7 @@ class HostNames:
             for name in status.names or ():  # full names take precedence
                 self._names.setdefault(name.lower(), name)
         for paths in self._hosts.values():
-            paths.sort(key=lambda each: -len(each[0]))
+            paths.sort(key=lambda route: -len(route[0]))
 
     def __contains__(self, host: str) -> bool:
         """Whether a function has this host name."""
@@ -77,7 +77,7 @@ class HostNames:
         host = host_of(headers)
         for prefix, function in self._hosts.get(host, ()):
             if path == prefix or path.startswith(f"{prefix}/"):
-                paths = tuple([each for each, _ in self._hosts[host]])
+                paths = tuple([route_path for route_path, _ in self._hosts[host]])
                 return Target(function, path[len(prefix) :], own_host=True, neighbours=paths)
         if host in self._page_hosts or not (name := self._local_name(host)):
             return None

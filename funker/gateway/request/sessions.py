@@ -39,32 +39,35 @@ class Sessions:
         if not any([name == b"cookie" and COOKIE in value for name, value in headers]):  # noqa: C419
             return headers, ""
         pairs = [
-            each.strip() for n, value in headers if n == b"cookie" for each in value.split(b";")
+            pair.strip()
+            for name, value in headers
+            if name == b"cookie"
+            for pair in value.split(b";")
         ]
-        ours = [each.removeprefix(COOKIE) for each in pairs if each.startswith(COOKIE)]
-        kept = [pair for pair in headers if pair[0] != b"cookie"]
-        if others := [each for each in pairs if not each.startswith(COOKIE)]:
-            kept.append((b"cookie", b"; ".join(others)))
-        value, _, signature = b"".join(ours[:1]).rpartition(b".")
+        session_cookies = [pair.removeprefix(COOKIE) for pair in pairs if pair.startswith(COOKIE)]
+        remaining = [header for header in headers if header[0] != b"cookie"]
+        if other_cookies := [pair for pair in pairs if not pair.startswith(COOKIE)]:
+            remaining.append((b"cookie", b"; ".join(other_cookies)))
+        value, _, signature = b"".join(session_cookies[:1]).rpartition(b".")
         is_signed = hmac.compare_digest(signature, self._signature(value, host_of(headers)))
         if not (is_signed and _is_from_app(dict(headers))):
-            return kept, ""
-        credential, _, until = value.decode().partition(".")
-        return kept, credential if now < int(until) else ""
+            return remaining, ""
+        credential, _, expires_at = value.decode().partition(".")
+        return remaining, credential if now < int(expires_at) else ""
 
     def _signature(self, value: bytes, host: str) -> bytes:
         return hmac.digest(self._secret, host.encode() + b"\n" + value, "sha256").hex().encode()
 
 
-def _is_from_app(sent: Mapping[bytes, bytes]) -> bool:
+def _is_from_app(header_map: Mapping[bytes, bytes]) -> bool:
     """Whether a request is same-origin or a top-level navigation. This is the CSRF protection.
 
     `SameSite` isn't enough: browsers also send the cookie from other apps under the same domain.
     """
-    site = sent.get(b"sec-fetch-site", b"")
-    origin = sent.get(b"origin")
+    site = header_map.get(b"sec-fetch-site", b"")
+    origin = header_map.get(b"origin")
     if site in (b"same-origin", b"none"):
         return True
     if origin is not None:  # a form, a script, or a WebSocket, which has no `Sec-Fetch-Site`
-        return origin.partition(b"://")[2] == sent.get(b"host")
-    return not site or sent.get(b"sec-fetch-dest") == b"document"
+        return origin.partition(b"://")[2] == header_map.get(b"host")
+    return not site or header_map.get(b"sec-fetch-dest") == b"document"

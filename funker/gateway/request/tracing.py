@@ -24,11 +24,9 @@ if TYPE_CHECKING:
 
     from funker.gateway.request.function_request import Request
 
-#: Methods in the conventions. Other methods are recorded as `_OTHER`.
-_METHODS = {
-    *("GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH", "QUERY")
-}
-#: The `error.type` of an incomplete answer: the client disconnected, or the function failed after
+#: Methods that the semantic conventions define. Other methods are recorded as `_OTHER`.
+_METHODS = {"GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH", "QUERY"}
+#: The `error.type` of an incomplete response: the client disconnected, or the function failed after
 #: the first byte.
 _INCOMPLETE = "incomplete_response"
 
@@ -79,9 +77,9 @@ class Tracer:
         elif status >= 500:
             self._fail(span, str(status))
         if isinstance(outcome, Result) and "run" in outcome.times:
-            began = now - outcome.times["run"] * 1_000_000
+            started_at = now - outcome.times["run"] * 1_000_000
             context = self._trace.set_span_in_context(span)
-            self._tracer.start_span("run", context, start_time=began).end(now)
+            self._tracer.start_span("run", context, start_time=started_at).end(now)
         span.end(now)
 
     def abort(self, span: Span) -> None:
@@ -90,8 +88,8 @@ class Tracer:
             self._fail(span, _INCOMPLETE)
             span.end()
 
-    def _fail(self, span: Span, kind: str, message: str | None = None) -> None:
-        span.set_attribute("error.type", kind)
+    def _fail(self, span: Span, error_type: str, message: str | None = None) -> None:
+        span.set_attribute("error.type", error_type)
         span.set_status(self._trace.StatusCode.ERROR, message)
 
     def close(self) -> None:

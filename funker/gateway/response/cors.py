@@ -30,10 +30,13 @@ def readable(headers: list[Header], request: Request) -> list[Header]:
     """Replace a response's CORS headers, so that only allowed origins can read it."""
     if not request.known.origins:
         return headers
-    kept = [pair for pair in headers if not pair[0].startswith(b"access-control-")]
+    new_headers = [header for header in headers if not header[0].startswith(b"access-control-")]
     if origin := _allowed(request):
-        kept += [(b"access-control-allow-origin", origin), (b"access-control-expose-headers", b"*")]
-    return [*kept, (b"vary", b"origin")]
+        new_headers += [
+            (b"access-control-allow-origin", origin),
+            (b"access-control-expose-headers", b"*"),
+        ]
+    return [*new_headers, (b"vary", b"origin")]
 
 
 def _allowed(request: Request) -> bytes:

@@ -65,12 +65,12 @@ def respond(
     """Create the response for an outcome, or only its head for the first chunk of a stream."""
     try:
         if isinstance(outcome, Error):
-            made = _error_response(request, outcome, tracebacks)
+            response = _error_response(request, outcome, tracebacks)
         else:
-            made = _answer_response(outcome, is_head=request.is_head)
+            response = _answer_response(outcome, is_head=request.is_head)
     except ProtocolError as error:
-        made = _error_response(request, Error(**error.fields()), tracebacks)
-    return made._replace(headers=for_client(made.headers, request, now))
+        response = _error_response(request, Error(**error.fields()), tracebacks)
+    return response._replace(headers=for_client(response.headers, request, now))
 
 
 def for_client(headers: list[Header], request: Request, now: int) -> list[Header]:
@@ -134,11 +134,11 @@ def _answer_response(result: Result | Part, *, is_head: bool) -> Response:
     status: int = http["status"]
     if not 200 <= status <= 599:
         raise ProtocolError(f"the function returned the invalid status {status}")
-    given = [(name.lower(), value) for name, value in http["headers"]]
-    if not any(name == "content-type" for name, _ in given):
-        given.append(("content-type", result.content_type))
+    function_headers = [(name.lower(), value) for name, value in http["headers"]]
+    if not any(name == "content-type" for name, _ in function_headers):
+        function_headers.append(("content-type", result.content_type))
     headers: list[Header] = []
-    for name, value in given:
+    for name, value in function_headers:
         if not (_is_header_name(name) and _is_header_value(value)):
             raise ProtocolError(f"the function returned an invalid header: {name!r}")
         if name not in _NOT_ANSWERED:
@@ -147,7 +147,9 @@ def _answer_response(result: Result | Part, *, is_head: bool) -> Response:
         return Response(status, headers, b"")
     length = str(len(body))
     if isinstance(result, Part) or (is_head and not body):
-        length = next((v for name, v in given if name == "content-length" and v.isdecimal()), "")
+        length = next(
+            (v for name, v in function_headers if name == "content-length" and v.isdecimal()), ""
+        )
     if length:
         headers.append((b"content-length", length.encode()))
     return Response(status, headers, body)

@@ -23,34 +23,43 @@ _RELOAD = b"location.reload()"
 AGAIN = b"</main><script>%b</script>" % _RELOAD
 
 
-def _headers(script: bytes, more: bytes = b"") -> list[Header]:
+def _headers(script: bytes, extra_directives: bytes = b"") -> list[Header]:
     policy = b"default-src 'none'; style-src 'unsafe-inline'; script-src 'sha256-%b'%b"
     digest = base64.b64encode(sha256(script).digest())
-    return [(b"cache-control", b"no-store"), (b"content-security-policy", policy % (digest, more))]
+    return [
+        (b"cache-control", b"no-store"),
+        (b"content-security-policy", policy % (digest, extra_directives)),
+    ]
 
 
 HEADERS = _headers(_RELOAD)
 #: User-facing text by error code.
 _PROBLEMS = {"init_failed": "This app can't start.", "queue_full": "This app is busy."}
-#: Seconds after which a start of unknown length counts as long, and the least for a known one.
-_LONG_S, _LEAST_S = 30.0, 5.0
+#: Without a previous cold start to compare with, the page reports a delay after this long.
+_LONG_S = 30.0
+#: With a previous cold start, the page waits at least this long before it reports a delay.
+_LEAST_S = 5.0
 
 
 def starting(name: str, *, waited_s: float, start_s: float | None) -> str:
     """Return the cold start page without its end. `start_s` is the last cold start's duration."""
     if start_s is None:
-        bar = "unknown"
-        words = "This may take a moment."
-        long_s = _LONG_S
+        bar_class = "unknown"
+        message = "This may take a moment."
+        notice_delay_s = _LONG_S
     else:
-        about = f"{max(round(start_s), 1)} s" if start_s < 90 else f"{round(start_s / 60)} minutes"
-        bar = "known"
-        words = f"This takes about {about}."
-        long_s = max(1.5 * start_s - waited_s, _LEAST_S)
-    times = f"--takes: {start_s or 0:.1f}s; --waited: -{waited_s:.1f}s; --long: {long_s:.0f}s"
+        estimate = (
+            f"{max(round(start_s), 1)} s" if start_s < 90 else f"{round(start_s / 60)} minutes"
+        )
+        bar_class = "known"
+        message = f"This takes about {estimate}."
+        notice_delay_s = max(1.5 * start_s - waited_s, _LEAST_S)
+    css_variables = (
+        f"--takes: {start_s or 0:.1f}s; --waited: -{waited_s:.1f}s; --long: {notice_delay_s:.0f}s"
+    )
     return beginning(f"{name} is starting") + (
-        f'<section role="status" style="{times}"><h1>{escape(name)}</h1><p>Starting. {words}</p>'
-        f'<div class="track {bar}"><i></i></div>'
+        f'<section role="status" style="{css_variables}"><h1>{escape(name)}</h1><p>Starting. {message}</p>'
+        f'<div class="track {bar_class}"><i></i></div>'
         '<p class="soft long">This is taking longer than usual. The page reloads automatically.</p>'
         "</section>"
     )
@@ -66,45 +75,45 @@ def beginning(title: str) -> str:
 
 
 def problem(name: str, code: str, hint: str) -> str:
-    """Return the end of a page for an error. It hides what `starting` has said."""
-    words = _PROBLEMS.get(code, "This app doesn't answer.")
-    remedy = re.sub("`(.+?)`", r"<code>\1</code>", escape(hint))
+    """Return the end of a page that shows an error, and hides any cold start message above it."""
+    message = _PROBLEMS.get(code, "This app isn't responding.")
+    hint_html = re.sub("`(.+?)`", r"<code>\1</code>", escape(hint))
     return (
         "<style>[role=status] { display: none }</style>"
-        f'<section role="alert"><h1>{escape(name)}</h1><p class="bad">{words}</p>'
-        f'<p class="soft">{remedy}</p><a href="">Try again</a></section></main>'
+        f'<section role="alert"><h1>{escape(name)}</h1><p class="bad">{message}</p>'
+        f'<p class="soft">{hint_html}</p><a href="">Try again</a></section></main>'
     )
 
 
 def refused(request: Request) -> Response:
     """Return the sign-in page as a 401 response, served at the URL that the browser requested."""
-    words = "Your access has ended." if request.has_session else "Sign in to open this app."
+    message = "Your access has ended." if request.has_session else "Sign in to open this app."
     if request.method != "GET":
-        words = "You aren't signed in any more, so the form wasn't sent."
-    page = sign_in(request, 401, words)
+        message = "You aren't signed in any more, so the form wasn't sent."
+    page = sign_in(request, 401, message)
     return page._replace(headers=[*page.headers, (b"www-authenticate", b'Bearer realm="funker"')])
 
 
-def sign_in(request: Request, status: int, words: str) -> Response:
+def sign_in(request: Request, status: int, message: str) -> Response:
     name = escape(request.target.function)
     script = _file("visitor-sign-in.js")
-    facts = {
+    form_data = {
         "app": request.prefix.decode("latin-1") + "/",
         "method": request.method,
-        "words": words,
+        "words": message,
         "direct": "1" if request.sent.get(b"sec-fetch-site") == b"none" else "",
     }
-    data = "".join([f' data-{key}="{escape(value)}"' for key, value in facts.items()])
+    data = "".join([f' data-{key}="{escape(value)}"' for key, value in form_data.items()])
     page = beginning(f"Sign in to {request.target.function}") + (
-        f'<h1>{name}</h1><p id="words">{escape(words)}</p><form{data}><div>'
+        f'<h1>{name}</h1><p id="words">{escape(message)}</p><form{data}><div>'
         '<label for="token">Token</label>'
         '<input id="token" type="password" autocomplete="current-password" required>'
         '<p class="soft">Without a token, ask for a link from <code>funker invite</code>.</p></div>'
         '<p id="error" class="bad" role="alert"></p><button name="enter">Sign in</button></form>'
         f"</main><script>{script}</script>"
     )
-    more = b"; connect-src 'self'; form-action 'none'; frame-ancestors 'none'"
-    return text(status, page, _headers(script.encode(), more), kind=HTML)
+    extra_directives = b"; connect-src 'self'; form-action 'none'; frame-ancestors 'none'"
+    return text(status, page, _headers(script.encode(), extra_directives), kind=HTML)
 
 
 @functools.cache

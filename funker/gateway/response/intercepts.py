@@ -23,14 +23,14 @@ _NO_STORE: Header = (b"cache-control", b"no-store")
 
 def own_answer(request: Request) -> Response | None:
     """Return the gateway's response, or None if the request must reach the function."""
-    known = request.known
+    function = request.known
     if request.method == "OPTIONS":
-        return _preflight(request) if known.origins else None
-    if request.method not in ("GET", "HEAD") or not known.is_app:
+        return _preflight(request) if function.origins else None
+    if request.method not in ("GET", "HEAD") or not function.is_app:
         return None
     if (
-        known.is_public
-        and known.status.sleeps
+        function.is_public
+        and function.status.sleeps
         and _is_monitor(request.sent.get(b"user-agent", b""))
     ):
         return _state(request)
@@ -67,7 +67,7 @@ def _state(request: Request) -> Response:
 def _to_directory(request: Request) -> Response:
     """Redirect /function/shop to /function/shop/, so that the app's relative links work."""
     # A relative URL is correct behind any proxy.
-    there = b"./%b/" % request.path.rpartition(b"/")[2]
+    location = b"./%b/" % request.path.rpartition(b"/")[2]
     if request.query:
-        there += b"?" + request.query
-    return text(307, "The app's address ends with a slash.", [(b"location", there)])
+        location += b"?" + request.query
+    return text(307, "The app's address ends with a slash.", [(b"location", location)])

@@ -34,13 +34,16 @@ def redirected(location: bytes, request: Request) -> bytes:
     """Add the app's prefix to a `Location`, unless it points to another host or to a function."""
     url = _url(location)
     prefix = request.prefix
-    seen = request.target.path.encode("latin-1")
+    function_path = request.target.path.encode("latin-1")
     if url is None or url[2] not in (None, dict(request.headers).get(b"x-forwarded-host")):
         return location
-    outer = prefix[: len(prefix) - len(request.path) + len(seen)]  # of a proxy in front
-    taken = tuple(b"%b%b/" % (outer, each.encode()) for each in request.target.neighbours)
+    # The prefix that a proxy in front has stripped.
+    outer_prefix = prefix[: len(prefix) - len(request.path) + len(function_path)]
+    function_prefixes = tuple(
+        b"%b%b/" % (outer_prefix, path.encode()) for path in request.target.neighbours
+    )
     # A redirect that only appends a slash to a directory always stays within the app.
-    if (url[3] + b"/").startswith(taken) and url[3] != seen + b"/":
+    if (url[3] + b"/").startswith(function_prefixes) and url[3] != function_path + b"/":
         return location
     return url[1] + prefix + url[3] + url[4]
 
@@ -53,7 +56,7 @@ def with_own_cookies(headers: list[Header], request: Request) -> list[Header]:
     if request.target.own_host or all(name != b"set-cookie" for name, _ in headers):
         return headers
     if request.target.function == ASYNC:  # a job's result isn't served at the function's URL
-        return [pair for pair in headers if pair[0] != b"set-cookie"]
+        return [header for header in headers if header[0] != b"set-cookie"]
     prefix = request.prefix
     path = request.target.path.encode("latin-1")
     return [
@@ -69,18 +72,18 @@ def narrowed(set_cookie: bytes, prefix: bytes, path: bytes) -> bytes:
     request's path. The function's `Path` attribute may or may not include the prefix.
     """
     pair, *attributes = set_cookie.split(b";")
-    kept = [pair]
-    chosen = b""
+    segments = [pair]
+    cookie_path = b""
     for attribute in attributes:
         name, _, value = attribute.partition(b"=")
-        if (known := name.strip().lower()) == b"path":
-            chosen = value.strip(b' \t"')  # of several, the last counts
-        elif known != b"domain":
-            kept.append(attribute)
-    if not chosen.startswith(b"/"):  # browsers then take the directory of the request
-        chosen = path.rpartition(b"/")[0]
-    if chosen != prefix and not chosen.startswith(prefix + b"/"):
-        chosen = prefix + (b"" if chosen == b"/" else chosen)
-    if len(chosen) > _LONGEST:
-        chosen = prefix
-    return b"%b; Path=%b" % (b";".join(kept), chosen)
+        if (attribute_name := name.strip().lower()) == b"path":
+            cookie_path = value.strip(b' \t"')  # the last `Path` wins
+        elif attribute_name != b"domain":
+            segments.append(attribute)
+    if not cookie_path.startswith(b"/"):  # browsers then default to the request's directory
+        cookie_path = path.rpartition(b"/")[0]
+    if cookie_path != prefix and not cookie_path.startswith(prefix + b"/"):
+        cookie_path = prefix + (b"" if cookie_path == b"/" else cookie_path)
+    if len(cookie_path) > _LONGEST:
+        cookie_path = prefix
+    return b"%b; Path=%b" % (b";".join(segments), cookie_path)

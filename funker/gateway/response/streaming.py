@@ -28,7 +28,7 @@ _NO_BUFFERING = [(b"cache-control", b"no-cache"), (b"x-accel-buffering", b"no")]
 
 
 async def send_stream(
-    reader: LoopAnswerReader, request: Request, conversation: Conversation
+    reader: LoopAnswerReader, request: Request, cycle: Conversation
 ) -> Result | Error:
     """Stream a result as the response to a request, and return the call's outcome.
 
@@ -36,46 +36,46 @@ async def send_stream(
     early, or the error is sent as the last event.
     """
     head = reader.head
-    body = _Array() if head.items else _Body()
+    encoder = _Array() if head.items else _Body()
     if request.wants_events and media_type(head.content_type) != EVENTS:
-        body = _Events(head.id)
+        encoder = _Events(head.id)
         head = head.replace(content_type=EVENTS)
     status, headers, _ = respond(request, head, time.time_ns())
-    if type(body) is not _Body:  # the body is longer than the function's answer
-        headers = [pair for pair in headers if pair[0] != b"content-length"]
-    values = dict(headers)
-    if isinstance(body, _Events):
-        headers += [(name, value) for name, value in _NO_BUFFERING if name not in values]
-    await conversation.begin(status, headers)
+    if type(encoder) is not _Body:  # the encoding changes the length
+        headers = [header for header in headers if header[0] != b"content-length"]
+    header_map = dict(headers)
+    if isinstance(encoder, _Events):
+        headers += [(name, value) for name, value in _NO_BUFFERING if name not in header_map]
+    await cycle.begin(status, headers)
     if request.is_head:
         reader.close()
-        await conversation.end()
+        await cycle.end()
         return Result(id=head.id, content_type=head.content_type, http=head.http)
-    if b"content-length" in values:
-        body.left = int(values[b"content-length"])
-    elif media_type(head.content_type) == EVENTS and b"content-encoding" not in values:
+    if b"content-length" in header_map:
+        encoder.left = int(header_map[b"content-length"])
+    elif media_type(head.content_type) == EVENTS and b"content-encoding" not in header_map:
         reader.quiet_s = QUIET_S
     has_body = status not in (204, 304)
     try:
         try:
             async for data in reader:
-                more = body.more(data) if data else body.comment()
-                if has_body and more:
-                    await conversation.write(more)
+                encoded = encoder.more(data) if data else encoder.comment()
+                if has_body and encoded:
+                    await cycle.write(encoded)
         except asyncio.CancelledError:
-            if conversation.is_over:
+            if cycle.is_over:
                 raise
             raise RouterUnavailable("the gateway is shutting down") from None
-        if body.left:
-            raise ProtocolError(f"the answer ends {body.left} bytes before its content-length")
+        if encoder.left:
+            raise ProtocolError(f"the response is {encoder.left} bytes short of its content-length")
     except CallError as error:
-        last = body.failed(error)
-        if last is None:
-            conversation.break_off()
+        error_bytes = encoder.failed(error)
+        if error_bytes is None:
+            cycle.break_off()
             raise asyncio.CancelledError from error
-        await conversation.end(last)
+        await cycle.end(error_bytes)
         return Error(**error.fields())
-    await conversation.end(body.end() if has_body else b"")
+    await cycle.end(encoder.end() if has_body else b"")
     assert reader.result is not None
     return reader.result
 
@@ -91,12 +91,12 @@ class _Body:
         self._reader = PartReader()
 
     def more(self, data: bytes) -> bytes:
-        more = b"".join([piece for piece, _ in self._reader.pieces(data)])
+        encoded = b"".join([piece for piece, _ in self._reader.pieces(data)])
         if self.left is not None:
-            more = more[: self.left]
-            self.left -= len(more)
-        self._ends_line = more.endswith(b"\n") if more else self._ends_line
-        return more
+            encoded = encoded[: self.left]
+            self.left -= len(encoded)
+        self._ends_line = encoded.endswith(b"\n") if encoded else self._ends_line
+        return encoded
 
     def comment(self) -> bytes:
         """Return an SSE comment for use as a heartbeat, or b"" in the middle of a line."""
@@ -116,11 +116,11 @@ class _Array(_Body):
     _before = b"["
 
     def more(self, data: bytes) -> bytes:
-        found = []
-        for part in self._reader.parts(data):
-            found += [self._before, part]
+        fragments = []
+        for chunk in self._reader.parts(data):
+            fragments += [self._before, chunk]
             self._before = b","
-        return b"".join(found)
+        return b"".join(fragments)
 
     def end(self) -> bytes:
         return b"]"
@@ -132,9 +132,9 @@ class _Events(_Body):
     The first event has an id, which lets the gateway recognize a browser's automatic reconnect.
     """
 
-    def __init__(self, call: str) -> None:
+    def __init__(self, call_id: str) -> None:
         super().__init__()
-        self._before = f"id: {EVENT_ID}{call}\n".encode()
+        self._before = f"id: {EVENT_ID}{call_id}\n".encode()
 
     def more(self, data: bytes) -> bytes:
         events = b"".join(map(_event, self._reader.parts(data)))
