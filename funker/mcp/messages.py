@@ -1,7 +1,7 @@
-"""Reads and writes the messages of the Model Context Protocol, for a server of tools. Pure.
+"""Parses and builds the JSON-RPC messages of a Model Context Protocol (MCP) tool server. Pure.
 
-Since 2026-07-28, each request says in `_meta` which version it speaks. Earlier clients begin with
-`initialize`. Neither needs anything to be stored, so any gateway process can answer any message.
+Since version 2026-07-28, each request states its protocol version in `_meta`. Older clients begin
+with an `initialize` handshake. Both are handled statelessly, so any gateway process can respond.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _SERVER = {"name": "funker", "version": __version__}
 
 
 class Refused(Exception):
-    """Raised if the answer is an error of JSON-RPC."""
+    """Raised to respond with a JSON-RPC error. `status` is the HTTP status."""
 
     def __init__(self, code: int, message: str, status: int = 200, **data: Any) -> None:
         super().__init__(message)
@@ -35,7 +35,7 @@ class Refused(Exception):
 
 
 class Message(NamedTuple):
-    #: None: no answer is wanted.
+    #: None for a notification, which gets no response.
     id: Any = None
     method: str = ""
     params: Mapping[str, Any] = {}
@@ -43,7 +43,7 @@ class Message(NamedTuple):
 
     @property
     def version(self) -> Any:
-        """None for earlier clients."""
+        """The protocol version in `_meta`, or None for legacy clients."""
         return self.meta.get(f"{_META}protocolVersion")
 
     def result(self, fields: Mapping[str, Any]) -> dict[str, Any]:
@@ -55,7 +55,7 @@ class Message(NamedTuple):
 
 
 def read(body: bytes) -> Message:
-    """Raises `Refused`."""
+    """Parse one JSON-RPC message. Raises `Refused`."""
     try:
         fields = json.loads(body)
     except (ValueError, RecursionError):
@@ -76,7 +76,7 @@ def _object(fields: Mapping[str, Any], name: str) -> dict[str, Any]:
 
 
 def headers_for(message: Message) -> dict[str, str]:
-    """Return the headers in which a modern client repeats its message."""
+    """Return the HTTP headers in which a modern client must mirror its message."""
     if message.version is None:
         return {}
     named = {"mcp-name": str(message.params.get("name"))} if message.method == "tools/call" else {}
@@ -84,7 +84,7 @@ def headers_for(message: Message) -> dict[str, str]:
 
 
 def check_version(message: Message, sent: Mapping[bytes, bytes]) -> None:
-    """Raises `Refused` for an unknown version, and for headers that contradict the message."""
+    """Raise `Refused` for an unsupported version, or for headers that contradict the message."""
     said = sent.get(b"mcp-protocol-version", b"").decode("latin-1") or LEGACY[-1]
     if (version := message.version or said) not in (*MODERN, *LEGACY):
         known = [*MODERN, *LEGACY]
@@ -99,7 +99,7 @@ def check_version(message: Message, sent: Mapping[bytes, bytes]) -> None:
 
 
 def about(message: Message) -> dict[str, Any]:
-    """Return the result of a request that is not about tools. Raises `Refused`."""
+    """Return the result of `initialize`, `server/discover` or `ping`. Raises `Refused` otherwise."""
     known: dict[str, Any] = {"capabilities": {"tools": {}}}
     if message.method == "initialize":
         version = (

@@ -1,4 +1,4 @@
-"""From a model's arguments to a call's body, and from the outcome to what the model sees. Pure."""
+"""Converts MCP tool arguments to a call's body, and the call's outcome to a tool result. Pure."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from funker.protocol.arguments import parse_json
 from funker.protocol.messages import BYTES, JSON, Error, Result, media_type
 from funker.spec.signature import BODIES, Signature
 
-#: Characters of a text for a model, about 25,000 tokens. Clients refuse or cut longer ones.
+#: Length limit of a text result, about 25,000 tokens. Clients reject or truncate longer ones.
 MAX_TEXT = 100_000
-#: Characters of JSON that are sent twice: as text, and as `structuredContent`.
+#: JSON up to this length is sent twice: as text, and as `structuredContent`.
 MAX_STRUCTURED = 20_000
 _DATA_URL = re.compile(r"data:([\w.+-]+/[\w.+-]+)?(?:;[\w=.-]+)*?;base64,([A-Za-z0-9+/=]*)")
-#: How the pictures begin that models can see.
+#: Magic bytes of the image formats that LLMs accept.
 _PICTURES = {
     "image/png": rb"\x89PNG",
     "image/jpeg": rb"\xff\xd8\xff",
@@ -55,7 +55,7 @@ def body_for(arguments: Mapping[str, Any], signature: Signature) -> tuple[str, b
     boundary = secrets.token_hex(16)
     body = b""
     for name, value in arguments.items():
-        quoted = json.dumps(name, ensure_ascii=False)  # forms have names in UTF-8
+        quoted = json.dumps(name, ensure_ascii=False)  # form field names are UTF-8
         head = f"--{boundary}\r\ncontent-disposition: form-data; name={quoted}"
         kind, data = _bytes_of(value) if name in files else ("", json.dumps(value).encode())
         head += f'; filename="{name}"\r\ncontent-type: {kind}' if kind else ""
@@ -71,7 +71,7 @@ def _bytes_of(text: str | None) -> tuple[str, bytes]:
 
 
 def failure(*lines: str) -> dict[str, Any]:
-    """Return a result that a model can act on. Clients drop all but the text of errors."""
+    """Return an error result that a model can act on. Clients show only the text of errors."""
     return {"content": [_text("\n".join(filter(None, lines)))], "isError": True}
 
 
@@ -104,7 +104,7 @@ def _answer(result: Result) -> dict[str, Any]:
         return f"(picture {len(pictures)})"
 
     content: dict[str, Any] = {"content": [_text(_DATA_URL.sub(take_out, text)), *pictures]}
-    # Some clients show a model only the structure, and older ones allow only objects there.
+    # Some clients show the model only the structured content, and older ones require an object.
     if kind == JSON and text[:1] == "{" and not pictures and len(text) <= MAX_STRUCTURED:
         with contextlib.suppress(ValueError, RecursionError):
             content["structuredContent"] = parse_json(text)  # NaN would make the response invalid

@@ -1,7 +1,7 @@
-"""Describes functions as tools for language models, and checks a model's arguments. Pure.
+"""Describes functions as MCP tools with JSON Schema, and validates tool arguments. Pure.
 
-Everything comes from the label of `parameters`. So functions of earlier releases are tools without
-a new deploy.
+All information comes from the label that stores a function's signature, so functions deployed by
+earlier releases work as tools without a redeploy.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from typing import Any
 from funker.spec.signature import BODIES, Signature
 from funker.spec.signature_schema import Schema, of_annotation, of_value, without_null
 
-#: Characters of a tool's name. Clients put `mcp__funker__` or the like in front, and providers of
-#: models allow 64 for both.
+#: Length limit of a tool's name. Clients add a prefix such as `mcp__funker__`, and LLM providers
+#: allow 64 characters in total.
 MAX_NAME = 48
 _BYTES = "Text, or bytes as a data URL: data:image/png;base64,…"
-#: A docstring's part about parameters, in the styles of Google, NumPy and Sphinx.
+#: Matches the parameter section of a Google, NumPy or Sphinx docstring.
 _SECTION = re.compile(
     r"^(?:Args|Arguments|Parameters):\n((?:[ \t]+.*\n?)+)"
     r"|^Parameters\n-+\n((?:.+\n?)+)"
@@ -51,7 +51,7 @@ def tool_name(function: str) -> str:
 
 
 def described(function: str, signature: Signature, *, is_idempotent: bool) -> dict[str, Any]:
-    """Return a function as `tools/list` has it."""
+    """Return a function's entry in the result of `tools/list`."""
     hints = {"readOnlyHint": signature.tool == "reads", "idempotentHint": is_idempotent}
     return {
         "name": tool_name(function),
@@ -84,7 +84,7 @@ def _input_schema(signature: Signature) -> Schema:
 
 
 def _docs(doc: str, names: list[str]) -> dict[str, str]:
-    """Return what a docstring says about each parameter."""
+    """Return the description of each parameter in a docstring."""
     found: dict[str, str] = {}
     name = "|".join(map(re.escape, names))
     for google, numpy, sphinx in _SECTION.findall(doc):
@@ -99,7 +99,7 @@ def _docs(doc: str, names: list[str]) -> dict[str, str]:
 
 
 def mistakes(value: Any, schema: Schema, path: str = "") -> Iterator[str]:
-    """Yield what is wrong with a value, and what is allowed. `path` is the argument's name."""
+    """Yield a message for each way in which `value` violates `schema`. `path` names the value."""
     if options := schema.get("anyOf"):
         found = [[*mistakes(value, each, path)] for each in options]
         if all(found):

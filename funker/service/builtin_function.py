@@ -1,7 +1,7 @@
-"""Serves a function inside a process of the control plane, like `funker.fleet`.
+"""Serves a built-in function, such as `funker.fleet`, from inside a controller process.
 
-Clients call it through the router, like any function. `platform_function_session` decides what to
-answer; this module has the connection, the clock, and a task for each call.
+Clients call it through the router, like any function. `builtin_session` is the pure state machine.
+This module adds the connection, the timers, and a task for each call.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ from funker.service.builtin_session import (
 
 log = logging.getLogger(__name__)
 
-#: Answers a call with a JSON value, bytes or a `Result`. A `CallError` reaches the caller with its
-#: own code, any other exception as `function_error`. The task is cancelled with the call, and when
-#: the call's time is up.
+#: Handles a call, and returns a JSON value, bytes or a `Result`. A `CallError` reaches the caller
+#: with its own code, and any other exception as `function_error`. The handler's task is cancelled
+#: if the call is cancelled or times out.
 Handler = Callable[[Call], Awaitable[object]]
 
 
@@ -72,13 +72,13 @@ class PlatformFunction:
         self._said = ""
         self._done = asyncio.Event()
         self._closed = False
-        # A secret that only the router knows. With the name, others could impersonate the function.
+        # The routing id must be unguessable: any peer that knew it could impersonate the function.
         name = b"R" + secrets.token_hex(8).encode()
         self._connection = Connection(router, name=name, keys=keys, immediate=True)
         self._connection.watch(LoopWatcher(self._read))
 
     async def close(self, patience: float) -> None:
-        """Take no more calls. Returns when all are answered, or after `patience` seconds."""
+        """Drain: accept no new calls, and wait up to `timeout_s` for the running ones to finish."""
         self._do(self._session.close(self._loop.time()))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(patience):
@@ -93,14 +93,17 @@ class PlatformFunction:
     def _read(self, sock: zmq.Socket[bytes]) -> None:
         changes = self._connection.changes() if sock is self._connection.monitor else []
         self._complain(self._connection.refusal)
-        # Handle the messages of the earlier connection first.
+        # Handle messages from the previous connection first.
         self._do([])
         if Connected() in changes:
             self._do(self._session.connected(self._loop.time()))
 
     def _do(self, actions: Iterable[Action]) -> None:
-        """Carry actions out, and handle messages that arrived meanwhile: ZeroMQ doesn't signal them
-        after a send."""
+        """Execute actions, handle pending messages, and schedule the timer.
+
+        Messages are polled here because ZeroMQ's edge-triggered descriptor doesn't signal those
+        that arrive during a send.
+        """
         self._carry_out(actions)
         while self._connection.is_readable():
             for message in self._connection.messages():
@@ -109,7 +112,7 @@ class PlatformFunction:
                 self._carry_out(self._session.heard(message, self._loop.time()))
         if self._session.is_done:
             self._done.set()
-        # Keep an earlier timer: it only looks at the clock.
+        # An earlier timer can stay: firing too early is harmless.
         due = min(self._session.due(), self._connection.dial_at)
         if due < (self._timer.when() if self._timer is not None else float("inf")):
             if self._timer is not None:

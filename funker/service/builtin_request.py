@@ -1,4 +1,4 @@
-"""Requests to platform functions: `{"do": "ls", …}`. Pure.
+"""Parses requests to built-in functions, such as `{"do": "ls", …}`. Pure.
 
 Each request is a class whose fields are its parameters.
 """
@@ -15,7 +15,7 @@ from funker.spec.parse.values import SpecError
 
 
 class Request(Value):
-    """A request. `do` is its name."""
+    """Base class of requests. `do` is the name of the operation."""
 
     do: ClassVar[str]
 
@@ -24,7 +24,7 @@ R = TypeVar("R", bound=Request)
 
 
 def read_request(call: Call, kinds: Mapping[str, type[R]]) -> tuple[type[R], dict[str, Any]]:
-    """Return the kind of request and its fields, which aren't checked yet. Raises `SpecError`."""
+    """Return the request's class and its unvalidated fields. Raises `SpecError`."""
     given = decode_value(call.content_type, call.body or b"")
     if not isinstance(given, dict):
         raise SpecError("body", "expected a JSON object", hint='Send {"do": "ls"}, for example.')

@@ -1,11 +1,12 @@
-"""The calls of a platform function, as a pure state machine: messages in, messages out.
+"""The state machine for the calls of a built-in function: messages in, actions out. Pure.
 
-A platform function is a replica with many slots in one process. All its calls come through the
-router. It keeps a replica's promises (docs/internals/protocol.md):
+A built-in function acts as a replica with many slots in one process, and receives all calls through
+the router. It gives the same guarantees as a replica (docs/internals/protocol.md):
 
-- A call starts once. If the router sends it again, the answer is ACCEPT or the outcome.
-- An outcome is kept until it is acknowledged, across reconnects and new routers.
-- A call whose outcome is forgotten ends as `replica_lost`. BUSY would claim that it never ran.
+- A call starts at most once. If the router resends it, the reply is ACCEPT or the outcome.
+- An outcome is kept until it is acknowledged, across reconnects and router failovers.
+- A resent call whose outcome was discarded fails with `replica_lost`. BUSY would wrongly imply that
+  it never ran.
 """
 
 from __future__ import annotations
@@ -17,36 +18,36 @@ from funker.protocol.call_ledger import HOLD_S, CallLedger, Identity, Verdict
 from funker.protocol.heartbeat import ACCEPT_S, BYE_S, NEVER, RouterPresence
 from funker.protocol.messages import Ack, Call, Cancel, Error, Message, Ping, Pong, Result
 
-#: How many calls are remembered after their outcome is forgotten: as many as a router's notes hold.
+#: Call ids remembered after their outcome is discarded. Equals the capacity of the dispatch log.
 REMEMBERED = 65_536
 
 
 class StartHandler(NamedTuple):
-    """Run the handler, and report its outcome with `ended`."""
+    """Run the handler, and report its outcome to `on_handler_done`."""
 
     call: Call
 
 
 class CancelHandler(NamedTuple):
-    """Cancel the handler. Its end is also reported with `ended`."""
+    """Cancel the handler. Its outcome must still be reported to `on_handler_done`."""
 
     id: str
 
 
 class Redial(NamedTuple):
-    """Look the router's name up again and connect, because the router is silent."""
+    """Resolve the router's name again and reconnect, because the router isn't responding."""
 
 
 Action = Message | StartHandler | CancelHandler | Redial
 
 
 class PlatformFunctionSession:
-    """All calls of one platform function. Times are seconds on a monotonic clock."""
+    """Tracks all calls of one built-in function. Times are seconds on a monotonic clock."""
 
     def __init__(
         self, function: str, *, replica: str, session: str, slots: int, max_body: int
     ) -> None:
-        """`session` is new with each start of the process, `slots` limits concurrent calls."""
+        """`session` is unique to each start of the process. `slots` limits concurrent calls."""
         self._slots = slots
         self._max_body = max_body
         self._identity = Identity(function, (function,), replica, session)
@@ -54,23 +55,24 @@ class PlatformFunctionSession:
         self._router = RouterPresence()
         self._calls: dict[str, _Call] = {}
         self._running = 0
-        # When to send an ACCEPT for a running call, and until when to keep an outcome. Both in
-        # order of time.
+        # When to send ACCEPT for a call that is still running, by call id, earliest first.
         self._unsaid: dict[str, float] = {}
+        # When an unacknowledged outcome expires, by call id, earliest first.
         self._held: dict[str, float] = {}
-        # Whether `close` was called, and until when to wait for the ACK of the BYE.
+        # Whether `close` was called.
         self._closed = False
+        # When to stop waiting for the ACK of the BYE.
         self._bye_until = NEVER
 
     # The connection
 
     def connected(self, now: float) -> list[Action]:
-        """Introduce the function to a router, on a new connection."""
+        """Register the function with the router on a new connection."""
         self._router.connected(now)
         return [*self._announce(), self._router.ping(now)]
 
     def disconnected(self) -> None:
-        """Note a failed send. The next connection repeats everything."""
+        """Record a failed send. Everything is sent again on the next connection."""
         self._router.disconnected()
 
     def heard(self, message: Message, now: float) -> list[Action]:
@@ -112,7 +114,7 @@ class PlatformFunctionSession:
     # The handler
 
     def ended(self, id: str, outcome: Result | Error, now: float) -> list[Action]:
-        """Keep a call's outcome, and send the outcome to the router."""
+        """Send a call's outcome to the router, and keep it until it is acknowledged."""
         if isinstance(outcome, Error):
             outcome = self._ledger.signed(outcome)
         elif error := self._ledger.too_large(self._calls[id].call, len(outcome.body or b"")):
@@ -125,10 +127,10 @@ class PlatformFunctionSession:
         self._held[id] = now + HOLD_S
         return [outcome]
 
-    # The end
+    # Shutdown
 
     def close(self, now: float) -> list[Action]:
-        """Take no more calls. Running calls go on, and outcomes are still delivered."""
+        """Stop accepting calls. Running calls continue, and their outcomes are still delivered."""
         self._closed = True
         self._bye_until = now + BYE_S
         return [self._identity.bye(self._calls)]
@@ -138,7 +140,7 @@ class PlatformFunctionSession:
         """Whether the process may exit after `close`."""
         return self._closed and not self._calls and self._bye_until == NEVER
 
-    # Time
+    # Timers
 
     def due(self) -> float:
         """When to call `on_time` at the latest."""
@@ -161,10 +163,10 @@ class PlatformFunctionSession:
             actions.append(self._router.ping(now))
         return actions
 
-    # Inside
+    # Helpers
 
     def _free(self) -> int:
-        # Abandoned outcomes take memory, so their number is limited too.
+        # Unacknowledged outcomes use memory, so their number is limited too.
         room = 2 * self._slots - len(self._calls)
         return 0 if self._closed else max(0, min(self._slots - self._running, room))
 
@@ -182,17 +184,17 @@ class PlatformFunctionSession:
             max_body=self._max_body,
             held=tuple(self._calls),
         )
-        self._unsaid.clear()  # READY has the running calls
+        self._unsaid.clear()  # READY lists the running calls, so they need no ACCEPT
         return [ready, self._identity.bye(self._calls)] if self._closed else [ready]
 
 
 class _Call(NamedTuple):
-    #: Without the body.
+    #: The call without its body.
     call: Call
-    #: None: the call is running.
+    #: None while the call is running.
     outcome: Result | Error | None = None
 
 
 def _overdue(times: dict[str, float], now: float) -> list[str]:
-    """Return the keys whose time has come. The mapping is in order of time."""
+    """Return the keys whose time has passed. `times` must be ordered by time."""
     return list(itertools.takewhile(lambda each: times[each] <= now, times))

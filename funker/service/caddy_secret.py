@@ -1,7 +1,7 @@
-"""The secret that proves a request to come from the gateway's own Caddy.
+"""The shared secret that authenticates requests from the gateway's own Caddy.
 
-The key file is a line of Caddy's configuration, which sets a header. Caddy imports the file, and
-the gateway reads the last word.
+The key file is a Caddyfile directive that sets a header to the secret. Caddy imports the file, and
+the gateway reads its last word.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ HEADER = "funker-proxy"
 
 
 def make_caddy_key() -> str:
-    """Return the text of a new key file."""
+    """Return the contents of a new key file."""
     return f"header_up {HEADER} {secrets.token_hex(32)}\n"
 
 
 def caddy_secret(path: str) -> bytes:
-    """Return the value of the header, or b"" without a path.
+    """Return the secret in a key file, or b"" if `path` is empty.
 
-    Raises `FunkerError` for a file without a key.
+    Raises `FunkerError` if the file is unreadable or malformed.
     """
     if not path:
         return b""

@@ -1,1 +1,9 @@
-"""Call metrics, and the conditions that are diagnosed from them. Pure."""
+"""Call metrics, and the conditions that are diagnosed from them. Pure.
+
+rollups                per-minute call stats and latency histograms
+proxy_stats            stats of the requests that a gateway proxies to web apps
+payload_samples        truncated inputs, results and tracebacks of recorded calls
+latency_regression     detects regressions in latency and error rate
+function_conditions    the status messages of functions
+controller_conditions  the status messages of the controller's components
+"""

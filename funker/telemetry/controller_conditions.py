@@ -1,7 +1,8 @@
-"""The sentences that say what is wrong with the controller. Pure.
+"""Diagnoses the conditions of the controller's components, as status messages. Pure.
 
-A part that has stopped can't say so itself. So the parts report to the router, and whoever asks the
-router notices their silence. Without a router, the asker notices that.
+A component that has stopped can't report that itself. Components therefore report to the router
+regularly, and clients detect missing reports in the router's status. A client detects a stopped
+router by getting no reply.
 """
 
 from __future__ import annotations
@@ -14,12 +15,15 @@ from funker.telemetry.function_conditions import STOPPED_S, one_line
 
 
 class Problem(NamedTuple):
+    """A failure of a controller component. The field names are JSON keys."""
+
     #: `router`, `reconciler`, `gateway`, `jobs`, `store` or `node`.
     kind: str
+    #: The status message.
     says: str
-    #: What to do.
+    #: A hint on how to fix the failure.
     remedy: str
-    #: For how long. 0: unknown.
+    #: How long the condition has lasted. 0 if unknown.
     age_s: float = 0.0
 
     def to_json(self) -> dict[str, Any]:
@@ -32,10 +36,10 @@ def silent_router(why: str) -> Problem:
 
 
 def problems(status: RouterStatus) -> list[Problem]:
-    """Return what is wrong with the controller, according to its router."""
+    """Return the controller's conditions, based on the router's status."""
     found = [
         *_silence("reconciler", status.snapshot_age_s, status),
-        # There may be no gateway. Only a gateway that has been there can be silent.
+        # The gateway is optional, so it only counts as down if it has reported before.
         *(_silence("gateway", status.gateway_age_s, status) if status.gateway_age_s else ()),
         *_silence("jobs", status.jobs_age_s, status),
         *(problem for fact in status.facts if (problem := _about(fact))),
@@ -58,7 +62,10 @@ _SILENT: Mapping[str, tuple[str, str]] = {
 
 
 def _silence(part: str, age_s: float | None, status: RouterStatus) -> Iterator[Problem]:
-    """`age_s`: seconds since the part's last report. None: none since the router's start."""
+    """Yield a condition if the component hasn't reported for `DOWN_THRESHOLD_S`.
+
+    `age_s` is the age of its last report, or None if it hasn't reported since the router started.
+    """
     silent_s = status.uptime_s if age_s is None else age_s
     if silent_s > STOPPED_S:
         yield Problem(part, *_SILENT[part], silent_s)

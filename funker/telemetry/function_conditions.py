@@ -1,7 +1,7 @@
-"""The sentences that say what is wrong with functions. Pure.
+"""Diagnoses the conditions of functions, as status messages for `funker ls` and the dashboard. Pure.
 
-Whoever waits for a slow function is slow because of it, and fails because of a failing one. So the
-causes are found first.
+Latency and errors propagate from a function to its callers. Slow and failing functions are
+therefore identified first, so that a caller's condition can name its root cause.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from funker.protocol.status import NO_START, Fact, FunctionStatus
 from funker.telemetry.latency_regression import FEWEST, QUEUE, UNKNOWN, Pace, is_failing, is_over
 from funker.telemetry.rollups import START
 
-#: `bad`: calls fail. `slow`: calls take long. `note`: worth a word, but nothing is wrong.
+#: Severities, worst first. `bad`: calls fail. `slow`: latency is high. `note`: informational.
 LEVELS = ("bad", "slow", "note")
-#: Seconds until waiting calls are worth a word. Starting a replica takes that long.
+#: Queued calls are reported after waiting this long, which is about the time to start a replica.
 PATIENCE_S = 1.0
-#: Seconds until something counts as stopped. A controller restarts within 20 s.
+#: A component or activity counts as down after this long. A controller restart takes up to 20 s.
 STOPPED_S = 30.0
 #: Seconds without calls that are worth a word, and for which calls are remembered.
 QUIET_S, KNOWN_S = 3600.0, 7 * 86_400.0
@@ -34,24 +34,30 @@ _LIMITS = {
 
 
 class Trouble(NamedTuple):
+    """One condition of a function. The field names and the values of `kind` appear in JSON."""
+
     #: One of `LEVELS`.
     level: str
-    #: `start`, `crash`, `circle`, `errors`, `schedule`, `due`, `jobs`, `waiting`, `slow`,
-    #: `recovering`, `rollback`, `answers`, `quiet`, or the state of a function without trouble.
+    #: `start`, `crash`, `circle` (deadlock), `errors`, `schedule`, `due`, `jobs`, `waiting`,
+    #: `slow`, `recovering`, `rollback`, `answers` (jobs wait for a signal), `quiet` (no calls), or
+    #: for a healthy function without replicas `stopped`, `asleep` or `starting`.
     kind: str
+    #: The status message.
     says: str
-    #: The function to look at next. Empty: this one.
+    #: The function that causes the condition. Empty if it is this function.
     cause: str = ""
-    #: The version with which the trouble began. 0: unknown.
+    #: The version that introduced the condition. 0 if unknown.
     since: int = 0
+    #: The current p50 latency.
     median_ms: float | None = None
+    #: The baseline p50 latency.
     was_ms: float | None = None
-    #: The Unix time that `says` names in UTC. 0: none.
+    #: The Unix time that the message mentions in UTC. 0 if it mentions none.
     at: float = 0.0
 
     @property
     def says_here(self) -> str:
-        """`says` in this machine's time zone."""
+        """The status message, with its time converted to the local time zone."""
         if not self.at:
             return self.says
         here = f"{datetime.fromtimestamp(self.at, UTC).astimezone():%H:%M}"
@@ -72,7 +78,7 @@ def troubles(
     facts: Iterable[Fact] = (),
     awaiting: Mapping[str, int] = {},
 ) -> dict[str, list[Trouble]]:
-    """Return what to say of each function, the worst first."""
+    """Return the conditions of each function, worst first."""
     facts = [each for each in facts if each.function and each.age_s >= STOPPED_S]
     failing = {
         name: state
@@ -110,10 +116,10 @@ def troubles(
 
 
 def broken(state: FunctionStatus) -> str:
-    """Return why no replica can answer calls. Empty: some can."""
+    """Return why no replica can serve calls, or "" if some can."""
     problem = state.problem or ""
     is_missing = state.wanted or problem.startswith(NO_START)
-    # Between two calls, a function with a container for each call may have no replica.
+    # With container isolation, a healthy function may have no replica between two calls.
     starved = is_missing and not (state.running or state.replicas or state.warned)
     return state.failing or (problem if starved else "")
 
@@ -125,7 +131,7 @@ def one_line(text: str) -> str:
 
 
 def _about_crashes(state: FunctionStatus) -> Iterator[Trouble]:
-    if state.crash_loop:  # without numbers: the sentence is a label of metrics
+    if state.crash_loop:  # no counts in the message, because it becomes a metric label
         says = f"In a crash loop: the process {one_line(state.crash_loop.how)}"
         yield Trouble("bad", "crash", says)
 
@@ -139,7 +145,7 @@ def _about_circle(name: str, state: FunctionStatus) -> Iterator[Trouble]:
     others = [other for other in state.circle if other != name]
     if others:
         who = f"{name} and {others[0]}"
-        if more := len(others) - 1:  # an asker may not see them
+        if more := len(others) - 1:  # not named, because the client may lack permission to see them
             who = f"{name}, {others[0]} and {more} more"
         yield Trouble("bad", "circle", f"{who} wait for each other", cause=others[0])
     elif state.circle:
@@ -157,7 +163,7 @@ def _about_errors(
     reason = f": {error}" if error else ""
     if name not in failing:
         number = f"{calls} call{'' if calls == 1 else 's'}"
-        if calls < FEWEST:  # a fact, and no judgement
+        if calls < FEWEST:  # too few calls to diagnose, so only report the counts
             yield Trouble("note", "errors", f"{errors} of {number} failed{reason}")
         elif is_failing(errors, calls):
             last = f"none of the last {state.recent.good}"
@@ -181,7 +187,7 @@ def _is_over(state: FunctionStatus) -> bool:
 
 
 def _passes_on(error: str, other: str, state: FunctionStatus) -> bool:
-    """Whether the error is the one of the other function, or names this function."""
+    """Whether `error` names the function `callee`, or contains that function's own error."""
     theirs = one_line(state.recent.error or broken(state))
     return other in error or bool(theirs and theirs in error)
 
@@ -213,7 +219,7 @@ def _about_waiting(state: FunctionStatus) -> Iterator[Trouble]:
 
 
 def _mended_at(name: str, paces: Mapping[str, Pace], callers: tuple[str, ...] = ()) -> float:
-    """Return when a slow version was replaced, of the function or one that it waits for, or 0."""
+    """Return when a slow version of this function or of its bottleneck was replaced, or 0."""
     its_pace = paces.get(name, UNKNOWN)
     if its_pace.mended_at and not its_pace.is_slower:
         return its_pace.mended_at
@@ -231,7 +237,7 @@ def _about_recovery(its_pace: Pace, at: float) -> Iterator[Trouble]:
 
 
 def about_quiet(state: FunctionStatus, last_at: float, now: float) -> Iterator[Trouble]:
-    """Say that nobody calls a function. `last_at` is when its last stored call was, or 0."""
+    """Yield a condition if a function is unused. `last_at` is its last stored call's time, or 0."""
     heard_s = now if state.last_call_s is None else state.last_call_s
     quiet_s = min(now - (last_at or state.created or 0.0), heard_s)
     if quiet_s < QUIET_S or state.inflight or state.queued:
@@ -257,18 +263,18 @@ def _about_pace(name: str, its_pace: Pace, slow: set[str]) -> Iterator[Trouble]:
 
 
 def is_stopped(state: FunctionStatus) -> bool:
-    """Whether the function has no replica until somebody scales it up."""
+    """Whether the function is fixed at zero replicas, so that calls don't start any."""
     is_fixed = state.scaling is None or bool(state.scaling.get("pinned"))
     return state.wanted == 0 and is_fixed
 
 
 def _about_rest(state: FunctionStatus) -> Iterator[Trouble]:
-    if state.running or state.free or state.busy:  # the router may know of replicas first
+    if state.running or state.free or state.busy:  # the router may see replicas before the backend
         return
     if state.wanted == 0:
         if is_stopped(state):
             yield Trouble("note", "stopped", "Stopped. Calls wait until it is scaled up")
         else:
             yield Trouble("note", "asleep", "Asleep. The next call wakes it")
-    elif state.wanted and not state.recent.calls:  # otherwise between two calls
+    elif state.wanted and not state.recent.calls:  # with recent calls, it is between two of them
         yield Trouble("note", "starting", "Starting")

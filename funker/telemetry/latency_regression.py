@@ -1,8 +1,8 @@
-"""Whether a function has become slower, and where its time goes. Pure.
+"""Detects regressions in a function's latency and error rate, and finds its bottleneck. Pure.
 
-- A version is compared with the version before it, or else with its own past. Half an hour after a
-  bad deploy, being slow would be usual.
-- Errors come fast, so only answered calls count when times are compared.
+- The baseline is the previous version, or else the same version's earlier calls. With only the latter,
+  the latency of a bad deploy would become the baseline within half an hour.
+- Only successful calls count towards latency, because errors tend to be fast.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ OWN, QUEUE = "", "+queue"
 
 
 class Counts(NamedTuple):
-    """The calls of some minutes together."""
+    """The sum of several rollups."""
 
     calls: int = 0
     errors: int = 0
-    #: Answered calls by their duration, as in `CallMinute`.
+    #: The latency histogram of successful calls, as in `Rollup`.
     took: Mapping[int, int] = {}
-    #: Milliseconds by part: `OWN`, `QUEUE`, `START`, and the names of other functions.
+    #: Total milliseconds by `OWN_KEY`, `QUEUE_KEY`, `COLD_START_KEY` or the name of a callee.
     spent: Mapping[str, int] = {}
 
     @classmethod
@@ -60,30 +60,32 @@ class Counts(NamedTuple):
 
 
 class Pace(NamedTuple):
-    """How fast a function has answered in the last minutes, compared with before."""
+    """A function's latency and errors in the last minutes, compared with its baseline."""
 
-    #: Whether it has become slower. None: there are too few calls to tell.
+    #: Whether latency has regressed. None if there are too few calls to tell.
     is_slower: bool | None = None
-    #: The version with which it became slower. 0: it is the same version.
+    #: The version that introduced the regression. 0 if it began within the current version.
     slower_since: int = 0
-    #: The version with which it began to fail. 0: unknown, or the same version.
+    #: The version that introduced the errors. 0 if unknown, or if they began within the version.
     failing_since: int = 0
-    #: Milliseconds in which half of the calls were answered, now and before.
+    #: The current p50 latency.
     median_ms: float | None = None
+    #: The baseline p50 latency.
     was_ms: float | None = None
-    #: Milliseconds in which 95 % were answered.
+    #: The current p95 latency.
     p95_ms: float | None = None
-    #: As in `Counts`.
+    #: Where the time was spent, as in `CallTotals`.
     spent: Mapping[str, int] = {}
     calls: int = 0
     errors: int = 0
-    #: A slow version whose calls are still among the recent ones, and when the next one came.
+    #: A replaced slow version whose calls are still in the recent window. 0 if there is none.
     slow_version: int = 0
+    #: When that version was replaced, as Unix time.
     mended_at: float = 0.0
 
     @property
     def main_part(self) -> str:
-        """The part that takes most of the time. Empty also if there is no such part."""
+        """The key in `spent` with at least `BOTTLENECK_FRACTION` of the time, or else `OWN_KEY`."""
         part = max(self.spent, key=self.spent.__getitem__, default=OWN)
         return part if self.spent.get(part, 0) >= BLAME * sum(self.spent.values()) else OWN
 
@@ -94,9 +96,10 @@ UNKNOWN = Pace()
 def pace(
     now: Counts, before: Counts, earlier: Counts, *, version: int, last: Pace = UNKNOWN
 ) -> Pace:
-    """Compare calls with those `before` a version, and with `earlier` calls of the same version.
+    """Compare the recent calls (`now`) with two baselines.
 
-    `last`: the result of the last comparison of this version.
+    `before` has the calls of the previous version, and `earlier` the older calls of this `version`.
+    `last` is the previous result for this version, for hysteresis.
     """
     share = STAYS if last.is_slower else 1.0
     slower = _is_slower(now, before, share)
@@ -120,7 +123,7 @@ def pace(
 
 
 def is_failing(errors: int, calls: int, usual: float = 0.0) -> bool:
-    """Whether more calls fail than `usual` and than `FAILING`, beyond chance."""
+    """Whether the error rate is significantly above both `baseline_rate` and `MAX_ERROR_RATE`."""
     if errors < ERRORS:
         return False
     # The lower end of Wilson's interval.
@@ -130,14 +133,14 @@ def is_failing(errors: int, calls: int, usual: float = 0.0) -> bool:
 
 
 def fails_more(calls: int, errors: int, calls_before: int, errors_before: int) -> bool:
-    """Whether a version fails more than twice as often as the version before, beyond chance."""
+    """Whether a version's error rate is significantly more than twice that of its predecessor."""
     if calls_before < FEWEST:
         return False
     return is_failing(errors, calls, 2 * errors_before / calls_before)
 
 
 def is_over(errors: int, calls: int, good: int) -> bool:
-    """Whether a function has stopped failing, since its last `good` calls all went well."""
+    """Whether a function has stopped failing, given that its last `good` calls all succeeded."""
     return good >= FEWEST and (1 - errors / calls) ** good < NEVER
 
 
@@ -148,4 +151,5 @@ def _is_slower(now: Counts, before: Counts, share: float) -> bool | None:
         return None
     limit = usual + max(usual * (TIMES - 1), MORE_MS) * share
     slow = sum(number for place, number in now.took.items() if milliseconds(place) > limit)
+    # A sign test: significantly more than half of the calls exceed the threshold.
     return slow > calls / 2 + SURE * sqrt(calls) / 2

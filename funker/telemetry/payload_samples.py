@@ -1,6 +1,6 @@
-"""The beginnings of a call's input, answer and traceback. Pure.
+"""Payload samples: the truncated input, result and traceback of a call. Pure.
 
-Routers keep them only of functions with `--record`, because they may contain secrets.
+Routers keep them only for functions deployed with `--record`, because they may contain secrets.
 """
 
 from __future__ import annotations
@@ -10,20 +10,23 @@ from typing import Any, NamedTuple, Self
 
 from funker.protocol.messages import whole_characters
 
-#: Bytes of each.
+#: Size limit of a sampled input or result. Tracebacks are limited to as many characters.
 BEGINNING = 4096
 
 
 class CallContents(NamedTuple):
+    """The sampled payloads of one call. The field names are stored, and appear in JSON."""
+
     id: str
     function: str
-    #: When the call ended, in seconds since 1970.
+    #: When the call ended, as Unix time.
     at: float
-    #: Of an HTTP request, what follows the `?`.
+    #: The query string of an HTTP request.
     query: str
-    #: None: the bytes are no text.
+    #: None if the input isn't valid UTF-8.
     input: str | None
     input_type: str
+    #: The result. None if it isn't valid UTF-8.
     answer: str | None
     answer_type: str
     traceback: str
@@ -34,7 +37,7 @@ class CallContents(NamedTuple):
 
 
 def beginning(body: bytes) -> str | None:
-    """Return the first `BEGINNING` bytes as text; None if they are no text."""
+    """Return the first `MAX_SAMPLE_BYTES` as text, or None if they aren't valid UTF-8."""
     part = body if len(body) <= BEGINNING else whole_characters(body[:BEGINNING])
     try:
         return part.decode()
@@ -43,7 +46,7 @@ def beginning(body: bytes) -> str | None:
 
 
 def middle_cut(text: str) -> str:
-    """Shorten a traceback: its last lines name the error, the first ones the place of the call."""
+    """Truncate a traceback in the middle, keeping the call site at its start and the error."""
     if len(text) <= BEGINNING:
         return text
     return f"{text[: BEGINNING // 4]}\n…\n{text[-3 * BEGINNING // 4 :]}"

@@ -1,7 +1,8 @@
-"""The requests that a gateway sent to a web server itself, as the gateway tells the router. Pure.
+"""Stats of the requests that a gateway has proxied to web apps, as reported to the router. Pure.
 
-Thousands of requests a second can't each have a receipt. So most are only counted, by status and
-duration. Requests that failed, the slowest, and a sample have receipts.
+A record per request would be too expensive at thousands of requests a second. Most requests are
+only counted, by status and latency. Failed and slow requests, and a sample of the others, get a
+record.
 """
 
 from __future__ import annotations
@@ -13,34 +14,35 @@ from typing import NamedTuple
 from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import clip
 
-#: The error of a replica that takes no visits. The gateway then makes a call of each request.
+#: The error code of a replica that doesn't accept leases. The gateway then falls back to calls.
 NO_VISITS = "no_visits"
-#: Characters of an error's message.
+#: Error messages are truncated to this length.
 MESSAGE = 500
-#: The status of an answer that ends HTTP on a connection, like a WebSocket's. Its duration says
-#: nothing about the load.
+#: The status of a protocol upgrade, such as to a WebSocket. The duration of such a request is no
+#: measure of load.
 SWITCHING = 101
 
 
 class Receipt(NamedTuple):
-    """One request."""
+    """The record of one proxied request. Serialized as a JSON array, so field order matters."""
 
     id: str
-    #: The status of the answer. 0: the server gave none.
+    #: The response status. 0 if the upstream didn't respond.
     status: int
     took_ms: int
-    #: Why the request failed: the code and the message of an error. Empty: the server answered.
+    #: The error code if the request failed. Empty if the upstream responded completely.
     code: str = ""
     message: str = ""
-    #: Bytes of the body and of the answer.
+    #: Bytes of the request body.
     body_size: int = 0
+    #: Bytes of the response body.
     answer_size: int = 0
-    #: The part of `took_ms` until the request had a visit.
+    #: The part of `took_ms` that was spent waiting for a lease.
     waited_ms: int = 0
 
 
 class ServedRequests:
-    """Requests of one visit. `counts` has numbers of requests by status and milliseconds."""
+    """The requests of one lease. `counts` maps (status, milliseconds) to a number of requests."""
 
     def __init__(self) -> None:
         self.counts: dict[tuple[int, int], int] = {}
@@ -54,7 +56,7 @@ class ServedRequests:
         self.counts[key] = self.counts.get(key, 0) + 1
 
     def all(self) -> Iterator[tuple[int, int, int]]:
-        """Yield all requests: status, milliseconds, and how many."""
+        """Yield (status, milliseconds, count) for all requests, including those with a record."""
         yield from ((status, took_ms, number) for (status, took_ms), number in self.counts.items())
         yield from ((each.status, each.took_ms, 1) for each in self.receipts)
 
@@ -65,7 +67,7 @@ class ServedRequests:
 
     @classmethod
     def from_json(cls, body: bytes) -> ServedRequests:
-        """Raises `ProtocolError`."""
+        """Parse the body of a SERVED message. Raises `ProtocolError`."""
         made = cls()
         try:
             fields = json.loads(body)

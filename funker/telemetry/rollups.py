@@ -1,7 +1,7 @@
-"""The ended calls of a function in one minute, and how durations are counted. Pure.
+"""Per-minute rollups of a function's finished calls, and their latency histograms. Pure.
 
-Durations are counted by their first three binary digits: place 12 stands for 16 to 19 ms. So a
-median may be off by an eighth.
+The histogram is log-linear: a duration's bucket is determined by its three most significant bits,
+so bucket 12 covers 16 to 19 ms. A quantile may therefore be off by up to an eighth.
 """
 
 from __future__ import annotations
@@ -9,32 +9,34 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple, Self
 
-#: Places for durations. The last place stands for a day and longer.
+#: Number of latency histogram buckets. The last is the overflow bucket (a day or more).
 PLACES = 104
 MINUTE_S = 60
-#: Whole minutes that count as recent, beside the present one.
+#: Complete minutes that count as recent, in addition to the current minute.
 RECENT_MIN = 5
-#: In `CallMinute.others`: the time in which a sleeping function started. No function has this name.
+#: The key in `Rollup.others` for time spent waiting for cold starts. It isn't a valid function
+#: name.
 START = "+start"
 
 
 class CallMinute(NamedTuple):
-    """The calls of one version that ended in one minute."""
+    """The calls of one version that ended in one minute. The field names are stored and sent."""
 
     function: str
-    #: The number of the version, as in `funker versions`. 0: unknown.
+    #: The version number, as in `funker versions`. 0 if unknown.
     version: int
-    #: The beginning of the minute, in seconds since 1970; or of the function, if that came later.
+    #: The start of the minute as Unix time, or the function's creation time if that is later.
     at: int
     calls: int
     errors: int
-    #: Milliseconds of all these calls: waiting for a replica, and with a replica.
+    #: Total time that the calls waited for a replica.
     queue_ms: int
+    #: Total time that the calls ran on a replica.
     run_ms: int
-    #: How many calls with an answer took how long, by place. Errors come fast, and would make the
-    #: function look faster.
+    #: The latency histogram: the number of successful calls by bucket. Errors are excluded, because
+    #: they tend to be fast and would hide a slowdown.
     took: Mapping[int, int]
-    #: Milliseconds in calls of other functions, by name, and the part of `queue_ms` for `START`.
+    #: Milliseconds spent in each callee, and under `COLD_START_KEY` the cold starts in `queue_ms`.
     others: Mapping[str, int]
 
     @classmethod
@@ -50,7 +52,7 @@ def place_of(took_ms: int) -> int:
 
 
 def milliseconds(place: int) -> float:
-    """Return the middle of the durations that are counted at this place."""
+    """Return the midpoint of a bucket's range, in milliseconds."""
     digits = (place >> 2) - 1
     if digits <= 0:
         return float(place)
@@ -58,7 +60,7 @@ def milliseconds(place: int) -> float:
 
 
 def quantile_ms(took: Mapping[int, int], share: float) -> float | None:
-    """Return the milliseconds within which this share of the calls ended. None: no calls."""
+    """Return a quantile (0 to 1) of a latency histogram, or None if the histogram is empty."""
     left = share * sum(took.values())
     for place in sorted(took):
         left -= took[place]
