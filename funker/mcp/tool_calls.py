@@ -27,8 +27,8 @@ _PICTURES = {
     "image/webp": rb"(?s)RIFF....WEBP",
 }
 _BUSY = "Nothing was done. Try again in a moment."
-_UNKNOWN = "The function may have run. Try again only if a second run does no harm."
-#: What a model can do about an error.
+_UNKNOWN = "The function may have run. Try again only if it is safe to run twice."
+#: Advice for the model, by error code.
 _ADVICE = {
     "function_error": "Check the arguments. The same ones will probably fail again.",
     "function_timeout": "Ask for less at a time.",

@@ -160,7 +160,7 @@ class PlatformFunction:
             return Error(**error.fields() | {"id": call.id, "retry_safe": False})
         except Exception as error:
             if isinstance(error, TimeoutError) and limit.expired():
-                message = f"the call ran longer than the {min(limits):g} s that it had"
+                message = f"the call exceeded its time limit of {min(limits):g} s"
                 return Error(id=call.id, code="deadline_exceeded", message=message)
             is_mistake_of_ours = not isinstance(error, FunkerError)
             if is_mistake_of_ours:

@@ -32,6 +32,6 @@ def caddy_secret(path: str) -> bytes:
         raise FunkerError(f"Caddy's key can't be read: {error}") from None
     if len(words) != 3:
         raise FunkerError(
-            f"{path} isn't the key of Caddy", hint="`funker keys init` makes the key."
+            f"{path} isn't a Caddy key file", hint="`funker keys init` creates the key."
         )
     return words[2]

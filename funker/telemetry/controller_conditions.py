@@ -47,16 +47,19 @@ def problems(status: RouterStatus) -> list[Problem]:
     return [*dict.fromkeys(found)]
 
 
-#: What a silent part no longer does, and what to do.
+#: The status message and hint for each component that has stopped reporting.
 _SILENT: Mapping[str, tuple[str, str]] = {
     "reconciler": (
-        "the reconciler is silent, so replicas neither start nor stop",
+        "the reconciler isn't responding, so replicas neither start nor stop",
         "`funker up` restarts it",
     ),
-    "gateway": ("the gateway is silent, so functions have no URLs", "`funker up` restarts it"),
+    "gateway": (
+        "the gateway isn't responding, so functions have no URLs",
+        "`funker up` restarts it",
+    ),
     "jobs": (
-        "the jobs' process is silent, so jobs and schedules don't run",
-        "`funker up` restarts it, or says what is wrong",
+        "the job service isn't responding, so jobs and schedules don't run",
+        "`funker up` restarts it, or reports what is wrong",
     ),
 }
 
@@ -76,7 +79,7 @@ def _about(fact: Fact) -> Problem | None:
     if fact.kind == "start":
         return Problem("jobs", f"the jobs' process can't start: {why}", "see its log")
     if fact.kind == "store" and fact.age_s >= STOPPED_S:
-        remedy = "check the disk or the database that has the jobs"
+        remedy = "check the disk or the database that stores the jobs"
         return Problem("store", f"jobs aren't stored, and don't run: {why}", remedy, fact.age_s)
     if fact.kind == "node" and fact.age_s >= STOPPED_S:
         says = f"the node {why} is down, and its replicas don't count"

@@ -149,7 +149,7 @@ def _about_circle(name: str, state: FunctionStatus) -> Iterator[Trouble]:
             who = f"{name}, {others[0]} and {more} more"
         yield Trouble("bad", "circle", f"{who} wait for each other", cause=others[0])
     elif state.circle:
-        yield Trouble("bad", "circle", f"{name} waits for itself")
+        yield Trouble("bad", "circle", f"{name} waits for itself (deadlock)")
 
 
 def _about_errors(

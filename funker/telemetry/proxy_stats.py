@@ -87,5 +87,5 @@ class ServedRequests:
 
 def _count(value: object) -> int:
     if type(value) is not int or not 0 <= value < 2**53:
-        raise ValueError(f"{value!r:.20} is no count")
+        raise ValueError(f"{value!r:.20} is not a valid count")
     return value
