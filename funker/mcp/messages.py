@@ -13,13 +13,21 @@ from typing import Any, NamedTuple
 
 from funker import __version__
 
-#: Versions without a handshake, and those with `initialize`, the newest first.
-MODERN, LEGACY = ("2026-07-28",), ("2025-11-25", "2025-06-18", "2025-03-26")
-#: Codes of errors.
-NO_JSON, INVALID, NO_METHOD, WRONG_PARAMS, INTERNAL = -32700, -32600, -32601, -32602, -32603
+#: Protocol versions without a handshake.
+MODERN = ("2026-07-28",)
+#: Protocol versions with an `initialize` handshake, newest first.
+LEGACY = ("2025-11-25", "2025-06-18", "2025-03-26")
+
+# JSON-RPC and MCP error codes.
+NO_JSON = -32700
+INVALID = -32600
+NO_METHOD = -32601
+WRONG_PARAMS = -32602
+INTERNAL = -32603
 _MISMATCH = -32020
 _UNSUPPORTED = -32022
-#: For lists of tools, which depend on the token.
+
+#: Cache hints for tool lists. They are private because a list depends on the token.
 CACHED = {"ttlMs": 10_000, "cacheScope": "private"}
 _META = "io.modelcontextprotocol/"
 _SERVER = {"name": "funker", "version": __version__}
@@ -47,8 +55,8 @@ class Message(NamedTuple):
         return self.meta.get(f"{_META}protocolVersion")
 
     def result(self, fields: Mapping[str, Any]) -> dict[str, Any]:
-        about = {"resultType": "complete", "_meta": {f"{_META}serverInfo": _SERVER}}
-        return self.answer(result={**(about if self.version else {}), **fields})
+        metadata = {"resultType": "complete", "_meta": {f"{_META}serverInfo": _SERVER}}
+        return self.answer(result={**(metadata if self.version else {}), **fields})
 
     def answer(self, **fields: Any) -> dict[str, Any]:
         return {"jsonrpc": "2.0", **({} if self.id is None else {"id": self.id}), **fields}
@@ -70,44 +78,57 @@ def read(body: bytes) -> Message:
 
 
 def _object(fields: Mapping[str, Any], name: str) -> dict[str, Any]:
-    if not isinstance(found := fields.get(name) or {}, dict):
+    if not isinstance(value := fields.get(name) or {}, dict):
         raise Refused(WRONG_PARAMS, f"{name} has to be an object", 400)
-    return found
+    return value
 
 
 def headers_for(message: Message) -> dict[str, str]:
     """Return the HTTP headers in which a modern client must mirror its message."""
     if message.version is None:
         return {}
-    named = {"mcp-name": str(message.params.get("name"))} if message.method == "tools/call" else {}
-    return {"mcp-protocol-version": str(message.version), "mcp-method": message.method, **named}
+    name_header = (
+        {"mcp-name": str(message.params.get("name"))} if message.method == "tools/call" else {}
+    )
+    return {
+        "mcp-protocol-version": str(message.version),
+        "mcp-method": message.method,
+        **name_header,
+    }
 
 
-def check_version(message: Message, sent: Mapping[bytes, bytes]) -> None:
+def check_version(message: Message, headers: Mapping[bytes, bytes]) -> None:
     """Raise `Refused` for an unsupported version, or for headers that contradict the message."""
-    said = sent.get(b"mcp-protocol-version", b"").decode("latin-1") or LEGACY[-1]
-    if (version := message.version or said) not in (*MODERN, *LEGACY):
-        known = [*MODERN, *LEGACY]
-        raise Refused(_UNSUPPORTED, "unsupported version", 400, supported=known, requested=version)
+    header_version = headers.get(b"mcp-protocol-version", b"").decode("latin-1") or LEGACY[-1]
+    if (version := message.version or header_version) not in (*MODERN, *LEGACY):
+        supported = [*MODERN, *LEGACY]
+        raise Refused(
+            _UNSUPPORTED, "unsupported version", 400, supported=supported, requested=version
+        )
     for name in ("protocolVersion", "clientCapabilities") if version in MODERN else ():
         if _META + name not in message.meta:
             raise Refused(WRONG_PARAMS, f"_meta lacks {_META}{name}", 400)
     for name, value in headers_for(message).items():
-        plain = value.encode(errors="replace")
-        if sent.get(name.encode()) not in (plain, b"=?base64?%b?=" % base64.b64encode(plain)):
+        encoded = value.encode(errors="replace")
+        if headers.get(name.encode()) not in (
+            encoded,
+            b"=?base64?%b?=" % base64.b64encode(encoded),
+        ):
             raise Refused(_MISMATCH, f"the header {name} isn't {value!r}", 400)
 
 
 def about(message: Message) -> dict[str, Any]:
     """Return the result of `initialize`, `server/discover` or `ping`. Raises `Refused` otherwise."""
-    known: dict[str, Any] = {"capabilities": {"tools": {}}}
+    common: dict[str, Any] = {"capabilities": {"tools": {}}}
     if message.method == "initialize":
         version = (
-            wanted if (wanted := message.params.get("protocolVersion")) in LEGACY else LEGACY[0]
+            requested
+            if (requested := message.params.get("protocolVersion")) in LEGACY
+            else LEGACY[0]
         )
-        return {**known, "protocolVersion": version, "serverInfo": _SERVER}
+        return {**common, "protocolVersion": version, "serverInfo": _SERVER}
     if message.method == "server/discover":
-        return {**known, "supportedVersions": [*MODERN, *LEGACY], **CACHED}
+        return {**common, "supportedVersions": [*MODERN, *LEGACY], **CACHED}
     if message.method == "ping" and not message.version:
         return {}
     raise Refused(NO_METHOD, f"no method {message.method}", 404 if message.version else 200)

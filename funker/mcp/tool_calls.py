@@ -46,7 +46,11 @@ Content = dict[str, Any]
 def body_for(arguments: Mapping[str, Any], signature: Signature) -> tuple[str, bytes]:
     """Return a call's content type and body. Raises `ValueError` for an invalid data URL."""
     parameters = signature.parameters or ()
-    files = [each.name for each in parameters if each.type in BODIES and each.name in arguments]
+    files = [
+        parameter.name
+        for parameter in parameters
+        if parameter.type in BODIES and parameter.name in arguments
+    ]
     if signature.takes_body and arguments:
         (value,) = arguments.values()
         return _bytes_of(value) if files else (JSON, json.dumps(value).encode())
@@ -57,16 +61,18 @@ def body_for(arguments: Mapping[str, Any], signature: Signature) -> tuple[str, b
     for name, value in arguments.items():
         quoted = json.dumps(name, ensure_ascii=False)  # form field names are UTF-8
         head = f"--{boundary}\r\ncontent-disposition: form-data; name={quoted}"
-        kind, data = _bytes_of(value) if name in files else ("", json.dumps(value).encode())
-        head += f'; filename="{name}"\r\ncontent-type: {kind}' if kind else ""
+        content_type, data = _bytes_of(value) if name in files else ("", json.dumps(value).encode())
+        head += f'; filename="{name}"\r\ncontent-type: {content_type}' if content_type else ""
         body += f"{head}\r\n\r\n".encode() + data + b"\r\n"
     return f"multipart/form-data; boundary={boundary}", body + f"--{boundary}--\r\n".encode()
 
 
 def _bytes_of(text: str | None) -> tuple[str, bytes]:
-    found = _DATA_URL.fullmatch(text or "")
+    data_url = _DATA_URL.fullmatch(text or "")
     return (
-        (found[1] or BYTES, base64.b64decode(found[2])) if found else (BYTES, (text or "").encode())
+        (data_url[1] or BYTES, base64.b64decode(data_url[2]))
+        if data_url
+        else (BYTES, (text or "").encode())
     )
 
 
@@ -84,34 +90,38 @@ def tool_result(outcome: Result | Error) -> dict[str, Any]:
 
 def _answer(result: Result) -> dict[str, Any]:
     body = result.body or b""
-    kind = media_type(result.content_type)
-    kind = next((name for name, start in _PICTURES.items() if re.match(start, body)), kind)
-    if kind in _PICTURES or kind.startswith("audio/"):
+    mime_type = media_type(result.content_type)
+    mime_type = next(
+        (name for name, magic in _PICTURES.items() if re.match(magic, body)), mime_type
+    )
+    if mime_type in _PICTURES or mime_type.startswith("audio/"):
         data = base64.b64encode(body).decode()
-        return {"content": [{"type": kind.partition("/")[0], "data": data, "mimeType": kind}]}
+        return {
+            "content": [{"type": mime_type.partition("/")[0], "data": data, "mimeType": mime_type}]
+        }
     try:
         text = body.decode()
     except UnicodeDecodeError:
         blob = base64.b64encode(body).decode()
-        resource = {"uri": f"funker://answer/{result.id}", "mimeType": kind, "blob": blob}
+        resource = {"uri": f"funker://answer/{result.id}", "mimeType": mime_type, "blob": blob}
         return {"content": [{"type": "resource", "resource": resource}]}
-    pictures: list[Content] = []
+    images: list[Content] = []
 
-    def take_out(url: re.Match[str]) -> str:  # a model can't read base64
+    def extract_image(url: re.Match[str]) -> str:  # a model can't read base64
         if url[1] not in _PICTURES:
             return url[0]
-        pictures.append({"type": "image", "data": url[2], "mimeType": url[1]})
-        return f"(picture {len(pictures)})"
+        images.append({"type": "image", "data": url[2], "mimeType": url[1]})
+        return f"(picture {len(images)})"
 
-    content: dict[str, Any] = {"content": [_text(_DATA_URL.sub(take_out, text)), *pictures]}
+    content: dict[str, Any] = {"content": [_text(_DATA_URL.sub(extract_image, text)), *images]}
     # Some clients show the model only the structured content, and older ones require an object.
-    if kind == JSON and text[:1] == "{" and not pictures and len(text) <= MAX_STRUCTURED:
+    if mime_type == JSON and text[:1] == "{" and not images and len(text) <= MAX_STRUCTURED:
         with contextlib.suppress(ValueError, RecursionError):
             content["structuredContent"] = parse_json(text)  # NaN would make the response invalid
     return content
 
 
 def _text(text: str) -> Content:
-    if (rest := len(text) - MAX_TEXT) > 0:
-        text = f"{text[:MAX_TEXT]}\n… {rest} more characters were cut. Ask for a part."
+    if (excess := len(text) - MAX_TEXT) > 0:
+        text = f"{text[:MAX_TEXT]}\n… {excess} more characters were cut. Ask for a part."
     return {"type": "text", "text": text}

@@ -57,53 +57,60 @@ def described(function: str, signature: Signature, *, is_idempotent: bool) -> di
         "name": tool_name(function),
         "description": _SECTION.sub("", signature.doc).strip() or f"Call the function {function}.",
         "inputSchema": _input_schema(signature),
-        "annotations": {name: True for name, is_so in hints.items() if is_so},
+        "annotations": {name: True for name, applies in hints.items() if applies},
     }
 
 
 def _input_schema(signature: Signature) -> Schema:
     parameters = signature.parameters or ()
-    docs = _docs(signature.doc, [each.name for each in parameters])
+    docs = _docs(signature.doc, [parameter.name for parameter in parameters])
     properties = {}
-    for each in parameters:
-        schema = of_annotation(each.type, signature.types) if each.type else of_value(each.default)
-        if not each.required:
+    for parameter in parameters:
+        schema = (
+            of_annotation(parameter.type, signature.types)
+            if parameter.type
+            else of_value(parameter.default)
+        )
+        if not parameter.required:
             schema = without_null(schema) | (
-                {} if each.default is None else {"default": each.default}
+                {} if parameter.default is None else {"default": parameter.default}
             )
-        texts = (docs.get(each.name) or schema.get("description"), each.type in BODIES and _BYTES)
+        texts = (
+            docs.get(parameter.name) or schema.get("description"),
+            parameter.type in BODIES and _BYTES,
+        )
         if text := " ".join(map(str, filter(None, texts))):
             schema["description"] = text
-        properties[each.name] = schema
+        properties[parameter.name] = schema
     return {
         "type": "object",
         "properties": properties,
-        "required": [each.name for each in parameters if each.required],
+        "required": [parameter.name for parameter in parameters if parameter.required],
         "additionalProperties": signature.parameters is None or signature.takes_more,
     }
 
 
 def _docs(doc: str, names: list[str]) -> dict[str, str]:
     """Return the description of each parameter in a docstring."""
-    found: dict[str, str] = {}
-    name = "|".join(map(re.escape, names))
+    descriptions: dict[str, str] = {}
+    name_pattern = "|".join(map(re.escape, names))
     for google, numpy, sphinx in _SECTION.findall(doc):
-        entry = rf"^[ \t]*(?::param (?:\S+ )?)?({name})(?: \(.*?\))?:"
+        entry = rf"^[ \t]*(?::param (?:\S+ )?)?({name_pattern})(?: \(.*?\))?:"
         parts = re.split(
-            rf"^({name})\b.*" if numpy else entry, google or numpy or sphinx, flags=re.M
+            rf"^({name_pattern})\b.*" if numpy else entry, google or numpy or sphinx, flags=re.M
         )
-        found |= {
+        descriptions |= {
             key: " ".join(text.split()) for key, text in zip(parts[1::2], parts[2::2], strict=True)
         }
-    return found
+    return descriptions
 
 
 def mistakes(value: Any, schema: Schema, path: str = "") -> Iterator[str]:
     """Yield a message for each way in which `value` violates `schema`. `path` names the value."""
     if options := schema.get("anyOf"):
-        found = [[*mistakes(value, each, path)] for each in options]
-        if all(found):
-            yield "; or ".join(each[0] for each in found)
+        errors_by_option = [[*mistakes(value, option, path)] for option in options]
+        if all(errors_by_option):
+            yield "; or ".join(errors[0] for errors in errors_by_option)
     elif "enum" in schema and value not in schema["enum"]:
         yield f"{path} has to be one of {', '.join(map(json.dumps, schema['enum']))}"
     elif type(value) not in _TYPES.get(schema.get("type", ""), (type(value),)):
@@ -114,17 +121,17 @@ def mistakes(value: Any, schema: Schema, path: str = "") -> Iterator[str]:
         for index, item in enumerate(value):
             yield from mistakes(item, schema.get("items", {}), f"{path}[{index}]")
     elif type(value) in (int, float):
-        for name, (is_within, words) in _LIMITS.items():
+        for name, (is_within, comparison) in _LIMITS.items():
             if isinstance(limit := schema.get(name), int | float) and not is_within(value, limit):
-                yield f"{path} has to be {words} {limit}"
+                yield f"{path} has to be {comparison} {limit}"
 
 
 def _of_object(value: Mapping[str, Any], schema: Schema, prefix: str) -> Iterator[str]:
-    known = schema.get("properties", {})
+    properties = schema.get("properties", {})
     required = schema.get("required", ())
     yield from (f"{prefix}{name} is missing" for name in required if name not in value)
-    for name, each in value.items():
-        if (its := known.get(name, schema.get("additionalProperties", True))) is False:
-            yield f"there is no {prefix}{name}, only {', '.join(known) or 'a call without any'}"
-        elif its is not True and (each is not None or name in required):
-            yield from mistakes(each, its, prefix + name)
+    for name, item in value.items():
+        if (item_schema := properties.get(name, schema.get("additionalProperties", True))) is False:
+            yield f"there is no {prefix}{name}, only {', '.join(properties) or 'a call without any'}"
+        elif item_schema is not True and (item is not None or name in required):
+            yield from mistakes(item, item_schema, prefix + name)

@@ -151,19 +151,19 @@ class PlatformFunction:
     async def _outcome(self, call: Call) -> Result | Error:
         limits = [ms / 1000 for ms in (call.timeout_ms, call.deadline_ms) if ms is not None]
         try:
-            async with asyncio.timeout(min(limits, default=None)) as limit:
-                answer = await self._handler(call)
-                if isinstance(answer, Result):
-                    return answer.replace(id=call.id)
-                content_type, body = encode_value(answer)
+            async with asyncio.timeout(min(limits, default=None)) as timeout:
+                value = await self._handler(call)
+                if isinstance(value, Result):
+                    return value.replace(id=call.id)
+                content_type, body = encode_value(value)
         except CallError as error:
             return Error(**error.fields() | {"id": call.id, "retry_safe": False})
         except Exception as error:
-            if isinstance(error, TimeoutError) and limit.expired():
+            if isinstance(error, TimeoutError) and timeout.expired():
                 message = f"the call exceeded its time limit of {min(limits):g} s"
                 return Error(id=call.id, code="deadline_exceeded", message=message)
-            is_mistake_of_ours = not isinstance(error, FunkerError)
-            if is_mistake_of_ours:
+            is_bug = not isinstance(error, FunkerError)
+            if is_bug:
                 log.exception("%s: a call has failed", self._function)
             return Error(
                 id=call.id,
@@ -171,11 +171,11 @@ class PlatformFunction:
                 message=str(error),
                 hint=getattr(error, "hint", ""),
                 exception_type=type(error).__name__,
-                traceback=traceback.format_exc() if is_mistake_of_ours else "",
+                traceback=traceback.format_exc() if is_bug else "",
             )
         return Result(id=call.id, content_type=content_type, body=body)
 
-    def _complain(self, why: str) -> None:
-        if why and why != self._said:
-            log.warning("%s isn't served: %s", self._function, why)
-        self._said = why or self._said
+    def _complain(self, reason: str) -> None:
+        if reason and reason != self._said:
+            log.warning("%s isn't served: %s", self._function, reason)
+        self._said = reason or self._said

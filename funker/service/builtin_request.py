@@ -25,10 +25,10 @@ R = TypeVar("R", bound=Request)
 
 def read_request(call: Call, kinds: Mapping[str, type[R]]) -> tuple[type[R], dict[str, Any]]:
     """Return the request's class and its unvalidated fields. Raises `SpecError`."""
-    given = decode_value(call.content_type, call.body or b"")
-    if not isinstance(given, dict):
+    fields = decode_value(call.content_type, call.body or b"")
+    if not isinstance(fields, dict):
         raise SpecError("body", "expected a JSON object", hint='Send {"do": "ls"}, for example.')
-    do = given.pop("do", None)
+    do = fields.pop("do", None)
     if not isinstance(do, str) or do not in kinds:
         raise SpecError("do", f"{do!r} isn't one of {', '.join(kinds)}")
-    return kinds[do], given
+    return kinds[do], fields

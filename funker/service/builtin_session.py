@@ -83,9 +83,9 @@ class PlatformFunctionSession:
             case Ack(id=id) if id == self._identity.session:
                 self._bye_until = NEVER
             case Ack(id=id, ids=ids):
-                for each in (id, *ids):
-                    if each in self._held:
-                        self._forget(each)
+                for call_id in (id, *ids):
+                    if call_id in self._held:
+                        self._forget(call_id)
             case Cancel(id=id) if id in self._calls and id not in self._held:
                 return [CancelHandler(id)]
             case Ping(number=number):
@@ -97,8 +97,8 @@ class PlatformFunctionSession:
         return []
 
     def _on_call(self, call: Call, now: float) -> Action | None:
-        if (known := self._calls.get(call.id)) is not None:
-            return known.outcome or self._identity.accept(call.id)
+        if (existing := self._calls.get(call.id)) is not None:
+            return existing.outcome or self._identity.accept(call.id)
         verdict = self._ledger.judge(
             call, link=self._router.link, is_free=self._free() > 0, is_closed=self._closed
         )
@@ -143,9 +143,10 @@ class PlatformFunctionSession:
     # Timers
 
     def due(self) -> float:
-        """When to call `on_time` at the latest."""
-        unsaid, held = (next(iter(t.values()), NEVER) for t in (self._unsaid, self._held))
-        return min(unsaid, held, self._bye_until, self._router.due())
+        """Return the latest time at which `on_time` must be called."""
+        next_accept = next(iter(self._unsaid.values()), NEVER)
+        next_expiry = next(iter(self._held.values()), NEVER)
+        return min(next_accept, next_expiry, self._bye_until, self._router.due())
 
     def on_time(self, now: float) -> list[Action]:
         actions: list[Action] = []
@@ -167,8 +168,8 @@ class PlatformFunctionSession:
 
     def _free(self) -> int:
         # Unacknowledged outcomes use memory, so their number is limited too.
-        room = 2 * self._slots - len(self._calls)
-        return 0 if self._closed else max(0, min(self._slots - self._running, room))
+        capacity = 2 * self._slots - len(self._calls)
+        return 0 if self._closed else max(0, min(self._slots - self._running, capacity))
 
     def _forget(self, id: str) -> None:
         del self._held[id]
@@ -197,4 +198,4 @@ class _Call(NamedTuple):
 
 def _overdue(times: dict[str, float], now: float) -> list[str]:
     """Return the keys whose time has passed. `times` must be ordered by time."""
-    return list(itertools.takewhile(lambda each: times[each] <= now, times))
+    return list(itertools.takewhile(lambda key: times[key] <= now, times))

@@ -30,21 +30,21 @@ class Problem(NamedTuple):
         return self._asdict()
 
 
-def silent_router(why: str) -> Problem:
-    remedy = "`funker up` starts it again, or says what is wrong"
-    return Problem("router", f"the controller doesn't answer: {one_line(why)}", remedy)
+def silent_router(reason: str) -> Problem:
+    remedy = "`funker up` restarts it, or reports what is wrong"
+    return Problem("router", f"the controller isn't responding: {one_line(reason)}", remedy)
 
 
 def problems(status: RouterStatus) -> list[Problem]:
     """Return the controller's conditions, based on the router's status."""
-    found = [
+    conditions = [
         *_silence("reconciler", status.snapshot_age_s, status),
         # The gateway is optional, so it only counts as down if it has reported before.
         *(_silence("gateway", status.gateway_age_s, status) if status.gateway_age_s else ()),
         *_silence("jobs", status.jobs_age_s, status),
-        *(problem for fact in status.facts if (problem := _about(fact))),
+        *(condition for report in status.facts if (condition := _about(report))),
     ]
-    return [*dict.fromkeys(found)]
+    return [*dict.fromkeys(conditions)]
 
 
 #: The status message and hint for each component that has stopped reporting.
@@ -64,24 +64,27 @@ _SILENT: Mapping[str, tuple[str, str]] = {
 }
 
 
-def _silence(part: str, age_s: float | None, status: RouterStatus) -> Iterator[Problem]:
+def _silence(component: str, age_s: float | None, status: RouterStatus) -> Iterator[Problem]:
     """Yield a condition if the component hasn't reported for `DOWN_THRESHOLD_S`.
 
     `age_s` is the age of its last report, or None if it hasn't reported since the router started.
     """
     silent_s = status.uptime_s if age_s is None else age_s
     if silent_s > STOPPED_S:
-        yield Problem(part, *_SILENT[part], silent_s)
+        yield Problem(component, *_SILENT[component], silent_s)
 
 
-def _about(fact: Fact) -> Problem | None:
-    why = one_line(fact.why)
-    if fact.kind == "start":
-        return Problem("jobs", f"the jobs' process can't start: {why}", "see its log")
-    if fact.kind == "store" and fact.age_s >= STOPPED_S:
+def _about(report: Fact) -> Problem | None:
+    reason = one_line(report.why)
+    if report.kind == "start":
+        return Problem("jobs", f"the job service can't start: {reason}", "see its log")
+    if report.kind == "store" and report.age_s >= STOPPED_S:
         remedy = "check the disk or the database that stores the jobs"
-        return Problem("store", f"jobs aren't stored, and don't run: {why}", remedy, fact.age_s)
-    if fact.kind == "node" and fact.age_s >= STOPPED_S:
-        says = f"the node {why} is down, and its replicas don't count"
-        return Problem("node", says, f"start it, or forget it: `docker node rm {why}`", fact.age_s)
+        return Problem(
+            "store", f"jobs aren't stored, and don't run: {reason}", remedy, report.age_s
+        )
+    if report.kind == "node" and report.age_s >= STOPPED_S:
+        message = f"the node {reason} is down, and its replicas don't count"
+        remedy = f"start it, or remove it: `docker node rm {reason}`"
+        return Problem("node", message, remedy, report.age_s)
     return None

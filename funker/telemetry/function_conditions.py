@@ -21,15 +21,17 @@ LEVELS = ("bad", "slow", "note")
 PATIENCE_S = 1.0
 #: A component or activity counts as down after this long. A controller restart takes up to 20 s.
 STOPPED_S = 30.0
-#: Seconds without calls that are worth a word, and for which calls are remembered.
-QUIET_S, KNOWN_S = 3600.0, 7 * 86_400.0
-#: Kinds of troubles in which nothing runs any more.
+#: A function is reported as unused after this long without calls.
+QUIET_S = 3600.0
+#: How long the call history is kept. Beyond it, "never called" can't be established.
+KNOWN_S = 7 * 86_400.0
+#: Kinds of conditions in which work has stopped entirely.
 STOPPED = ("start", "crash", "circle", "schedule", "due")
-#: What keeps calls waiting, by the autoscaler's `limit`.
+#: Why calls are queued, by the autoscaler's `limit`.
 _LIMITS = {
-    "max": "as --max is {max}",
-    "engine": "as replicas can't start faster",
-    "machine": "as the machine has no more room",
+    "max": "because --max is {max}",
+    "engine": "because replicas can't start faster",
+    "machine": "because the machine is at capacity",
 }
 
 
@@ -60,8 +62,8 @@ class Trouble(NamedTuple):
         """The status message, with its time converted to the local time zone."""
         if not self.at:
             return self.says
-        here = f"{datetime.fromtimestamp(self.at, UTC).astimezone():%H:%M}"
-        return re.sub(r"\d\d:\d\d UTC$", here, self.says)
+        local_time = f"{datetime.fromtimestamp(self.at, UTC).astimezone():%H:%M}"
+        return re.sub(r"\d\d:\d\d UTC$", local_time, self.says)
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
@@ -79,40 +81,40 @@ def troubles(
     awaiting: Mapping[str, int] = {},
 ) -> dict[str, list[Trouble]]:
     """Return the conditions of each function, worst first."""
-    facts = [each for each in facts if each.function and each.age_s >= STOPPED_S]
+    facts = [report for report in facts if report.function and report.age_s >= STOPPED_S]
     failing = {
         name: state
         for name, state in functions.items()
         if broken(state)
         or (is_failing(state.recent.errors, state.recent.calls) and not _is_over(state))
     }
-    slow = {name for name, each in paces.items() if each.is_slower}
-    mended = {name: at for name in paces if (at := _mended_at(name, paces))}
-    found = {}
+    slow = {name for name, latency in paces.items() if latency.is_slower}
+    recovered = {name: at for name in paces if (at := _mended_at(name, paces))}
+    by_function = {}
     for name, state in functions.items():
-        its_pace = paces.get(name, UNKNOWN)
-        about = [
+        latency = paces.get(name, UNKNOWN)
+        function_conditions = [
             *_about_crashes(state),
             *_about_start(state),
             *_about_circle(name, state),
-            *_about_errors(name, state, its_pace, failing),
-            *_about_stopped(each for each in facts if each.function == name),
+            *_about_errors(name, state, latency, failing),
+            *_about_stopped(report for report in facts if report.function == name),
             *_about_jobs(dead_jobs.get(name, 0)),
             *_about_waiting(state),
             *(
-                _about_recovery(its_pace, mended[name])
-                if name in mended
-                else _about_pace(name, its_pace, slow)
+                _about_recovery(latency, recovered[name])
+                if name in recovered
+                else _about_pace(name, latency, slow)
             ),
         ]
-        about.sort(key=lambda trouble: LEVELS.index(trouble.level))
-        found[name] = about or [*_about_rest(state)]
+        function_conditions.sort(key=lambda condition: LEVELS.index(condition.level))
+        by_function[name] = function_conditions or [*_about_rest(state)]
         if state.rolled_back:
-            found[name].append(Trouble("note", "rollback", one_line(state.rolled_back)))
-        if number := awaiting.get(name):
-            jobs = "1 job waits" if number == 1 else f"{number} jobs wait"
-            found[name].append(Trouble("note", "answers", f"{jobs} for a signal"))
-    return found
+            by_function[name].append(Trouble("note", "rollback", one_line(state.rolled_back)))
+        if waiting_jobs := awaiting.get(name):
+            jobs = "1 job waits" if waiting_jobs == 1 else f"{waiting_jobs} jobs wait"
+            by_function[name].append(Trouble("note", "answers", f"{jobs} for a signal"))
+    return by_function
 
 
 def broken(state: FunctionStatus) -> str:
@@ -127,33 +129,34 @@ def broken(state: FunctionStatus) -> str:
 def one_line(text: str) -> str:
     """Return the first line without control characters."""
     line = text.strip().partition("\n")[0]
-    return " ".join("".join(one if one.isprintable() else " " for one in line).split())
+    return " ".join("".join(char if char.isprintable() else " " for char in line).split())
 
 
 def _about_crashes(state: FunctionStatus) -> Iterator[Trouble]:
     if state.crash_loop:  # no counts in the message, because it becomes a metric label
-        says = f"In a crash loop: the process {one_line(state.crash_loop.how)}"
-        yield Trouble("bad", "crash", says)
+        message = f"In a crash loop: the process {one_line(state.crash_loop.how)}"
+        yield Trouble("bad", "crash", message)
 
 
 def _about_start(state: FunctionStatus) -> Iterator[Trouble]:
-    if why := broken(state):
-        yield Trouble("bad", "start", f"Can't start: {one_line(why)}")
+    if reason := broken(state):
+        yield Trouble("bad", "start", f"Can't start: {one_line(reason)}")
 
 
 def _about_circle(name: str, state: FunctionStatus) -> Iterator[Trouble]:
     others = [other for other in state.circle if other != name]
     if others:
-        who = f"{name} and {others[0]}"
+        names = f"{name} and {others[0]}"
         if more := len(others) - 1:  # not named, because the client may lack permission to see them
-            who = f"{name}, {others[0]} and {more} more"
-        yield Trouble("bad", "circle", f"{who} wait for each other", cause=others[0])
+            names = f"{name}, {others[0]} and {more} more"
+        message = f"{names} wait for each other (deadlock)"
+        yield Trouble("bad", "circle", message, cause=others[0])
     elif state.circle:
         yield Trouble("bad", "circle", f"{name} waits for itself (deadlock)")
 
 
 def _about_errors(
-    name: str, state: FunctionStatus, its_pace: Pace, failing: Mapping[str, FunctionStatus]
+    name: str, state: FunctionStatus, latency: Pace, failing: Mapping[str, FunctionStatus]
 ) -> Iterator[Trouble]:
     errors = state.recent.errors
     calls = state.recent.calls
@@ -162,23 +165,23 @@ def _about_errors(
     error = one_line(state.recent.error)
     reason = f": {error}" if error else ""
     if name not in failing:
-        number = f"{calls} call{'' if calls == 1 else 's'}"
+        total = f"{calls} call{'' if calls == 1 else 's'}"
         if calls < FEWEST:  # too few calls to diagnose, so only report the counts
-            yield Trouble("note", "errors", f"{errors} of {number} failed{reason}")
+            yield Trouble("note", "errors", f"{errors} of {total} failed{reason}")
         elif is_failing(errors, calls):
             last = f"none of the last {state.recent.good}"
-            yield Trouble("note", "errors", f"{errors} of {number} failed, but {last}{reason}")
+            yield Trouble("note", "errors", f"{errors} of {total} failed, but {last}{reason}")
         return
-    share = "Every call fails"
+    summary = "Every call fails"
     if errors < calls:
-        share = f"{max(1, 100 * errors // calls)} % fail"
-    for other in its_pace.spent:
+        summary = f"{max(1, 100 * errors // calls)} % fail"
+    for other in latency.spent:
         if other in failing and other != name and _passes_on(error, other, failing[other]):
-            yield Trouble("bad", "errors", f"{share}, because {other} does", cause=other)
+            yield Trouble("bad", "errors", f"{summary} because of {other}", cause=other)
             return
-    since = its_pace.failing_since
+    since = latency.failing_since
     when = f" since version {since}" if since else ""
-    yield Trouble("bad", "errors", f"{share}{when}{reason}", since=since)
+    yield Trouble("bad", "errors", f"{summary}{when}{reason}", since=since)
 
 
 def _is_over(state: FunctionStatus) -> bool:
@@ -186,20 +189,20 @@ def _is_over(state: FunctionStatus) -> bool:
     return is_over(recent.errors, recent.calls, recent.good)
 
 
-def _passes_on(error: str, other: str, state: FunctionStatus) -> bool:
+def _passes_on(error: str, callee: str, state: FunctionStatus) -> bool:
     """Whether `error` names the function `callee`, or contains that function's own error."""
-    theirs = one_line(state.recent.error or broken(state))
-    return other in error or bool(theirs and theirs in error)
+    callee_error = one_line(state.recent.error or broken(state))
+    return callee in error or bool(callee_error and callee_error in error)
 
 
-def _about_stopped(facts: Iterable[Fact]) -> Iterator[Trouble]:
-    for kind, _, why, _ in facts:
+def _about_stopped(reports: Iterable[Fact]) -> Iterator[Trouble]:
+    for kind, _, reason, _ in reports:
         if kind == "schedule":
-            says = f"Can't run its schedule: {why}" if why else "Has missed its schedule"
-            yield Trouble("bad", "schedule", says)
+            message = f"Can't run its schedule: {reason}" if reason else "Has missed its schedule"
+            yield Trouble("bad", "schedule", message)
         elif kind == "due":
-            says = "Due jobs don't start"
-            yield Trouble("bad", "due", f"{says}, as {why}" if why else says)
+            message = "Due jobs don't start"
+            yield Trouble("bad", "due", f"{message}, because {reason}" if reason else message)
 
 
 def _about_jobs(dead: int) -> Iterator[Trouble]:
@@ -211,55 +214,62 @@ def _about_waiting(state: FunctionStatus) -> Iterator[Trouble]:
     is_explained = broken(state) or state.circle
     if state.queued and (state.waiting_s or 0.0) >= PATIENCE_S and not is_explained:
         scaling = state.scaling or {}
-        why = _LIMITS.get(scaling.get("limit", ""), "").format_map(scaling)
+        reason = _LIMITS.get(scaling.get("limit", ""), "").format_map(scaling)
         if is_stopped(state):
-            why = "as the function is stopped"
+            reason = "because the function is stopped"
         waiting = "1 call waits" if state.queued == 1 else f"{state.queued} calls wait"
-        yield Trouble("slow", "waiting", f"{waiting}, {why}" if why else waiting)
+        yield Trouble("slow", "waiting", f"{waiting}, {reason}" if reason else waiting)
 
 
-def _mended_at(name: str, paces: Mapping[str, Pace], callers: tuple[str, ...] = ()) -> float:
+def _mended_at(name: str, latencies: Mapping[str, Pace], callers: tuple[str, ...] = ()) -> float:
     """Return when a slow version of this function or of its bottleneck was replaced, or 0."""
-    its_pace = paces.get(name, UNKNOWN)
-    if its_pace.mended_at and not its_pace.is_slower:
-        return its_pace.mended_at
-    if name in callers or name not in paces or its_pace.is_slower is False:
+    latency = latencies.get(name, UNKNOWN)
+    if latency.mended_at and not latency.is_slower:
+        return latency.mended_at
+    if name in callers or name not in latencies or latency.is_slower is False:
         return 0.0
-    return _mended_at(its_pace.main_part, paces, (*callers, name))
+    return _mended_at(latency.main_part, latencies, (*callers, name))
 
 
-def _about_recovery(its_pace: Pace, at: float) -> Iterator[Trouble]:
-    is_own = its_pace.mended_at == at and not its_pace.is_slower
-    cause = "" if is_own else its_pace.main_part
-    why = f"because of {cause}" if cause else f"in version {its_pace.slow_version}"
+def _about_recovery(latency: Pace, at: float) -> Iterator[Trouble]:
+    is_own = latency.mended_at == at and not latency.is_slower
+    cause = "" if is_own else latency.main_part
+    reason = f"because of {cause}" if cause else f"in version {latency.slow_version}"
     since = f"{datetime.fromtimestamp(at, UTC):%H:%M} UTC"
-    yield Trouble("note", "recovering", f"Was slow {why}. Recovering since {since}", cause, at=at)
+    yield Trouble(
+        "note", "recovering", f"Was slow {reason}. Recovering since {since}", cause, at=at
+    )
 
 
 def about_quiet(state: FunctionStatus, last_at: float, now: float) -> Iterator[Trouble]:
     """Yield a condition if a function is unused. `last_at` is its last stored call's time, or 0."""
-    heard_s = now if state.last_call_s is None else state.last_call_s
-    quiet_s = min(now - (last_at or state.created or 0.0), heard_s)
-    if quiet_s < QUIET_S or state.inflight or state.queued:
+    router_idle_s = now if state.last_call_s is None else state.last_call_s
+    idle_s = min(now - (last_at or state.created or 0.0), router_idle_s)
+    if idle_s < QUIET_S or state.inflight or state.queued:
         return
-    hours = int(quiet_s // 3600)
-    says = f"No calls for {hours} h" if hours < 48 else f"No calls for {hours // 24} days"
+    hours = int(idle_s // 3600)
+    message = f"No calls for {hours} h" if hours < 48 else f"No calls for {hours // 24} days"
     if not last_at and state.last_call_s is None:
-        says = "Never called" if quiet_s < KNOWN_S else "No calls for a week or more"
-    yield Trouble("note", "quiet", says)
+        message = "Never called" if idle_s < KNOWN_S else "No calls for a week or more"
+    yield Trouble("note", "quiet", message)
 
 
-def _about_pace(name: str, its_pace: Pace, slow: set[str]) -> Iterator[Trouble]:
-    part = its_pace.main_part
-    now_ms = its_pace.median_ms
-    was_ms = its_pace.was_ms
-    if part in slow and part != name and its_pace.is_slower is not False:
-        yield Trouble("slow", "slow", f"Slow, because {part} is", part, 0, now_ms, was_ms)
-    elif its_pace.is_slower:
-        since = its_pace.slower_since
+def _about_pace(name: str, latency: Pace, slow: set[str]) -> Iterator[Trouble]:
+    bottleneck = latency.main_part
+    median_ms = latency.median_ms
+    baseline_ms = latency.was_ms
+    if bottleneck in slow and bottleneck != name and latency.is_slower is not False:
+        message = f"Slow because of {bottleneck}"
+        yield Trouble("slow", "slow", message, bottleneck, 0, median_ms, baseline_ms)
+    elif latency.is_slower:
+        since = latency.slower_since
         when = f" since version {since}" if since else ""
-        why = {QUEUE: ", as calls wait for a free replica", START: ", as calls wait for a start"}
-        yield Trouble("slow", "slow", f"Slow{when}{why.get(part, '')}", "", since, now_ms, was_ms)
+        reasons = {
+            QUEUE: ", because calls wait for a free replica",
+            START: ", because calls wait for cold starts",
+        }
+        message = f"Slow{when}{reasons.get(bottleneck, '')}"
+        yield Trouble("slow", "slow", message, "", since, median_ms, baseline_ms)
 
 
 def is_stopped(state: FunctionStatus) -> bool:

@@ -14,22 +14,31 @@ from typing import NamedTuple, Self
 
 from funker.telemetry.rollups import START, CallMinute, milliseconds, quantile_ms
 
-#: Fewest calls for a comparison.
+#: Minimum number of calls for a comparison.
 FEWEST = 20
-#: A function is slow if half of its calls surely take so many times as long, and so many ms more.
-TIMES, MORE_MS = 1.6, 10
-#: A slow function stays slow down to this share of the difference: a quiet hour is no recovery.
+#: A function is slow if its p50 latency significantly exceeds the baseline times this factor.
+TIMES = 1.6
+#: The p50 latency must also exceed the baseline by at least this much.
+MORE_MS = 10
+#: Hysteresis: a slow function stays slow down to this fraction of the threshold's margin, so that
+#: an hour of low traffic doesn't count as a recovery.
 STAYS = 0.5
-#: A chance that is none.
+#: Significance level: a run of successes less likely than this means that the failures have ended.
 NEVER = 0.001
-#: Standard deviations that chance alone would need, to call a function slower or failing.
-SURE, VERY_SURE = 2.0, 3.5
-#: Fewest errors, and the share of errors from which a function counts as failing.
-ERRORS, FAILING = 3, 0.01
-#: Share of the time in another function from which this function is the cause.
+#: Standard deviations required to report a function as slow.
+SURE = 2.0
+#: Standard deviations required to report a function as failing.
+VERY_SURE = 3.5
+#: Minimum number of errors to report a function as failing.
+ERRORS = 3
+#: The error rate above which a function counts as failing.
+FAILING = 0.01
+#: The fraction of the total time from which a callee, the queue or cold starts are the bottleneck.
 BLAME = 0.6
-#: Parts of a function's time, beside the names of other functions. No function has these names.
-OWN, QUEUE = "", "+queue"
+#: The key in `spent` for the function's own work. The other keys are mostly names of callees.
+OWN = ""
+#: The key in `spent` for time in the queue. It isn't a valid function name.
+QUEUE = "+queue"
 
 
 class Counts(NamedTuple):
@@ -43,19 +52,19 @@ class Counts(NamedTuple):
     spent: Mapping[str, int] = {}
 
     @classmethod
-    def of(cls, minutes: Iterable[CallMinute]) -> Self:
+    def of(cls, rollups: Iterable[CallMinute]) -> Self:
         calls = 0
         errors = 0
         took: Counter[int] = Counter()
         spent: Counter[str] = Counter()
-        for minute in minutes:
-            calls = calls + minute.calls
-            errors = errors + minute.errors
-            took.update(minute.took)
-            start_ms = minute.others.get(START, 0)
-            spent[QUEUE] += minute.queue_ms - start_ms
-            spent[OWN] += max(0, minute.run_ms + start_ms - sum(minute.others.values()))
-            spent.update(minute.others)
+        for rollup in rollups:
+            calls = calls + rollup.calls
+            errors = errors + rollup.errors
+            took.update(rollup.took)
+            start_ms = rollup.others.get(START, 0)
+            spent[QUEUE] += rollup.queue_ms - start_ms
+            spent[OWN] += max(0, rollup.run_ms + start_ms - sum(rollup.others.values()))
+            spent.update(rollup.others)
         return cls(calls, errors, dict(took), dict(spent))
 
 
@@ -86,8 +95,8 @@ class Pace(NamedTuple):
     @property
     def main_part(self) -> str:
         """The key in `spent` with at least `BOTTLENECK_FRACTION` of the time, or else `OWN_KEY`."""
-        part = max(self.spent, key=self.spent.__getitem__, default=OWN)
-        return part if self.spent.get(part, 0) >= BLAME * sum(self.spent.values()) else OWN
+        key = max(self.spent, key=self.spent.__getitem__, default=OWN)
+        return key if self.spent.get(key, 0) >= BLAME * sum(self.spent.values()) else OWN
 
 
 UNKNOWN = Pace()
@@ -101,20 +110,20 @@ def pace(
     `before` has the calls of the previous version, and `earlier` the older calls of this `version`.
     `last` is the previous result for this version, for hysteresis.
     """
-    share = STAYS if last.is_slower else 1.0
-    slower = _is_slower(now, before, share)
+    margin_factor = STAYS if last.is_slower else 1.0
+    slower = _is_slower(now, before, margin_factor)
     since = version
-    was = before
-    if not slower and (own := _is_slower(now, earlier, share)) is not None:
-        slower = own
+    baseline = before
+    if not slower and (slower_than_earlier := _is_slower(now, earlier, margin_factor)) is not None:
+        slower = slower_than_earlier
         since = 0
-        was = earlier
+        baseline = earlier
     return Pace(
         slower,
         since if slower else 0,
         version if fails_more(now.calls, now.errors, before.calls, before.errors) else 0,
         quantile_ms(now.took, 0.5),
-        quantile_ms(was.took, 0.5),
+        quantile_ms(baseline.took, 0.5),
         quantile_ms(now.took, 0.95),
         now.spent,
         now.calls,
@@ -126,10 +135,11 @@ def is_failing(errors: int, calls: int, usual: float = 0.0) -> bool:
     """Whether the error rate is significantly above both `baseline_rate` and `MAX_ERROR_RATE`."""
     if errors < ERRORS:
         return False
-    # The lower end of Wilson's interval.
-    share, z2 = errors / calls, VERY_SURE**2 / calls
-    spread = VERY_SURE * sqrt(share * (1 - share) / calls + z2 / calls / 4)
-    return (share + z2 / 2 - spread) / (1 + z2) > max(FAILING, usual)
+    # The lower bound of the Wilson score interval.
+    rate = errors / calls
+    z2 = VERY_SURE**2 / calls
+    spread = VERY_SURE * sqrt(rate * (1 - rate) / calls + z2 / calls / 4)
+    return (rate + z2 / 2 - spread) / (1 + z2) > max(FAILING, usual)
 
 
 def fails_more(calls: int, errors: int, calls_before: int, errors_before: int) -> bool:
@@ -144,12 +154,14 @@ def is_over(errors: int, calls: int, good: int) -> bool:
     return good >= FEWEST and (1 - errors / calls) ** good < NEVER
 
 
-def _is_slower(now: Counts, before: Counts, share: float) -> bool | None:
+def _is_slower(now: Counts, before: Counts, margin_factor: float) -> bool | None:
     calls = sum(now.took.values())
-    usual = quantile_ms(before.took, 0.5)
-    if usual is None or calls < FEWEST or sum(before.took.values()) < FEWEST:
+    baseline_ms = quantile_ms(before.took, 0.5)
+    if baseline_ms is None or calls < FEWEST or sum(before.took.values()) < FEWEST:
         return None
-    limit = usual + max(usual * (TIMES - 1), MORE_MS) * share
-    slow = sum(number for place, number in now.took.items() if milliseconds(place) > limit)
+    threshold_ms = baseline_ms + max(baseline_ms * (TIMES - 1), MORE_MS) * margin_factor
+    slow_calls = sum(
+        count for bucket, count in now.took.items() if milliseconds(bucket) > threshold_ms
+    )
     # A sign test: significantly more than half of the calls exceed the threshold.
-    return slow > calls / 2 + SURE * sqrt(calls) / 2
+    return slow_calls > calls / 2 + SURE * sqrt(calls) / 2

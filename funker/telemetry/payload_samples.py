@@ -38,9 +38,9 @@ class CallContents(NamedTuple):
 
 def beginning(body: bytes) -> str | None:
     """Return the first `MAX_SAMPLE_BYTES` as text, or None if they aren't valid UTF-8."""
-    part = body if len(body) <= BEGINNING else whole_characters(body[:BEGINNING])
+    prefix = body if len(body) <= BEGINNING else whole_characters(body[:BEGINNING])
     try:
-        return part.decode()
+        return prefix.decode()
     except UnicodeDecodeError:
         return None
 

@@ -58,31 +58,33 @@ class ServedRequests:
     def all(self) -> Iterator[tuple[int, int, int]]:
         """Yield (status, milliseconds, count) for all requests, including those with a record."""
         yield from ((status, took_ms, number) for (status, took_ms), number in self.counts.items())
-        yield from ((each.status, each.took_ms, 1) for each in self.receipts)
+        yield from ((record.status, record.took_ms, 1) for record in self.receipts)
 
     def to_json(self) -> bytes:
         counts = [(status, took_ms, number) for (status, took_ms), number in self.counts.items()]
-        receipts = [each._replace(message=clip(each.message, MESSAGE)) for each in self.receipts]
-        return json.dumps({"counts": counts, "receipts": receipts}).encode()
+        records = [
+            record._replace(message=clip(record.message, MESSAGE)) for record in self.receipts
+        ]
+        return json.dumps({"counts": counts, "receipts": records}).encode()
 
     @classmethod
     def from_json(cls, body: bytes) -> ServedRequests:
         """Parse the body of a SERVED message. Raises `ProtocolError`."""
-        made = cls()
+        stats = cls()
         try:
             fields = json.loads(body)
             for status, took_ms, number in fields["counts"]:
-                made.counts[_count(status), _count(took_ms)] = _count(number)
+                stats.counts[_count(status), _count(took_ms)] = _count(number)
             for id, status, took_ms, code, message, *sizes in fields["receipts"]:
                 texts = (str(text)[:MESSAGE] for text in (id, code, message))
                 id, code, message = texts
-                figures = (_count(figure) for figure in sizes[:3])
-                made.receipts.append(
-                    Receipt(id, _count(status), _count(took_ms), code, message, *figures)
+                numbers = (_count(size) for size in sizes[:3])
+                stats.receipts.append(
+                    Receipt(id, _count(status), _count(took_ms), code, message, *numbers)
                 )
         except (ValueError, KeyError, TypeError, RecursionError) as error:
             raise ProtocolError(f"SERVED: {error!r:.100}") from None
-        return made
+        return stats
 
 
 def _count(value: object) -> int:

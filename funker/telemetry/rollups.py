@@ -41,29 +41,29 @@ class CallMinute(NamedTuple):
 
     @classmethod
     def from_json(cls, values: Mapping[str, Any]) -> Self:
-        took = {int(place): number for place, number in values["took"].items()}
+        took = {int(bucket): count for bucket, count in values["took"].items()}
         return cls(**{**{name: values[name] for name in cls._fields}, "took": took})
 
 
 def place_of(took_ms: int) -> int:
-    digits = took_ms.bit_length() - 3
-    place = took_ms if digits <= 0 else (digits << 2) + (took_ms >> digits)
-    return place if place < PLACES else PLACES - 1
+    shift = took_ms.bit_length() - 3
+    bucket = took_ms if shift <= 0 else (shift << 2) + (took_ms >> shift)
+    return bucket if bucket < PLACES else PLACES - 1
 
 
-def milliseconds(place: int) -> float:
+def milliseconds(bucket: int) -> float:
     """Return the midpoint of a bucket's range, in milliseconds."""
-    digits = (place >> 2) - 1
-    if digits <= 0:
-        return float(place)
-    return ((4 + (place & 3)) * 2 + 1) * (1 << digits) / 2
+    shift = (bucket >> 2) - 1
+    if shift <= 0:
+        return float(bucket)
+    return ((4 + (bucket & 3)) * 2 + 1) * (1 << shift) / 2
 
 
-def quantile_ms(took: Mapping[int, int], share: float) -> float | None:
+def quantile_ms(histogram: Mapping[int, int], quantile: float) -> float | None:
     """Return a quantile (0 to 1) of a latency histogram, or None if the histogram is empty."""
-    left = share * sum(took.values())
-    for place in sorted(took):
-        left -= took[place]
-        if left <= 0:
-            return milliseconds(place)
+    remaining = quantile * sum(histogram.values())
+    for bucket in sorted(histogram):
+        remaining -= histogram[bucket]
+        if remaining <= 0:
+            return milliseconds(bucket)
     return None
