@@ -21,6 +21,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from funker.gateway.request.cache_refresh import FunctionList
 from funker.gateway.request.routes import host_of
 
 FILES = Path(__file__).parents[2] / "dashboard"
@@ -83,7 +84,8 @@ def policy(host: str) -> str:
 
 async def page_file(request: Request) -> Response:
     """Serve the dashboard's index page or one of its files."""
-    hosts = request.app.state.functions.directory.hosts
+    refresher: FunctionList = request.app.state.functions
+    hosts = refresher.directory.hosts
     name = request.path_params.get("file", INDEX)
     file = _files().get(name)
     if file is None or not hosts.is_page(host_of(request.scope["headers"])):

@@ -14,7 +14,7 @@ from starlette.routing import Route
 from funker import __version__
 from funker.gateway.api.builtin_calls import credential
 from funker.gateway.api.openfaas import NAMESPACE, OPERATIONS, Operation
-from funker.gateway.api.tool_list import Tool
+from funker.gateway.api.tool_list import Tool, ToolList
 from funker.gateway.response.from_outcome import STATUS
 from funker.protocol.errors import CallError
 from funker.protocol.messages import BYTES, JSON

@@ -265,7 +265,7 @@ class ClientConnection(asyncio.Protocol):
         self.update_reading()
 
     def update_reading(self) -> None:
-        """Apply backpressure: pause reading while requests are queued or the body buffer is full."""
+        """Apply backpressure: pause reading while requests are queued or the buffer is full."""
         requests = self._requests
         should_read = not requests or (len(requests) == 1 and requests[0].held <= AHEAD)
         if should_read != self._is_reading and not self._is_half_closed:

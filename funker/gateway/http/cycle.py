@@ -118,7 +118,7 @@ class Conversation(Answerer):
         self._received.connection.break_off(self._received)
 
     def pass_on(self) -> bool:
-        """Pass the request to another handler, and return whether there is one. Call before `read`."""
+        """Pass the request to another handler. False if there is none. Call before `read`."""
         if (handler := self._reroute(self._received)) is None:
             return False
         self.is_over = True

@@ -23,7 +23,7 @@ class Dispatcher:
         self,
         app: Handle,
         leases: Visits,
-        directory: Directory,
+        cache: Directory,
         clients: ClientAddresses,
         sessions: Sessions,
         tracer: Tracer | None = None,
@@ -32,7 +32,7 @@ class Dispatcher:
         self._sessions = sessions
         self._visits = leases
         self._tracer = tracer
-        self._directory = directory
+        self._directory = cache
         self._clients = clients
 
     def handler_for(self, incoming: Received) -> Answerer:

@@ -187,7 +187,7 @@ class Visit:
             self.connection = None
 
     def note(self, record: Receipt) -> None:
-        """Count a request, or keep its record if it failed, was delayed, or is the slowest so far."""
+        """Count a request, or keep its record if it failed, waited, or is the slowest so far."""
         is_notable = record.code or record.status >= 500 or record.took_ms > self._slowest_ms
         if (is_notable or record.waited_ms >= DELAYED_MS) and len(self._served.receipts) < RECEIPTS:
             self._slowest_ms = max(record.took_ms, self._slowest_ms)

@@ -5,8 +5,8 @@
 A `ProxyRequest` waits for a lease (see `leases`), and then streams both bodies with backpressure.
 
 - A request is sent at most once. It moves to another replica only if connecting fails.
-- Body lengths come from the parsers and messages are re-framed, which prevents request smuggling and
-  response splitting through the headers of a client or an upstream.
+- Body lengths come from the parsers and messages are re-framed, which prevents request smuggling
+  and response splitting through the headers of a client or an upstream.
 - After a 101 response, a WebSocket is tunnelled as raw bytes, without a timeout.
 """
 
@@ -59,8 +59,8 @@ class Exchange(Answerer):
         self,
         incoming: Received,
         request: Request,
-        visits: Visits,
-        directory: Directory,
+        leases: Visits,
+        cache: Directory,
         trace: RequestTrace | None,
         as_call: Callable[[Received], Answerer],
     ) -> None:
@@ -71,7 +71,7 @@ class Exchange(Answerer):
         self._framing = incoming.framing
         self._request = request
         self._connection = incoming.connection
-        self._directory = directory
+        self._directory = cache
         self._trace = trace
         self._began = self._admitted = time.monotonic()
         timeout = request.client_timeout()
@@ -92,7 +92,7 @@ class Exchange(Answerer):
         self._visit: Visit | None = None
         self._connecting: asyncio.Task[None] | None = None
         request.label = request.label or _new_label()
-        self._function = visits.of(request.target.function, request.credential)
+        self._function = leases.of(request.target.function, request.credential)
 
     def start(self) -> None:
         if (lease := self._function.take(self)) is not None:
@@ -191,7 +191,7 @@ class Exchange(Answerer):
         return b"\r\n".join([*lines, b"\r\n"])
 
     def _more(self) -> bytes:
-        """Return the body bytes that haven't been sent upstream yet, with chunked framing if needed."""
+        """Return the body bytes not yet sent upstream, with chunked framing if needed."""
         incoming = self._received
         if incoming.head.upgrade and not self.is_tunnel:
             # Bytes after an upgrade request aren't HTTP. Withhold them until the upstream accepts
@@ -262,7 +262,7 @@ class Exchange(Answerer):
             self.on_body()
 
     def on_lost(self, *, is_whole: bool, problem: str) -> None:
-        """Handle a closed upstream connection. `parse_error` is set if the response was malformed."""
+        """Handle a closed upstream connection. `parse_error` is set for a malformed response."""
         if self.is_tunnel:
             self._finish()
         elif not self._framing.is_begun:

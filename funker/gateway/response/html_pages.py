@@ -60,7 +60,8 @@ def starting(name: str, *, waited_s: float, start_s: float | None) -> str:
     return beginning(f"{name} is starting") + (
         f'<section role="status" style="{css_variables}"><h1>{escape(name)}</h1><p>Starting. {message}</p>'
         f'<div class="track {bar_class}"><i></i></div>'
-        '<p class="soft long">This is taking longer than usual. The page reloads automatically.</p>'
+        '<p class="soft long">This is taking longer than usual. '
+        "The page reloads automatically.</p>"
         "</section>"
     )
 
