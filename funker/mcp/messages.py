@@ -118,7 +118,7 @@ def check_version(message: Message, headers: Mapping[bytes, bytes]) -> None:
 
 
 def about(message: Message) -> dict[str, Any]:
-    """Return the result of `initialize`, `server/discover` or `ping`. Raises `Refused` otherwise."""
+    """Return the result of `initialize`, `server/discover` or `ping`. Raises `Refused`."""
     common: dict[str, Any] = {"capabilities": {"tools": {}}}
     if message.method == "initialize":
         version = (

@@ -132,6 +132,7 @@ def _of_object(value: Mapping[str, Any], schema: Schema, prefix: str) -> Iterato
     yield from (f"{prefix}{name} is missing" for name in required if name not in value)
     for name, item in value.items():
         if (item_schema := properties.get(name, schema.get("additionalProperties", True))) is False:
-            yield f"there is no {prefix}{name}, only {', '.join(properties) or 'a call without any'}"
+            allowed = ", ".join(properties) or "a call without any"
+            yield f"there is no {prefix}{name}, only {allowed}"
         elif item_schema is not True and (item is not None or name in required):
             yield from mistakes(item, item_schema, prefix + name)

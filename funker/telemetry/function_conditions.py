@@ -1,4 +1,4 @@
-"""Diagnoses the conditions of functions, as status messages for `funker ls` and the dashboard. Pure.
+"""Diagnoses the conditions of functions, for `funker ls` and the dashboard. Pure.
 
 Latency and errors propagate from a function to its callers. Slow and failing functions are
 therefore identified first, so that a caller's condition can name its root cause.

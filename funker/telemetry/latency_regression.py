@@ -1,7 +1,7 @@
 """Detects regressions in a function's latency and error rate, and finds its bottleneck. Pure.
 
-- The baseline is the previous version, or else the same version's earlier calls. With only the latter,
-  the latency of a bad deploy would become the baseline within half an hour.
+- The baseline is the previous version, or else the same version's earlier calls. With only the
+  latter, the latency of a bad deploy would become the baseline within half an hour.
 - Only successful calls count towards latency, because errors tend to be fast.
 """
 

@@ -58,11 +58,11 @@ def starting(name: str, *, waited_s: float, start_s: float | None) -> str:
         f"--takes: {start_s or 0:.1f}s; --waited: -{waited_s:.1f}s; --long: {notice_delay_s:.0f}s"
     )
     return beginning(f"{name} is starting") + (
-        f'<section role="status" style="{css_variables}"><h1>{escape(name)}</h1><p>Starting. {message}</p>'
+        f'<section role="status" style="{css_variables}"><h1>{escape(name)}</h1>'
+        f"<p>Starting. {message}</p>"
         f'<div class="track {bar_class}"><i></i></div>'
         '<p class="soft long">This is taking longer than usual. '
-        "The page reloads automatically.</p>"
-        "</section>"
+        "The page reloads automatically.</p></section>"
     )
 
 
