@@ -1,24 +1,24 @@
-// Calls of functions with the reader's key. Everything on the page is such a call.
+// The API client. All of the dashboard's data comes from function calls, made with the user's key.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { parse } from "./format.js";
 import { key } from "./auth.js";
 
-export class Refused extends Error {
+export class ApiError extends Error {
   constructor(status, { message, hint }) {
-    super(message || `The gateway answered with status ${status}.`);
+    super(message || `The gateway responded with status ${status}.`);
     this.status = status;
     this.hint = hint;
   }
 }
 
-// Throws `Refused` for a lost connection, or the given error if the page itself has given up.
-function lose(error, signal) {
+// Throws `ApiError` for a lost connection, or rethrows `error` if the request was aborted.
+function throwConnectionError(error, signal) {
   if (signal?.aborted) throw error;
   dispatchEvent(new Event("cut-off"));
-  throw new Refused(0, { message: "Funker doesn’t answer.", hint: "`funker up` starts the controller, if it is down." });
+  throw new ApiError(0, { message: "Funker isn’t responding.", hint: "`funker up` starts the controller, if it is down." });
 }
 
-// The response of a function to a JSON text. Throws `Refused` if the gateway doesn't answer.
+// Calls a function with a JSON body, and returns the response. Throws `ApiError` if the gateway is unreachable.
 export async function call(name, body, signal) {
   const request = {
     method: "POST",
@@ -26,70 +26,70 @@ export async function call(name, body, signal) {
     headers: { "content-type": "application/json", ...(key.get() && { authorization: `Bearer ${key.get()}` }) },
     signal,
   };
-  const response = await fetch(`/function/${encodeURIComponent(name)}`, request).catch((error) => lose(error, signal));
+  const response = await fetch(`/function/${encodeURIComponent(name)}`, request).catch((error) => throwConnectionError(error, signal));
   if (response.status <= 500) dispatchEvent(new Event("connected"));
   return response;
 }
 
-// The answer of one of Funker's own functions: ask("page", {do: "functions"}). Throws `Refused`.
-export async function ask(part, fields, signal) {
-  const response = await call(`funker.${part}`, JSON.stringify(fields), signal);
-  // One job's input and answers keep their long numbers.
-  // Errors of a proxy in between aren't JSON, and say nothing. But an answer that breaks off is no answer.
-  const answer = await response.text().then(part === "jobs" && fields.id ? parse : JSON.parse).catch((error) => (response.ok ? lose(error, signal) : {}));
+// Returns the result of a built-in function: callBuiltin("page", {do: "functions"}). Throws `ApiError`.
+export async function callBuiltin(builtin, fields, signal) {
+  const response = await call(`funker.${builtin}`, JSON.stringify(fields), signal);
+  // A single job's input and results are parsed without rounding large numbers.
+  // Error pages of proxies aren't JSON, and are ignored. A truncated success counts as a lost connection.
+  const result = await response.text().then(builtin === "jobs" && fields.id ? parse : JSON.parse).catch((error) => (response.ok ? throwConnectionError(error, signal) : {}));
   if (!response.ok) {
-    const refused = new Refused(response.status, answer);
-    if (response.status > 500) dispatchEvent(new Event("cut-off")); // 500 is a function's own answer
+    const apiError = new ApiError(response.status, result);
+    if (response.status > 500) dispatchEvent(new Event("cut-off")); // a 500 comes from the function
     if (response.status === 401 || response.status === 403) {
-      // Each valid key may ask for the page, so this one isn't valid any more.
-      if (part === "page") dispatchEvent(new CustomEvent("signed-out", { detail: refused.message }));
-      else if (key.get()) ask("page", { do: "me" }).catch(() => {}); // the right or the whole key may be gone
+      // Every valid key may call `funker.page`, so this key has expired or been revoked.
+      if (builtin === "page") dispatchEvent(new CustomEvent("signed-out", { detail: apiError.message }));
+      else if (key.get()) callBuiltin("page", { do: "me" }).catch(() => {}); // check whether the key itself is still valid
     }
-    throw refused;
+    throw apiError;
   }
-  return answer;
+  return result;
 }
 
-// Asks what the next page is going to ask.
-const early = new Map();
-export function askAhead(part, fields) {
-  const answer = ask(part, fields);
-  answer.catch(() => {}); // the page says what is wrong
-  early.set(JSON.stringify([part, fields]), answer);
+// Starts a request early, for the `useQuery` that will need its result.
+const prefetched = new Map();
+export function prefetch(builtin, fields) {
+  const result = callBuiltin(builtin, fields);
+  result.catch(() => {}); // `useQuery` reports the error
+  prefetched.set(JSON.stringify([builtin, fields]), result);
 }
 
-// What `ask` answers, asked again every few seconds while somebody looks. The last `value` stays until
-// there is another, so that nothing flickers, or nothing to describe; `error` says why there is none.
-export function useAnswer(part, fields, seconds = 0) {
-  const what = JSON.stringify([part, fields]);
+// Calls a built-in function, and polls every `intervalS` seconds while the tab is visible. To avoid flicker,
+// the last `value` stays after an `error`, unless the error is a 404 or belongs to a different query.
+export function useQuery(builtin, fields, intervalS = 0) {
+  const queryKey = JSON.stringify([builtin, fields]);
   const [state, setState] = useState({});
-  const again = useRef();
+  const reloadRef = useRef();
   useEffect(() => {
-    const leaving = new AbortController();
+    const controller = new AbortController();
     let timer;
     const load = async () => {
       clearTimeout(timer);
       if (!key.get()) return; // after a sign-out, Preact runs the cleanup only after the next paint
       try {
-        const ahead = early.get(what);
-        early.delete(what);
-        const value = await (ahead ?? ask(part, fields, leaving.signal));
-        setState({ what, value });
+        const pending = prefetched.get(queryKey);
+        prefetched.delete(queryKey);
+        const value = await (pending ?? callBuiltin(builtin, fields, controller.signal));
+        setState({ queryKey, value });
       } catch (error) {
-        if (leaving.signal.aborted) return;
-        setState((old) => (old.what === what && error.status !== 404 ? { ...old, error } : { what, error }));
+        if (controller.signal.aborted) return;
+        setState((old) => (old.queryKey === queryKey && error.status !== 404 ? { ...old, error } : { queryKey, error }));
       }
-      if (seconds) timer = setTimeout(look, seconds * 1000);
+      if (intervalS) timer = setTimeout(poll, intervalS * 1000);
     };
-    const look = () => document.hidden || load();
-    again.current = load;
+    const poll = () => document.hidden || load();
+    reloadRef.current = load;
     load();
-    document.addEventListener("visibilitychange", look);
+    document.addEventListener("visibilitychange", poll);
     return () => {
-      leaving.abort();
+      controller.abort();
       clearTimeout(timer);
-      document.removeEventListener("visibilitychange", look);
+      document.removeEventListener("visibilitychange", poll);
     };
-  }, [what, seconds]);
-  return { ...state, reload: () => again.current() };
+  }, [queryKey, intervalS]);
+  return { ...state, reload: () => reloadRef.current() };
 }

@@ -1,41 +1,41 @@
-// The frame: who is signed in, where the reader is, and the page for that.
+// The application shell: authentication, the top bar, and the view for the current route.
 import { render } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { ask, askAhead } from "./api.js";
-import { Controller } from "./components/controller-status.js";
-import { who } from "./format.js";
-import { FunctionsPage, LIST } from "./views/functions.js";
+import { callBuiltin, prefetch } from "./api.js";
+import { ControllerStatus } from "./components/controller-status.js";
+import { userName } from "./format.js";
+import { FunctionsPage, FUNCTION_LIST_QUERY } from "./views/functions.js";
 import { html } from "./html.js";
 import { findKey, key } from "./auth.js";
-import { later } from "./lazy.js";
-import { place, usePlace } from "./router.js";
+import { lazy } from "./lazy.js";
+import { currentRoute, useRoute } from "./router.js";
 import { SignIn } from "./views/sign-in.js";
 
-const FunctionPage = later(() => import("./views/function.js").then((file) => file.FunctionPage));
-const CallPage = later(() => import("./views/call.js").then((file) => file.CallPage));
-const JobsPage = later(() => import("./views/jobs.js").then((file) => file.JobsPage));
-const JobPage = later(() => import("./views/job.js").then((file) => file.JobPage));
-const GoTo = later(() => import("./components/command-palette.js").then((file) => file.GoTo));
-const NodesPage = later(() => import("./views/nodes.js").then((file) => file.NodesPage));
+const FunctionPage = lazy(() => import("./views/function.js").then((module) => module.FunctionPage));
+const CallPage = lazy(() => import("./views/call.js").then((module) => module.CallPage));
+const JobsPage = lazy(() => import("./views/jobs.js").then((module) => module.JobsPage));
+const JobPage = lazy(() => import("./views/job.js").then((module) => module.JobPage));
+const CommandPalette = lazy(() => import("./components/command-palette.js").then((module) => module.CommandPalette));
+const NodesPage = lazy(() => import("./views/nodes.js").then((module) => module.NodesPage));
 
 const TITLES = { jobs: "Jobs", nodes: "Nodes", call: "Call", job: "Job" };
 
-function App({ me: known, refused: atFirst }) {
-  const { page, name, query } = usePlace();
-  const [me, setMe] = useState(known);
-  const [refused, setRefused] = useState(atFirst);
-  const [isGoing, setGoing] = useState(false);
-  const leave = ({ detail }) => {
+function App({ me: initialMe, signInError: initialError }) {
+  const { page, name, query } = useRoute();
+  const [me, setMe] = useState(initialMe);
+  const [signInError, setSignInError] = useState(initialError);
+  const [isPaletteOpen, setPaletteOpen] = useState(false);
+  const signOut = ({ detail }) => {
     key.forget();
-    setRefused(typeof detail === "string" ? detail : "");
+    setSignInError(typeof detail === "string" ? detail : "");
     setMe(null);
   };
   useEffect(() => {
-    addEventListener("signed-out", leave);
+    addEventListener("signed-out", signOut);
     addEventListener("keydown", (event) => {
       if (event.key !== "k" || !(event.ctrlKey || event.metaKey)) return;
       event.preventDefault();
-      setGoing(true);
+      setPaletteOpen(true);
     });
   }, []);
   useEffect(() => {
@@ -44,13 +44,13 @@ function App({ me: known, refused: atFirst }) {
   useEffect(() => {
     document.title = [TITLES[page] ?? name, "Funker"].filter(Boolean).join(" · ");
   }, [page, name]);
-  if (!me) return html`<${SignIn} refused=${refused} meet=${() => ask("page", { do: "me" }).then(setMe)} />`;
+  if (!me) return html`<${SignIn} signInError=${signInError} loadUser=${() => callBuiltin("page", { do: "me" }).then(setMe)} />`;
   return html`
     <a class="skip" href="#main" onClick=${skip}>Skip to the content</a>
-    <${Bar} me=${me} page=${page} leave=${leave} goTo=${() => setGoing(true)} />
-    ${isGoing && html`<${GoTo} me=${me} close=${() => setGoing(false)} />`}
+    <${TopBar} me=${me} page=${page} signOut=${signOut} openPalette=${() => setPaletteOpen(true)} />
+    ${isPaletteOpen && html`<${CommandPalette} me=${me} close=${() => setPaletteOpen(false)} />`}
     <main id="main" tabindex="-1">
-      <${Controller} me=${me} />
+      <${ControllerStatus} me=${me} />
       ${page === "function" ? html`<${FunctionPage} key=${name} name=${name} query=${query} me=${me} />`
       : page === "call" ? html`<${CallPage} id=${name} me=${me} />`
       : page === "jobs" && me.may.jobs ? html`<${JobsPage} query=${query} me=${me} />`
@@ -61,57 +61,58 @@ function App({ me: known, refused: atFirst }) {
 }
 
 function skip(event) {
-  event.preventDefault(); // the address says which page this is
+  event.preventDefault(); // the URL's fragment holds the route, so it must not change
   document.getElementById("main").focus();
 }
 
 function useConnection() {
   const [isUp, setUp] = useState(true);
   useEffect(() => {
-    const [up, down] = [() => setUp(true), () => setUp(false)];
-    addEventListener("connected", up);
-    addEventListener("cut-off", down);
+    const onConnected = () => setUp(true);
+    const onDisconnected = () => setUp(false);
+    addEventListener("connected", onConnected);
+    addEventListener("cut-off", onDisconnected);
     return () => {
-      removeEventListener("connected", up);
-      removeEventListener("cut-off", down);
+      removeEventListener("connected", onConnected);
+      removeEventListener("cut-off", onDisconnected);
     };
   }, []);
   return isUp;
 }
 
-function Bar({ me, page, leave, goTo }) {
+function TopBar({ me, page, signOut, openPalette }) {
   const isConnected = useConnection();
   const pages = [["", "Functions"], me.may.jobs && ["jobs", "Jobs"], me.may.fleet && ["nodes", "Nodes"]].filter(Boolean);
-  const here = { jobs: "jobs", job: "jobs", nodes: "nodes" }[page] ?? "";
+  const activePage = { jobs: "jobs", job: "jobs", nodes: "nodes" }[page] ?? "";
   return html`
     <header class="bar">
       <a class="brand" href="#/">Funker</a>
       <nav aria-label="Pages">
-        ${pages.map(([id, text]) => html`<a href="#/${id}" aria-current=${id === here ? "page" : undefined}>${text}</a>`)}
+        ${pages.map(([id, text]) => html`<a href="#/${id}" aria-current=${id === activePage ? "page" : undefined}>${text}</a>`)}
       </nav>
-      ${isConnected ? html`<span class="who">${who(me.name)}${me.backend === "local" && " on this machine"}</span>`
-        : html`<span class="who slow" role="alert">Not connected. These are the last figures</span>`}
-      <button class="plain go" aria-keyshortcuts="Control+K Meta+K" title="Ctrl-K or ⌘K" onClick=${goTo}>Go to …</button>
-      <button class="plain" onClick=${leave}>Sign out</button>
+      ${isConnected ? html`<span class="who">${userName(me.name)}${me.backend === "local" && " on this machine"}</span>`
+        : html`<span class="who slow" role="alert">Disconnected. The data may be stale</span>`}
+      <button class="plain go" aria-keyshortcuts="Control+K Meta+K" title="Ctrl-K or ⌘K" onClick=${openPalette}>Go to …</button>
+      <button class="plain" onClick=${signOut}>Sign out</button>
     </header>`;
 }
 
-// `funker open` leads here with a code, which works once and stays in no address.
-async function enter() {
-  const { page, name } = place();
+// Signs in and renders the app. `funker open` passes a single-use code in the URL, which is removed from the history.
+async function start() {
+  const { page, name } = currentRoute();
   let error = "";
   if (page === "sign-in") {
     history.replaceState(null, "", "#/");
     try {
-      key.set((await ask("sign-in", { do: "sign_in", code: name })).token);
-    } catch (refused) {
-      error = refused.message;
+      key.set((await callBuiltin("sign-in", { do: "sign_in", code: name })).token);
+    } catch (signInError) {
+      error = signInError.message;
     }
   }
-  const isIn = !error && (await findKey());
-  if (isIn && !place().page) askAhead(...LIST);
-  const me = isIn ? await ask("page", { do: "me" }).catch((refused) => void (error = refused.message)) : null;
-  render(html`<${App} me=${me} refused=${error} />`, document.body);
+  const hasKey = !error && (await findKey());
+  if (hasKey && !currentRoute().page) prefetch(...FUNCTION_LIST_QUERY);
+  const me = hasKey ? await callBuiltin("page", { do: "me" }).catch((signInError) => void (error = signInError.message)) : null;
+  render(html`<${App} me=${me} signInError=${error} />`, document.body);
 }
 
-enter();
+start();

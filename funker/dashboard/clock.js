@@ -1,11 +1,11 @@
-// Times of day, in the reader's own time zone.
+// Formats dates and times in the user's time zone.
 
-// Made once: `toLocaleTimeString` makes one for each call, which takes longer than all else here.
+// Formatters are reused, because `toLocaleTimeString` creates one per call, which is slow.
 const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 const MINUTE = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
 const DAY = new Intl.DateTimeFormat(undefined, { day: "numeric", month: "short" });
 
-// The day only if it isn't today.
+// Formats a Unix time. The date is omitted if it is today.
 export function clock(at, { isBrief = false } = {}) {
   const date = new Date(at * 1000), time = (isBrief ? MINUTE : TIME).format(date);
   return date.toDateString() === new Date().toDateString() ? time : `${DAY.format(date)}, ${time}`;
@@ -21,5 +21,5 @@ export function date(at) {
   return `${day(at)}${year === today.getFullYear() ? "" : ` ${year}`}, ${hour(at)}`;
 }
 
-// A trouble's sentence, with its time in the reader's zone.
-export const saysHere = ({ says, at }) => (at ? says.replace(/\d\d:\d\d UTC$/, hour(at)) : says);
+// Returns a condition's message, with its UTC time converted to the user's time zone.
+export const localMessage = ({ says, at }) => (at ? says.replace(/\d\d:\d\d UTC$/, hour(at)) : says);

@@ -1,4 +1,4 @@
-// Figures and times as people say them. `funker/health` writes the sentences about functions. Pure.
+// Formats numbers, durations and JSON for display. Status messages come from `funker/telemetry`. Pure.
 
 export function duration(ms) {
   if (ms == null) return "–";
@@ -10,13 +10,13 @@ export function duration(ms) {
   return minutes < 2880 ? `${Math.floor(minutes / 60)} h` : `${Math.floor(minutes / 1440)} days`;
 }
 
-// Medians come from counts by size, and may be off by an eighth.
-export const about = (ms) => (ms >= 32 ? `≈ ${duration(Number(ms.toPrecision(2)))}` : duration(ms));
+// Formats a percentile. It comes from a histogram, so it may be off by an eighth.
+export const approximate = (ms) => (ms >= 32 ? `≈ ${duration(Number(ms.toPrecision(2)))}` : duration(ms));
 
-// Times are seconds since 1970.
+// `at` and `now` are Unix time in seconds.
 export function ago(at, now = Date.now() / 1000) {
-  const gone = Math.round(now - at);
-  return gone < 5 ? "just now" : `${gone < 60 ? `${gone} s` : duration(gone * 1000)} ago`;
+  const elapsedS = Math.round(now - at);
+  return elapsedS < 5 ? "just now" : `${elapsedS < 60 ? `${elapsedS} s` : duration(elapsedS * 1000)} ago`;
 }
 
 export function until(at, now = Date.now() / 1000) {
@@ -31,22 +31,22 @@ export function rate(perSecond) {
   return perSecond >= 0.095 ? perSecond.toFixed(1) : "< 0.1";
 }
 
-// Rounded down, as in `funker/health`: 100 % are all. A few are more than 0 %.
-export function percent(share) {
-  if (share == null) return "–";
-  if (share === 0 || share === 1) return `${share * 100} %`;
-  return share < 0.01 ? "< 1 %" : `${Math.floor(share * 100 + 1e-9)} %`;
+// Rounds down, as `funker/telemetry` does, so that 100 % means all. Only zero is shown as 0 %.
+export function percent(fraction) {
+  if (fraction == null) return "–";
+  if (fraction === 0 || fraction === 1) return `${fraction * 100} %`;
+  return fraction < 0.01 ? "< 1 %" : `${Math.floor(fraction * 100 + 1e-9)} %`;
 }
 
 export const bytes = (n) => (n == null ? "–" : n < 1e6 ? `${Math.ceil(n / 1000)} kB` : `${Math.round(n / 1e6)} MB`);
 
-export const count = (n, one, many = `${one}s`) => `${n.toLocaleString()} ${n === 1 ? one : many}`;
+export const count = (n, singular, plural = `${singular}s`) => `${n.toLocaleString()} ${n === 1 ? singular : plural}`;
 
 export const list = (names) => (names.length < 3 ? names.join(" and ") : `${names.slice(0, 2).join(", ")} and ${names.length - 2} more`);
 
-// JavaScript would round long numbers, so they are read as texts with a mark.
+// JavaScript would round large numbers, so they are parsed into strings with a marker prefix.
 const MARK = "\uE000", numbers = /"(?:\\.|[^"\\])*"|-?\d[\d.eE+-]{15,}/g;
-export const parse = (text) => JSON.parse(text.replace(numbers, (it) => (it[0] === '"' ? it : `"${MARK}${it}"`)));
+export const parse = (text) => JSON.parse(text.replace(numbers, (token) => (token[0] === '"' ? token : `"${MARK}${token}"`)));
 export const json = (value, indent) => JSON.stringify(value, null, indent).replace(/"\uE000([^"]*)"/g, "$1");
 const isText = (value) => typeof value === "string" && value[0] !== MARK;
 
@@ -59,24 +59,24 @@ export function isJson(text) {
   }
 }
 
-// What somebody has typed. What is no JSON is a text.
+// Converts user input to JSON. Input that isn't valid JSON becomes a string.
 export const asJson = (text) => (isJson(text) ? text : JSON.stringify(text));
 
-// `funker open` makes keys like page-ann-0f3a9c.
-export const who = (name) => /^page-(.+)-\w{6}$/.exec(name)?.[1] ?? name;
+// Extracts the user from the key names that `funker open` creates, such as page-ann-0f3a9c.
+export const userName = (name) => /^page-(.+)-\w{6}$/.exec(name)?.[1] ?? name;
 
-// An input in a line: `{"cart": "c1", "items": 2}` is «cart c1, items 2».
+// Summarizes an input in one line: `{"cart": "c1", "items": 2}` becomes "cart c1, items 2".
 export function brief(text) {
   try {
     const value = parse(text);
     if (value?.constructor !== Object) return text;
-    return Object.entries(value).map(([name, each]) => `${name} ${isText(each) ? each : json(each)}`).join(", ");
+    return Object.entries(value).map(([name, item]) => `${name} ${isText(item) ? item : json(item)}`).join(", ");
   } catch {
     return text ?? "";
   }
 }
 
-// JSON laid out for reading; other text as it is.
+// Pretty-prints JSON. Other text is returned unchanged.
 export function pretty(text) {
   try {
     const value = parse(text);

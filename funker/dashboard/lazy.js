@@ -1,18 +1,18 @@
-// Parts of the page that load when somebody needs them, or once the browser has nothing else to do.
+// Lazy loading: a component is imported on first use, or shortly after the page has loaded.
 import { useState } from "preact/hooks";
 import { html } from "./html.js";
 
-const IDLE_MS = 300;
+const PRELOAD_DELAY_MS = 300;
 
-// later(() => import("./views/jobs.js").then((file) => file.JobsPage)) is a component like `JobsPage`.
-export function later(load) {
-  let Part;
-  const get = async () => (Part ??= await load());
-  addEventListener("load", () => setTimeout(get, IDLE_MS));
-  return (about) => {
-    const [, draw] = useState(false);
-    if (Part) return html`<${Part} ...${about} />`;
-    get().then(() => draw(true));
+// lazy(() => import("./views/jobs.js").then((module) => module.JobsPage)) behaves like `JobsPage`.
+export function lazy(load) {
+  let Component;
+  const get = async () => (Component ??= await load());
+  addEventListener("load", () => setTimeout(get, PRELOAD_DELAY_MS));
+  return (props) => {
+    const [, setLoaded] = useState(false);
+    if (Component) return html`<${Component} ...${props} />`;
+    get().then(() => setLoaded(true));
     return null;
   };
 }

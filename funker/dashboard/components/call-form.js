@@ -1,60 +1,60 @@
-// A form made of the handler's parameters. Fields that stay empty keep the handler's defaults.
-// `defaultValue`, since preact would put a `value` back over what is being typed.
+// A form for calling a function, generated from its handler's parameters. Empty fields use the handler's defaults.
+// Inputs use `defaultValue`, because Preact would overwrite the user's typing with a `value`.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { call } from "../api.js";
 import { asJson, duration, isJson, json, parse, pretty } from "../format.js";
 import { html } from "../html.js";
 
-// More optional fields than these are folded away.
-const FEW = 4;
+// If there are more optional fields than this, all of them are collapsed.
+const MAX_VISIBLE_OPTIONAL_FIELDS = 4;
 
-export function CallForm({ name, signature, given, me }) {
-  const [answer, setAnswer] = useState(null);
+export function CallForm({ name, signature, initialInput, me }) {
+  const [result, setResult] = useState(null);
   const [phase, setPhase] = useState("");
   const button = useRef();
   useEffect(() => {
-    if (given == null) return;
+    if (initialInput == null) return;
     button.current.scrollIntoView({ block: "center" });
     button.current.focus({ preventScroll: true });
   }, []);
   const parameters = signature.takes_body ? null : signature.parameters;
-  const before = read(given);
-  const optional = parameters?.filter((each) => !each.required && before[each.name] === undefined) ?? [];
-  const folded = optional.length > FEW ? optional : [];
-  const field = (each) => html`<${Field} key=${each.name} each=${each} value=${before[each.name]} />`;
+  const initialValues = parseOrEmpty(initialInput);
+  const optional = parameters?.filter((parameter) => !parameter.required && initialValues[parameter.name] === undefined) ?? [];
+  const folded = optional.length > MAX_VISIBLE_OPTIONAL_FIELDS ? optional : [];
+  const field = (parameter) => html`<${Field} key=${parameter.name} parameter=${parameter} value=${initialValues[parameter.name]} />`;
   const send = async (event) => {
     event.preventDefault();
-    // A call may do anything. On this machine that is a developer's wish, elsewhere it is production.
+    // A call can have side effects, so it needs confirmation except on the local backend.
     if (me.backend !== "local" && phase !== "ask") return setPhase("ask");
     const form = new FormData(event.target);
     setPhase("busy");
-    const began = performance.now();
+    const startedAt = performance.now();
     try {
       const response = await call(name, parameters ? values(parameters, form) : asJson(form.get("body") || "{}"));
       const text = await response.text();
-      setAnswer({ status: response.status, text, id: response.headers.get("x-call-id"), took: performance.now() - began });
+      setResult({ status: response.status, text, id: response.headers.get("x-call-id"), took: performance.now() - startedAt });
     } catch (error) {
-      setAnswer({ status: 0, text: [error.message, error.hint].join("\n") });
+      setResult({ status: 0, text: [error.message, error.hint].join("\n") });
     }
     setPhase("");
   };
   return html`
     <section class="call-form">
-      <h2>Call it</h2>
+      <h2>Call this function</h2>
       <form onSubmit=${send}>
-        ${parameters?.filter((each) => !folded.includes(each)).map(field)}
+        ${parameters?.filter((parameter) => !folded.includes(parameter)).map(field)}
         ${folded.length > 0 && html`<details><summary>${folded.length} optional</summary>${folded.map(field)}</details>`}
-        ${parameters?.length === 0 && html`<p class="soft">It takes no input.</p>`}
-        ${!parameters && html`<label for="body">Input, as JSON or text</label><textarea id="body" name="body" rows="4" spellcheck=${false} defaultValue=${given ?? ""}></textarea>`}
+        ${parameters?.length === 0 && html`<p class="soft">This function takes no input.</p>`}
+        ${!parameters && html`<label for="body">Input, as JSON or text</label><textarea id="body" name="body" rows="4" spellcheck=${false} defaultValue=${initialInput ?? ""}></textarea>`}
         ${phase === "ask"
-          ? html`<span class="confirm" role="group"><span>This calls it in production.</span><button class="main">Call now</button><button type="button" onClick=${() => setPhase("")}>Cancel</button></span>`
-          : html`<button ref=${button} disabled=${phase === "busy"}>${phase === "busy" ? "Waiting for the answer …" : "Call"}</button>`}
+          ? html`<span class="confirm" role="group"><span>This calls the function in production.</span><button class="main">Call now</button><button type="button" onClick=${() => setPhase("")}>Cancel</button></span>`
+          : html`<button ref=${button} disabled=${phase === "busy"}>${phase === "busy" ? "Waiting for the result …" : "Call"}</button>`}
       </form>
-      <div aria-live="polite">${answer && html`<${Answer} it=${answer} />`}</div>
+      <div aria-live="polite">${result && html`<${CallResult} result=${result} />`}</div>
     </section>`;
 }
 
-const read = (text) => {
+const parseOrEmpty = (text) => {
   try {
     return parse(text) ?? {};
   } catch {
@@ -62,20 +62,20 @@ const read = (text) => {
   }
 };
 
-// A text that looks like a number needs quotes, unless the field is for text.
-function shown(value, type) {
+// Returns a value as a field shows it. A string that is valid JSON is quoted, unless the field takes text.
+function fieldText(value, type) {
   if (value == null) return "";
-  const written = json(value);
-  return written[0] === '"' && (takesText(type) || !isJson(value)) ? value : written;
+  const serialized = json(value);
+  return serialized[0] === '"' && (takesText(type) || !isJson(value)) ? value : serialized;
 }
 
-function Field({ each: { name, type, required, default: usual }, value }) {
+function Field({ parameter: { name, type, required, default: defaultValue }, value }) {
   const id = `field-${name}`;
   const isNumber = type === "int" || type === "float";
-  if (type === "bool") return html`<label class="check"><input type="checkbox" name=${name} defaultChecked=${value ?? usual} /> ${name}</label>`;
+  if (type === "bool") return html`<label class="check"><input type="checkbox" name=${name} defaultChecked=${value ?? defaultValue} /> ${name}</label>`;
   return html`
     <label for=${id}>${name} <span class="soft">${[type, !required && "optional"].filter(Boolean).join(", ")}</span></label>
-    <input id=${id} name=${name} required=${required} defaultValue=${shown(value, type)} placeholder=${shown(usual, type)}
+    <input id=${id} name=${name} required=${required} defaultValue=${fieldText(value, type)} placeholder=${fieldText(defaultValue, type)}
       onInput=${(event) => takesJson(type) && event.target.setCustomValidity(isJson(event.target.value || "0") ? "" : `${type} is written as JSON, such as ["a", 1] or {"a": 1}.`)}
       type=${isNumber ? "number" : "text"} step=${type === "float" ? "any" : undefined} autocomplete="off" spellcheck=${false} />`;
 }
@@ -83,22 +83,22 @@ function Field({ each: { name, type, required, default: usual }, value }) {
 const takesText = (type) => /^(str|Optional\[str\]|str \| None|None \| str)$/.test(type);
 const takesJson = (type) => /^(list|dict|tuple|set|frozenset|sequence|mapping|iterable)\b/i.test(type);
 
-// The input as JSON. Numbers stay as they were typed: JavaScript would round long ones.
+// Builds the JSON input. Numbers are copied as typed, because JavaScript would round large ones.
 function values(parameters, form) {
-  const given = [];
+  const entries = [];
   for (const { name, type } of parameters) {
     const text = form.get(name);
     const value = type === "bool" ? `${text !== null}` : text && (takesText(type) ? JSON.stringify(text) : asJson(text));
-    if (value) given.push(`${JSON.stringify(name)}: ${value}`);
+    if (value) entries.push(`${JSON.stringify(name)}: ${value}`);
   }
-  return `{${given.join(", ")}}`;
+  return `{${entries.join(", ")}}`;
 }
 
-function Answer({ it }) {
-  const isBad = it.status < 200 || it.status > 299;
-  const said = isBad ? (read(it.text).message ?? it.text) : pretty(it.text);
+function CallResult({ result }) {
+  const isError = result.status < 200 || result.status > 299;
+  const output = isError ? (parseOrEmpty(result.text).message ?? result.text) : pretty(result.text);
   return html`
-    <p class="came ${isBad ? "bad" : ""}">${isBad ? "Failed" : "Answered"}${it.took != null && ` after ${duration(it.took)}`}
-      ${it.id && html` · <a href="#/call/${it.id}">see the call</a>`}</p>
-    <pre tabindex="0">${said || "No answer"}</pre>`;
+    <p class="call-status ${isError ? "bad" : ""}">${isError ? "Failed" : "Succeeded"}${result.took != null && ` after ${duration(result.took)}`}
+      ${result.id && html` · <a href="#/call/${result.id}">see the call</a>`}</p>
+    <pre tabindex="0">${output || "No result"}</pre>`;
 }

@@ -1,57 +1,58 @@
-// A graph over time: uPlot, which is loaded with the first one.
+// A time series chart. uPlot is loaded when the first chart is shown.
 import { useEffect, useRef } from "preact/hooks";
 import { day, hour } from "../clock.js";
 import { html } from "../html.js";
 
-const HEIGHT = 156, DAY_S = 86_400;
+const HEIGHT = 156;
+const DAY_S = 86_400;
 const style = { rel: "stylesheet", href: "/page/vendor/uPlot.min.css" };
 document.head.append(Object.assign(document.createElement("link"), style));
 const isDark = matchMedia("(prefers-color-scheme: dark)");
 
-// `series` are `{values, color, kind: "line" | "bars"}`, `marks` are `{at, text}`, newest first, and
-// `format` is for the axis. `onPlace` hears which point the pointer is at, or null, and `onMark`
-// the first and the last point of a click or drag.
-export function Chart({ at, series, marks, format, onPlace, onMark, label }) {
-  const box = useRef(), plot = useRef(), now = useRef({});
-  now.current = { marks, onPlace, onMark, data: [at, ...series.map((each) => each.values)] };
+// `series` are `{values, color, kind: "line" | "bars"}`, and `marks` are `{at, text}` annotations, newest first.
+// `format` formats the y axis. `onHover` receives the index of the point under the pointer, or null.
+// `onSelect` receives the first and last index of a click or drag.
+export function Chart({ at, series, marks, format, onHover, onSelect, label }) {
+  const box = useRef(), plot = useRef(), latest = useRef({});
+  latest.current = { marks, onHover, onSelect, data: [at, ...series.map((line) => line.values)] };
   useEffect(() => {
-    let watch;
+    let resizeObserver;
     const draw = async () => {
       const { default: UPlot } = await import("uplot");
-      if (!box.current) return; // the visitor has left; the effect is cleaned up only later
+      if (!box.current) return; // unmounted, but the effect's cleanup hasn't run yet
       plot.current?.destroy();
-      plot.current = new UPlot(options(UPlot, box.current, series, format, now), now.current.data, box.current);
-      watch ??= new ResizeObserver(([entry]) => plot.current.setSize({ width: entry.contentRect.width, height: HEIGHT }));
-      watch.observe(box.current);
+      plot.current = new UPlot(options(UPlot, box.current, series, format, latest), latest.current.data, box.current);
+      resizeObserver ??= new ResizeObserver(([entry]) => plot.current.setSize({ width: entry.contentRect.width, height: HEIGHT }));
+      resizeObserver.observe(box.current);
     };
     draw();
     isDark.addEventListener("change", draw);
     return () => {
       isDark.removeEventListener("change", draw);
-      watch?.disconnect();
+      resizeObserver?.disconnect();
       plot.current?.destroy();
     };
   }, []);
-  useEffect(() => plot.current?.setData(now.current.data));
+  useEffect(() => plot.current?.setData(latest.current.data));
   return html`<div class="chart" ref=${box} role="img" aria-label=${label}></div>`;
 }
 
-// A canvas needs the color itself, not the name of a token.
+// Resolves a CSS custom property to a color, because a canvas can't use `var()`.
 function color(box, token) {
   const probe = box.appendChild(document.createElement("i"));
   probe.style.color = `var(--${token})`;
-  const found = getComputedStyle(probe).color;
+  const computed = getComputedStyle(probe).color;
   probe.remove();
-  return found;
+  return computed;
 }
 
-function options(UPlot, box, series, format, now) {
+function options(UPlot, box, series, format, latest) {
   const [soft, line, ink] = ["soft", "line", "ink"].map((token) => color(box, token));
   const font = `11px ${getComputedStyle(box).fontFamily}`;
   const axis = { stroke: soft, font, ticks: { show: false }, grid: { stroke: line, width: 1 } };
-  const ticks = (plot, found) => {
+  const ticks = (plot, splits) => {
     const isLong = plot.scales.x.max - plot.scales.x.min > 2 * DAY_S;
-    return found.map((at) => (plot.valToPos(at, "x") < 16 ? "" : isLong ? day(at) : hour(at)));
+    return splits.map((at) => (plot.valToPos(at, "x") < 16 ? "" : isLong ? day(at) : hour(at)));
   };
   return {
     width: box.clientWidth,
@@ -61,11 +62,11 @@ function options(UPlot, box, series, format, now) {
     cursor: { sync: { key: "minutes" }, points: { show: false }, drag: { x: true, setScale: false }, y: false },
     scales: {
       x: { range: (plot, from, to) => [from - step(plot) / 2, to + step(plot) / 2] },
-      y: { range: (plot) => [0, top(plot.data.slice(1))] },
+      y: { range: (plot) => [0, yMax(plot.data.slice(1))] },
     },
     axes: [
       { ...axis, grid: { show: false }, size: 24, space: 72, values: ticks },
-      { ...axis, side: 1, size: 48, space: 36, values: (_, found) => found.map(format) },
+      { ...axis, side: 1, size: 48, space: 36, values: (_, splits) => splits.map(format) },
     ],
     series: [
       {},
@@ -74,44 +75,44 @@ function options(UPlot, box, series, format, now) {
         width: kind === "bars" ? 0 : 1.5,
         fill: kind === "bars" ? color(box, token) : undefined,
         paths: kind === "bars" ? UPlot.paths.bars({ size: [0.7, 12] }) : undefined,
-        points: { show: false, filter: kind === "bars" ? null : alone, size: 5, width: 0, fill: color(box, token) },
+        points: { show: false, filter: kind === "bars" ? null : isolatedPoints, size: 5, width: 0, fill: color(box, token) },
         spanGaps: false,
       })),
     ],
     hooks: {
-      draw: [(plot) => drawMarks(plot, now.current.marks, ink, font)],
-      ready: [(plot) => listen(plot, now)],
-      setCursor: [(plot) => now.current.onPlace(plot.cursor.idx ?? null)],
+      draw: [(plot) => drawMarks(plot, latest.current.marks, ink, font)],
+      ready: [(plot) => listen(plot, latest)],
+      setCursor: [(plot) => latest.current.onHover(plot.cursor.idx ?? null)],
     },
   };
 }
 
-function listen(plot, now) {
+function listen(plot, latest) {
   const point = (event) => plot.posToIdx(event.clientX - plot.over.getBoundingClientRect().left);
   plot.over.addEventListener("mousedown", (down) => {
-    const mark = (up) => plot.over.isConnected && now.current.onMark(...[point(down), point(up)].sort((a, b) => a - b));
+    const mark = (up) => plot.over.isConnected && latest.current.onSelect(...[point(down), point(up)].sort((a, b) => a - b));
     if (down.button === 0) addEventListener("mouseup", mark, { once: true });
   });
 }
 
-// Points without neighbours, of which no line is drawn.
-function alone({ data }, series) {
-  const values = data[series], places = [];
-  values.forEach((value, n) => value != null && values[n - 1] == null && values[n + 1] == null && places.push(n));
-  return places.length ? places : null;
+// Returns the indexes of points without neighbours, which a line wouldn't show.
+function isolatedPoints({ data }, series) {
+  const values = data[series], indexes = [];
+  values.forEach((value, n) => value != null && values[n - 1] == null && values[n + 1] == null && indexes.push(n));
+  return indexes.length ? indexes : null;
 }
 
 const step = ({ data: [at] }) => (at.length > 1 ? at[1] - at[0] : 60);
 
-// The lowest end of the scale. With a lower one, the axis would repeat rounded numbers.
-const LEAST = 4;
+// The lowest maximum of the y axis. Below it, rounded tick labels would repeat.
+const MIN_Y_MAX = 4;
 
-// The end of the scale. One outlier mustn't flatten all other points, so a lone point far above its
-// neighbours is cut off. Two high points in a row are an incident.
-function top(series) {
-  const known = series.map((values) => values.filter((value) => value > 0));
-  const steady = known.flatMap((values) => values.map((value, n) => Math.min(value, Math.max(values[n - 1] ?? 0, values[n + 1] ?? 0) || value)));
-  return Math.max(LEAST, 1.1 * Math.min(Math.max(0, ...known.flat()), 3 * Math.max(0, ...steady)));
+// Returns the maximum of the y axis. A single outlier is clipped, so that it doesn't flatten all other points.
+// Two consecutive high points are shown in full.
+function yMax(series) {
+  const positive = series.map((values) => values.filter((value) => value > 0));
+  const steady = positive.flatMap((values) => values.map((value, n) => Math.min(value, Math.max(values[n - 1] ?? 0, values[n + 1] ?? 0) || value)));
+  return Math.max(MIN_Y_MAX, 1.1 * Math.min(Math.max(0, ...positive.flat()), 3 * Math.max(0, ...steady)));
 }
 
 function drawMarks({ ctx, bbox, valToPos, scales }, marks, ink, font) {
@@ -121,7 +122,7 @@ function drawMarks({ ctx, bbox, valToPos, scales }, marks, ink, font) {
   ctx.lineWidth = ratio;
   ctx.font = font.replace("11px", `${11 * ratio}px`);
   ctx.setLineDash([3 * ratio, 3 * ratio]);
-  let before = bbox.left + bbox.width; // the newest comes first; labels without room move left
+  let labelLimit = bbox.left + bbox.width; // newest first; overlapping labels move left
   for (const { at, text } of marks) {
     if (at < scales.x.min || at > scales.x.max) continue;
     const x = Math.round(valToPos(at, "x", true)) + 0.5;
@@ -129,8 +130,8 @@ function drawMarks({ ctx, bbox, valToPos, scales }, marks, ink, font) {
     ctx.moveTo(x, bbox.top - 14 * ratio);
     ctx.lineTo(x, bbox.top + bbox.height);
     ctx.stroke();
-    const isLeft = x + 28 * ratio > before, end = Math.min(x, before);
-    before = isLeft ? end - 24 * ratio : x;
+    const isLeft = x + 28 * ratio > labelLimit, end = Math.min(x, labelLimit);
+    labelLimit = isLeft ? end - 24 * ratio : x;
     ctx.textAlign = isLeft ? "right" : "left";
     ctx.fillText(text, end + (isLeft ? -4 : 4) * ratio, bbox.top - 6 * ratio);
   }

@@ -1,41 +1,41 @@
-// Ctrl-K or ⌘K: one field that leads to a function, a call or a job.
+// The command palette (Ctrl-K or ⌘K): jumps to a function, a call or a job.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { ask, useAnswer } from "../api.js";
-import { LIST } from "../views/functions.js";
+import { callBuiltin, useQuery } from "../api.js";
+import { FUNCTION_LIST_QUERY } from "../views/functions.js";
 import { html } from "../html.js";
 
-const SHOWN = 7;
+const MAX_FUNCTIONS_SHOWN = 7;
 
-export function GoTo({ me, close }) {
-  const { value } = useAnswer(...LIST);
+export function CommandPalette({ me, close }) {
+  const { value } = useQuery(...FUNCTION_LIST_QUERY);
   const [typed, setTyped] = useState(""), dialog = useRef();
   useLayoutEffect(() => dialog.current.showModal(), []);
-  const text = typed.trim().toLowerCase(), names = value?.functions.map((each) => each.name) ?? [];
-  const fit = names.filter((name) => name.toLowerCase().includes(text)).sort((a, b) => b.startsWith(text) - a.startsWith(text));
-  const found = [
-    ...fit.slice(0, SHOWN).map((name) => [name, `#/function/${name}`]),
+  const text = typed.trim().toLowerCase(), names = value?.functions.map((fn) => fn.name) ?? [];
+  const matches = names.filter((name) => name.toLowerCase().includes(text)).sort((a, b) => b.startsWith(text) - a.startsWith(text));
+  const results = [
+    ...matches.slice(0, MAX_FUNCTIONS_SHOWN).map((name) => [name, `#/function/${name}`]),
     /^[0-9a-f]{4,32}$/.test(text) && [`The call or job ${text}`, `#/call/${text}`, text],
     text && me.may.jobs && [`Jobs with “${typed.trim()}”`, `#/jobs?${new URLSearchParams({ search: typed.trim() })}`],
   ].filter(Boolean);
-  const go = async (event, [, address, id] = []) => {
+  const go = async (event, [, href, id] = []) => {
     event.preventDefault();
-    if (!address) return;
-    const [job] = id && me.may.jobs ? await ask("jobs", { do: "ls", search: id, limit: 1 }).catch(() => []) : [];
+    if (!href) return;
+    const [job] = id && me.may.jobs ? await callBuiltin("jobs", { do: "ls", search: id, limit: 1 }).catch(() => []) : [];
     close();
-    location.hash = job?.id.startsWith(id) ? `#/job/${job.id}` : address;
+    location.hash = job?.id.startsWith(id) ? `#/job/${job.id}` : href;
   };
   const move = (event) => {
-    const by = { ArrowDown: 1, ArrowUp: -1 }[event.key], all = [...dialog.current.querySelectorAll("input, a")];
-    if (!by) return;
+    const offset = { ArrowDown: 1, ArrowUp: -1 }[event.key], focusable = [...dialog.current.querySelectorAll("input, a")];
+    if (!offset) return;
     event.preventDefault();
-    all[all.indexOf(event.target) + by]?.focus();
+    focusable[focusable.indexOf(event.target) + offset]?.focus();
   };
   const label = "Go to a function, call id or job id";
   return html`
     <dialog class="go-to" ref=${dialog} aria-label="Go to" onClose=${close} onKeyDown=${move} onClick=${(event) => event.target === dialog.current && close()}>
-      <form onSubmit=${(event) => go(event, found[0])}>
+      <form onSubmit=${(event) => go(event, results[0])}>
         <input placeholder=${label} aria-label=${label} autocomplete="off" spellcheck=${false} onInput=${(event) => setTyped(event.target.value)} />
       </form>
-      <ul>${found.map((each) => html`<li key=${each[1]}><a href=${each[1]} onClick=${(event) => go(event, each)}>${each[0]}</a></li>`)}</ul>
+      <ul>${results.map((result) => html`<li key=${result[1]}><a href=${result[1]} onClick=${(event) => go(event, result)}>${result[0]}</a></li>`)}</ul>
     </dialog>`;
 }

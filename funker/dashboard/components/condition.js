@@ -1,73 +1,73 @@
-// Something that is wrong with a function: what, why, and the next step.
-import { ask } from "../api.js";
-import { saysHere } from "../clock.js";
+// Shows one condition of a function: its status message, an explanation, and a suggested action.
+import { callBuiltin } from "../api.js";
+import { localMessage } from "../clock.js";
 import { Confirm } from "./confirm.js";
 import { Copy } from "./copy.js";
 import { ago, count, duration, list, percent } from "../format.js";
-import { html, marked } from "../html.js";
-import { GoBack } from "./versions.js";
+import { html, withInlineCode } from "../html.js";
+import { Rollback } from "./versions.js";
 
-// Share of the time from which waiting is worth a word.
-const MUCH = 0.3;
+// Waiting is mentioned if it takes at least this fraction of the total time.
+const NOTABLE_WAIT_FRACTION = 0.3;
 
-export function Trouble({ it, trouble, isFirst, me, reload }) {
-  const start = isFirst && it.is_stopped && me.may.fleet && html`<${Start} it=${it} me=${me} reload=${reload} />`;
-  if (trouble.level === "note") {
-    const jobs = trouble.kind === "answers" && me.may.jobs && html`<a href="#/jobs?function=${it.name}&state=waiting">See which</a>`;
-    return html`<div class="note soft"><p>${saysHere(trouble)}</p>${start || jobs}</div>`;
+export function Condition({ fn, condition, isFirst, me, reload }) {
+  const start = isFirst && fn.is_stopped && me.may.fleet && html`<${Start} fn=${fn} me=${me} reload=${reload} />`;
+  if (condition.level === "note") {
+    const jobs = condition.kind === "answers" && me.may.jobs && html`<a href="#/jobs?function=${fn.name}&state=waiting">View jobs</a>`;
+    return html`<div class="note soft"><p>${localMessage(condition)}</p>${start || jobs}</div>`;
   }
   return html`
-    <div class="problem ${trouble.level}">
+    <div class="problem ${condition.level}">
       <div>
-        <p class="says">${trouble.says}</p>
-        <p>${marked(why(it, trouble))}</p>
+        <p class="message">${condition.says}</p>
+        <p>${withInlineCode(explain(fn, condition))}</p>
       </div>
-      ${start || html`<${Next} it=${it} trouble=${trouble} me=${me} reload=${reload} />`}
+      ${start || html`<${NextStep} fn=${fn} condition=${condition} me=${me} reload=${reload} />`}
     </div>`;
 }
 
-// A function without a range of replicas can only be scaled by those who may deploy.
-function Start({ it, me, reload }) {
-  if (!it.settings?.pinned && !me.may.deploy) return html`<${Copy} text="funker scale ${it.name}=1" />`;
-  const act = () => ask("fleet", { do: "scale", name: it.name, replicas: 1, auto: true }).then(reload);
-  return html`<${Confirm} main text="Start it" sure="Start ${it.name}? What waits will run." done="Starting" act=${act} />`;
+// Scaling a function with a fixed replica count requires the permission to deploy.
+function Start({ fn, me, reload }) {
+  if (!fn.settings?.pinned && !me.may.deploy) return html`<${Copy} text="funker scale ${fn.name}=1" />`;
+  const action = () => callBuiltin("fleet", { do: "scale", name: fn.name, replicas: 1, auto: true }).then(reload);
+  return html`<${Confirm} main text="Start" prompt="Start ${fn.name}? Queued calls and jobs will run." done="Starting" action=${action} />`;
 }
 
-function why(it, trouble) {
-  const { kind, affects } = trouble;
-  const others = affects.length > 0 && kind !== "circle" && `It makes ${list(affects)} ${kind === "slow" ? "slow" : "fail"}, too.`;
-  return [...reasons(it, trouble), others].filter(Boolean).join(" ");
+function explain(fn, condition) {
+  const { kind, affects } = condition;
+  const others = affects.length > 0 && kind !== "circle" && `This also ${kind === "slow" ? "slows down" : "causes errors in"} ${list(affects)}.`;
+  return [...reasons(fn, condition), others].filter(Boolean).join(" ");
 }
 
-function reasons(it, { kind, cause, since, median_ms, was_ms }) {
-  const version = it.versions?.find((each) => each.number === since);
-  const deploy = version && `Version ${since} came ${ago(version.at)}${version.message && `: “${version.message}”`}.`;
+function reasons(fn, { kind, cause, since, median_ms, was_ms }) {
+  const version = fn.versions?.find(({ number }) => number === since);
+  const deploy = version && `Version ${since} was deployed ${ago(version.at)}${version.message && `: “${version.message}”`}.`;
   if (kind === "slow") {
-    const all = Object.values(it.spent).reduce((sum, ms) => sum + ms, 0);
-    const share = (it.spent[cause || "+queue"] ?? 0) / all;
+    const totalMs = Object.values(fn.spent).reduce((sum, ms) => sum + ms, 0);
+    const fraction = (fn.spent[cause || "+queue"] ?? 0) / totalMs;
     return [
-      median_ms != null && `A usual call takes about ${duration(median_ms)}${was_ms == null ? "" : `, up from ${duration(was_ms)}`}.`,
+      median_ms != null && `The p50 latency is about ${duration(median_ms)}${was_ms == null ? "" : `, up from ${duration(was_ms)}`}.`,
       deploy,
-      share >= MUCH && `${percent(share)} of the time goes into waiting for ${cause || "a free replica"}.`,
+      fraction >= NOTABLE_WAIT_FRACTION && `${percent(fraction)} of the time is spent waiting for ${cause || "a free replica"}.`,
     ];
   }
-  if (kind === "errors" && cause) return [`It calls ${cause}, and fails with it.`];
-  if (kind === "errors") return [deploy, `${it.errors} of ${count(it.calls, "call")} failed in the last 5 minutes.`];
-  if (kind === "crash") return [`Its process keeps ending after it is ready, and no call is the cause. \`funker logs ${it.name}\` shows each crash.`];
-  if (kind === "jobs") return ["Failed jobs are kept with their input until somebody tries them again."];
-  if (kind === "circle") return ["Their calls wait for each other’s replicas. More replicas only postpone that."];
-  if (kind === "schedule") return [it.is_stopped ? "It was stopped by hand. Its runs wait until it has a replica." : "`funker inspect` says more."];
-  if (kind === "due") return ["Jobs wait in the store until others end."];
-  if (kind === "waiting") return [it.is_stopped ? "It was stopped by hand." : it.scaling && !/^\d+ calls? waits?$/.test(it.scaling) && `The autoscaler says: ${it.scaling}.`];
-  return ["Its calls fail or wait until a version starts."];
+  if (kind === "errors" && cause) return [`This function calls ${cause}, which is failing.`];
+  if (kind === "errors") return [deploy, `${fn.errors} of ${count(fn.calls, "call")} failed in the last 5 minutes.`];
+  if (kind === "crash") return [`The process keeps crashing after startup, independently of calls. \`funker logs ${fn.name}\` shows each crash.`];
+  if (kind === "jobs") return ["Failed jobs are kept with their input until they are retried or removed."];
+  if (kind === "circle") return ["Their calls wait for each other’s replicas. More replicas only postpone the deadlock."];
+  if (kind === "schedule") return [fn.is_stopped ? "The function was stopped manually. Scheduled runs wait until it has a replica." : "`funker inspect` has details."];
+  if (kind === "due") return ["Jobs stay queued until others finish."];
+  if (kind === "waiting") return [fn.is_stopped ? "The function was stopped manually." : fn.scaling && !/^\d+ calls? waits?$/.test(fn.scaling) && `Autoscaler: ${fn.scaling}.`];
+  return ["Calls fail or wait until a version starts."];
 }
 
-function Next({ it, trouble: { kind, cause, since }, me, reload }) {
-  if (cause) return html`<a class="button" href="#/function/${cause}">Look at ${cause}</a>`;
-  const versions = it.versions ?? [];
-  const before = (since || kind === "start" || kind === "crash") && versions.slice(1).find((each) => !each.given_up && !each.repeats);
-  if (before) return html`<${GoBack} name=${it.name} version=${before.number} me=${me} reload=${reload} main />`;
-  if (kind === "jobs") return me.may.jobs && html`<a class="button" href="#/jobs?function=${it.name}">See the jobs</a>`;
-  const example = kind === "errors" ? it.failed : it.slowest;
-  return example && html`<a class="button" href="#/call/${example}">See ${kind === "errors" ? "the last one" : "a slow call"}</a>`;
+function NextStep({ fn, condition: { kind, cause, since }, me, reload }) {
+  if (cause) return html`<a class="button" href="#/function/${cause}">View ${cause}</a>`;
+  const versions = fn.versions ?? [];
+  const previous = (since || kind === "start" || kind === "crash") && versions.slice(1).find((version) => !version.given_up && !version.repeats);
+  if (previous) return html`<${Rollback} name=${fn.name} version=${previous.number} me=${me} reload=${reload} main />`;
+  if (kind === "jobs") return me.may.jobs && html`<a class="button" href="#/jobs?function=${fn.name}">View jobs</a>`;
+  const example = kind === "errors" ? fn.failed : fn.slowest;
+  return example && html`<a class="button" href="#/call/${example}">View ${kind === "errors" ? "the last failed call" : "a slow call"}</a>`;
 }

@@ -1,41 +1,41 @@
-// A button that asks before it changes production, in its own place, and says what came of it.
+// A button that asks for confirmation inline before it runs `action`, and then shows the outcome.
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { html, marked } from "../html.js";
+import { html, withInlineCode } from "../html.js";
 
-// For how long the button says what it has done.
-const SAID_MS = 4000;
+// How long the success message is shown.
+const DONE_MESSAGE_MS = 4000;
 
-export function Confirm({ text, sure, yes = text, done, act, main = false, plain = false }) {
+export function Confirm({ text, prompt, confirmText = text, done, action, main = false, plain = false }) {
   const [phase, setPhase] = useState("");
-  const first = useRef(), isUsed = useRef(false);
+  const focusTarget = useRef(), isUsed = useRef(false);
   useLayoutEffect(() => {
-    if (phase === "ask" || (!phase && isUsed.current)) first.current.focus(); // also back, after Cancel
+    if (phase === "ask" || (!phase && isUsed.current)) focusTarget.current.focus(); // also restores focus after Cancel
     isUsed.current = Boolean(phase) && phase !== "done";
   }, [phase]);
   useEffect(() => {
     if (phase !== "done") return;
-    const timer = setTimeout(setPhase, SAID_MS, "");
+    const timer = setTimeout(setPhase, DONE_MESSAGE_MS, "");
     return () => clearTimeout(timer);
   }, [phase]);
-  const go = async () => {
+  const run = async () => {
     setPhase("busy");
     try {
-      await act();
+      await action();
       setPhase(done ? "done" : "");
     } catch (error) {
       setPhase([error.message.replace(/\.$/, ""), error.hint].filter(Boolean).join(". "));
     }
   };
   const kind = plain ? "plain link" : main ? "main" : "";
-  if (!phase) return html`<button class=${kind} ref=${first} onClick=${() => setPhase("ask")}>${text}</button>`;
+  if (!phase) return html`<button class=${kind} ref=${focusTarget} onClick=${() => setPhase("ask")}>${text}</button>`;
   if (phase === "busy") return html`<button disabled class=${kind}>${text} …</button>`;
   if (phase === "done") return html`<span class="confirm soft" role="status">${done}</span>`;
-  const isAsking = phase === "ask";
+  const isConfirming = phase === "ask";
   const close = (event) => event.key === "Escape" && setPhase("");
   return html`
-    <span class="confirm" role=${isAsking ? "group" : "alert"} onKeyDown=${close}>
-      <span>${isAsking ? sure : marked(phase)}</span>
-      ${isAsking && html`<button class="main" ref=${first} onClick=${go}>${yes}</button>`}
-      <button onClick=${() => setPhase("")}>${isAsking ? "Cancel" : "Close"}</button>
+    <span class="confirm" role=${isConfirming ? "group" : "alert"} onKeyDown=${close}>
+      <span>${isConfirming ? prompt : withInlineCode(phase)}</span>
+      ${isConfirming && html`<button class="main" ref=${focusTarget} onClick=${run}>${confirmText}</button>`}
+      <button onClick=${() => setPhase("")}>${isConfirming ? "Cancel" : "Close"}</button>
     </span>`;
 }

@@ -1,30 +1,30 @@
-// What has stopped in Funker itself. The gateway answers, as the process behind the other answers may be gone.
+// Shows the controller's conditions. They come from the gateway, because the job service may be down.
 import { useEffect, useState } from "preact/hooks";
 import { duration } from "../format.js";
-import { html, marked } from "../html.js";
+import { html, withInlineCode } from "../html.js";
 import { key } from "../auth.js";
 
-const SECONDS = 5;
+const POLL_INTERVAL_S = 5;
 
-export function Controller({ me }) {
-  const [problems, setProblems] = useState([]);
+export function ControllerStatus({ me }) {
+  const [conditions, setConditions] = useState([]);
   useEffect(() => {
-    const look = async () => {
+    const poll = async () => {
       if (document.hidden || !key.get()) return;
       const request = { headers: { authorization: `Bearer ${key.get()}` } };
-      const response = await fetch("/page/controller", request).catch(() => null); // the page's frame says so
-      if (response?.ok) setProblems(await response.json());
+      const response = await fetch("/page/controller", request).catch(() => null); // the top bar reports a lost connection
+      if (response?.ok) setConditions(await response.json());
     };
-    look();
-    const timer = setInterval(look, SECONDS * 1000);
+    poll();
+    const timer = setInterval(poll, POLL_INTERVAL_S * 1000);
     return () => clearInterval(timer);
   }, []);
-  return problems.map(({ kind, says, remedy, age_s }) => html`
+  return conditions.map(({ kind, says, remedy, age_s }) => html`
     <div key=${kind + says} class="problem bad" role="alert">
       <div>
-        <p class="says">${says}${age_s > 0 && `, for ${duration(age_s * 1000)}`}</p>
-        <p>${marked(remedy)}</p>
+        <p class="message">${says}${age_s > 0 && `, for ${duration(age_s * 1000)}`}</p>
+        <p>${withInlineCode(remedy)}</p>
       </div>
-      ${me.may.fleet && html`<a class="button" href="#/nodes">See the nodes</a>`}
+      ${me.may.fleet && html`<a class="button" href="#/nodes">View nodes</a>`}
     </div>`);
 }

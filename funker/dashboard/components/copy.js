@@ -1,4 +1,4 @@
-// A command or an id, with a button that copies it. Browsers allow that only with HTTPS or at localhost.
+// A command or id with a copy button. The clipboard API is available only over HTTPS or on localhost.
 import { useState } from "preact/hooks";
 import { html } from "../html.js";
 

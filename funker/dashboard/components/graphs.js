@@ -1,70 +1,70 @@
-// What a function did over time, and where the time of its calls went.
+// Graphs of a function's calls, errors and latency, and a breakdown of where its time is spent.
 import { useState } from "preact/hooks";
 import { Chart } from "./chart.js";
-import { Choice } from "./toggle-group.js";
+import { ToggleGroup } from "./toggle-group.js";
 import { clock } from "../clock.js";
-import { about, duration, percent, rate } from "../format.js";
+import { approximate, duration, percent, rate } from "../format.js";
 import { html } from "../html.js";
-import { choose } from "../router.js";
+import { setParams } from "../router.js";
 
 const WINDOWS = [["1h", "1 hour"], ["6h", "6 hours"], ["1d", "1 day"], ["7d", "7 days"]];
 export const MINUTES = new Map([["1h", 60], ["6h", 360], ["1d", 1440], ["7d", 10080]]);
 const START = "+start";
 const QUEUE = "+queue";
 
-export function Graphs({ it, last }) {
-  const [place, setPlace] = useState(null);
-  const { first, step_s, calls, errors, median_ms, p95_ms } = it.minutes;
+export function Graphs({ fn, last }) {
+  const [hovered, setHovered] = useState(null);
+  const { first, step_s, calls, errors, median_ms, p95_ms } = fn.minutes;
   const at = calls.map((_, n) => first + n * step_s);
-  const marks = (it.versions ?? []).map((each) => ({ at: each.at, text: `v${each.number}` }));
-  const isNow = place == null || place >= at.length;
-  const when = isNow ? "now" : clock(at[place], { isBrief: true });
-  const figures = isNow
-    ? { calls: `${rate(it.rate)}/s`, failed: percent(it.calls ? it.errors / it.calls : null), ...(it.errors < it.calls && { median: it.median_ms, p95: it.p95_ms }) }
-    : { calls: `${rate(calls[place] / step_s)}/s`, failed: percent(calls[place] ? errors[place] / calls[place] : null), median: median_ms[place], p95: p95_ms[place] };
-  const onMark = (from, to) => choose({ from: at[from], to: at[to] + step_s, rows: 0 });
-  // A point stands in the middle of its time, or the times would rise before the version to blame.
-  const shared = { at: at.map((start) => start + step_s / 2), marks, onPlace: setPlace, onMark };
-  const none = html`<p class="empty">${calls.some(Boolean) ? "No call was answered in this time." : "No calls in this time. Calls show here when their minute is over."}</p>`;
+  const marks = (fn.versions ?? []).map((version) => ({ at: version.at, text: `v${version.number}` }));
+  const isNow = hovered == null || hovered >= at.length;
+  const when = isNow ? "now" : clock(at[hovered], { isBrief: true });
+  const stats = isNow
+    ? { calls: `${rate(fn.rate)}/s`, failed: percent(fn.calls ? fn.errors / fn.calls : null), ...(fn.errors < fn.calls && { median: fn.median_ms, p95: fn.p95_ms }) }
+    : { calls: `${rate(calls[hovered] / step_s)}/s`, failed: percent(calls[hovered] ? errors[hovered] / calls[hovered] : null), median: median_ms[hovered], p95: p95_ms[hovered] };
+  const onSelect = (from, to) => setParams({ from: at[from], to: at[to] + step_s, rows: 0 });
+  // Points are drawn at the middle of their interval, or latency would seem to rise before the deploy that caused it.
+  const shared = { at: at.map((start) => start + step_s / 2), marks, onHover: setHovered, onSelect };
+  const none = html`<p class="empty">${calls.some(Boolean) ? "No successful calls in this time range." : "No calls in this time range. The graphs update once a minute."}</p>`;
   return html`
     <div class="graphs">
-      <${Choice} label="How far back" choices=${WINDOWS} value=${last} choose=${(last) => choose({ last })} />
+      <${ToggleGroup} label="Time range" choices=${WINDOWS} value=${last} onChange=${(last) => setParams({ last })} />
       <section>
         <h2>Calls <small>${when}</small></h2>
-        <dl class="figures">
-          <div><dt><i class="key bar-calls"></i>Calls</dt><dd>${figures.calls}</dd></div>
-          <div><dt><i class="key bar-errors"></i>Failed</dt><dd>${figures.failed}</dd></div>
+        <dl class="stats">
+          <div><dt><i class="key bar-calls"></i>Calls</dt><dd>${stats.calls}</dd></div>
+          <div><dt><i class="key bar-errors"></i>Errors</dt><dd>${stats.failed}</dd></div>
         </dl>
-        ${!calls.some(Boolean) ? none : html`<${Chart} ...${shared} key="calls-${last}" label="Calls, and those that failed" format=${(n) => n.toLocaleString()}
+        ${!calls.some(Boolean) ? none : html`<${Chart} ...${shared} key="calls-${last}" label="Calls and errors" format=${(n) => n.toLocaleString()}
           series=${[{ values: calls, color: "fill", kind: "bars" }, { values: errors, color: "bad-fill", kind: "bars" }]} />`}
       </section>
       <section>
-        <h2>Time to answer <small>${when}</small></h2>
-        <dl class="figures">
-          <div><dt><i class="key line-median"></i>Median</dt><dd>${about(figures.median)}</dd></div>
-          <div><dt><i class="key line-p95"></i>95 %</dt><dd>${about(figures.p95)}</dd></div>
+        <h2>Latency <small>${when}</small></h2>
+        <dl class="stats">
+          <div><dt><i class="key line-median"></i>p50</dt><dd>${approximate(stats.median)}</dd></div>
+          <div><dt><i class="key line-p95"></i>p95</dt><dd>${approximate(stats.p95)}</dd></div>
         </dl>
-        ${median_ms.every((ms) => ms == null) ? calls.some(Boolean) && none : html`<${Chart} ...${shared} key="times-${last}" label="Time within which half and 95 % of the calls were answered"
+        ${median_ms.every((ms) => ms == null) ? calls.some(Boolean) && none : html`<${Chart} ...${shared} key="times-${last}" label="p50 and p95 latency"
           format=${(ms) => (ms ? duration(ms) : "0")}
           series=${[{ values: p95_ms, color: "fill-strong", kind: "line" }, { values: median_ms, color: "ink", kind: "line" }]} />`}
       </section>
     </div>
-    <${Spent} it=${it} />`;
+    <${TimeBreakdown} fn=${fn} />`;
 }
 
-// Where the time of the last calls went: own work, starting, waiting for a replica, other functions.
-function Spent({ it }) {
-  const all = Object.values(it.spent).reduce((sum, ms) => sum + ms, 0);
-  const parts = Object.entries(it.spent).filter(([, ms]) => ms / all >= 0.01).sort((a, b) => b[1] - a[1]);
+// Splits the time of recent calls into own work, cold starts, queueing, and calls of other functions.
+function TimeBreakdown({ fn }) {
+  const totalMs = Object.values(fn.spent).reduce((sum, ms) => sum + ms, 0);
+  const parts = Object.entries(fn.spent).filter(([, ms]) => ms / totalMs >= 0.01).sort((a, b) => b[1] - a[1]);
   if (parts.every(([name]) => name === "")) return null;
-  const isBlamed = (name) => it.troubles.some((each) => each.kind === "slow" && each.cause === name);
-  const text = (name) => new Map([["", "Its own work"], [QUEUE, "Waiting for a replica"], [START, "Starting"]]).get(name) ?? html`<a href="#/function/${name}">${name}</a>`;
-  const kind = (name) => (name === "" ? "own" : name === QUEUE ? "queue" : name === START ? "starting" : isBlamed(name) ? "blamed" : "other");
+  const isCause = (name) => fn.troubles.some((condition) => condition.kind === "slow" && condition.cause === name);
+  const text = (name) => new Map([["", "Own work"], [QUEUE, "Waiting for a replica"], [START, "Cold starts"]]).get(name) ?? html`<a href="#/function/${name}">${name}</a>`;
+  const kind = (name) => (name === "" ? "own" : name === QUEUE ? "queue" : name === START ? "starting" : isCause(name) ? "blamed" : "other");
   return html`
     <section class="spent">
-      <h2>Where the time goes <small>last 5 minutes</small></h2>
-      <div class="parts" aria-hidden="true">${parts.map(([name, ms]) => html`<i class=${kind(name)} style=${{ flexGrow: ms / all }}></i>`)}</div>
-      <ul>${parts.map(([name, ms]) => html`<li><i class="key ${kind(name)}"></i>${text(name)} <b>${percent(ms / all)}</b></li>`)}
+      <h2>Time breakdown <small>last 5 minutes</small></h2>
+      <div class="parts" aria-hidden="true">${parts.map(([name, ms]) => html`<i class=${kind(name)} style=${{ flexGrow: ms / totalMs }}></i>`)}</div>
+      <ul>${parts.map(([name, ms]) => html`<li><i class="key ${kind(name)}"></i>${text(name)} <b>${percent(ms / totalMs)}</b></li>`)}
         ${parts[0][0] === START && html`<li class="soft"><code>--min 1</code> keeps one replica awake</li>`}</ul>
     </section>`;
 }

@@ -1,9 +1,9 @@
-// One of a few: buttons side by side, of which one is pressed. `choices` are `[value, text]`.
+// A row of toggle buttons, of which one is selected. `choices` are `[value, text]` pairs.
 import { html } from "../html.js";
 
-export function Choice({ label, choices, value, choose }) {
+export function ToggleGroup({ label, choices, value, onChange }) {
   return html`
     <div class="choice" role="group" aria-label=${label}>
-      ${choices.map(([each, text]) => html`<button aria-pressed=${each === value} onClick=${() => choose(each)}>${text}</button>`)}
+      ${choices.map(([choice, text]) => html`<button aria-pressed=${choice === value} onClick=${() => onChange(choice)}>${text}</button>`)}
     </div>`;
 }

@@ -1,68 +1,68 @@
-// All functions: those that need somebody first, each with the reason in a sentence.
+// The list of all functions with their status. Unhealthy functions come first.
 import { useEffect, useRef } from "preact/hooks";
-import { useAnswer } from "../api.js";
-import { Choice } from "../components/toggle-group.js";
-import { saysHere } from "../clock.js";
+import { useQuery } from "../api.js";
+import { ToggleGroup } from "../components/toggle-group.js";
+import { localMessage } from "../clock.js";
 import { count, duration, percent, rate, until } from "../format.js";
 import { html } from "../html.js";
-import { NothingYet } from "../components/loading.js";
-import { choose } from "../router.js";
-import { Spark } from "../components/sparkline.js";
-import { useWindow } from "../components/virtual-list.js";
+import { Placeholder } from "../components/loading.js";
+import { setParams } from "../router.js";
+import { Sparkline } from "../components/sparkline.js";
+import { useVirtualList } from "../components/virtual-list.js";
 
-// Causes before what they cause. The functions come in the order of their names, which holds them still.
-const isTroubled = ({ level }) => level === "bad" || level === "slow";
-const has = (it, kind) => it.troubles.some((each) => each.kind === kind);
-const hasFailed = (it) => has(it, "errors");
-const urgency = (it) => (!isTroubled(it) ? (hasFailed(it) || has(it, "recovering") ? 2 : it.show ? 4 : 3) : it.troubles.every((each) => each.cause) ? 1 : 0);
-const share = (it) => (it.calls ? it.errors / it.calls : -1);
+// Root causes sort before their effects. The server sorts by name, which keeps ties in a stable order.
+const isUnhealthy = ({ level }) => level === "bad" || level === "slow";
+const has = (fn, kind) => fn.troubles.some((condition) => condition.kind === kind);
+const hasFailed = (fn) => has(fn, "errors");
+const urgency = (fn) => (!isUnhealthy(fn) ? (hasFailed(fn) || has(fn, "recovering") ? 2 : fn.show ? 4 : 3) : fn.troubles.every((condition) => condition.cause) ? 1 : 0);
+const errorRate = (fn) => (fn.calls ? fn.errors / fn.calls : -1);
 const byName = (a, b) => (a.name < b.name ? -1 : 1);
 const ORDERS = {
   state: (a, b) => urgency(a) - urgency(b),
   name: byName,
   rate: (a, b) => b.rate - a.rate,
-  errors: (a, b) => share(b) - share(a),
+  errors: (a, b) => errorRate(b) - errorRate(a),
   median: (a, b) => (b.median_ms ?? -1) - (a.median_ms ?? -1),
   p95: (a, b) => (b.p95_ms ?? -1) - (a.p95_ms ?? -1),
 };
 const COLUMNS = [
-  ["name", "Function"], ["state", "State"], ["rate", "Calls/s"], ["errors", "Failed"],
-  ["median", "Median"], ["p95", "95 %"],
+  ["name", "Function"], ["state", "Status"], ["rate", "Calls/s"], ["errors", "Errors"],
+  ["median", "p50"], ["p95", "p95"],
 ];
 
-export const LIST = ["page", { do: "functions" }];
+export const FUNCTION_LIST_QUERY = ["page", { do: "functions" }];
 
-const GROUPS = [["", "All", () => true], ["look", "Need a look", isTroubled], ["quiet", "Quiet", (it) => has(it, "quiet")]];
-// With fewer functions, a glance does it.
-const MANY = 10;
+const GROUPS = [["", "All", () => true], ["look", "Need attention", isUnhealthy], ["quiet", "Unused", (fn) => has(fn, "quiet")]];
+// With fewer functions, the buttons for `GROUPS` are hidden.
+const MIN_FUNCTIONS_FOR_GROUPS = 10;
 
 export function FunctionsPage({ query, me }) {
-  const { value, error } = useAnswer(...LIST, 2);
-  const filter = query.get("filter") ?? "", setFilter = (filter) => choose({ filter });
-  const order = Object.hasOwn(ORDERS, query.get("order")) ? query.get("order") : "state", setOrder = (order) => choose({ order });
+  const { value, error } = useQuery(...FUNCTION_LIST_QUERY, 2);
+  const filter = query.get("filter") ?? "", setFilter = (filter) => setParams({ filter });
+  const order = Object.hasOwn(ORDERS, query.get("order")) ? query.get("order") : "state", setOrder = (order) => setParams({ order });
   const [group, , isInGroup] = GROUPS.find(([id]) => id === query.get("show")) ?? GROUPS[0];
   useEffect(() => {
-    const troubled = value?.functions.filter(isTroubled).length;
-    document.title = troubled ? `(${troubled}) Funker` : "Funker";
+    const unhealthy = value?.functions.filter(isUnhealthy).length;
+    document.title = unhealthy ? `(${unhealthy}) Funker` : "Funker";
   }, [value]);
   const field = useRef();
   useEffect(() => {
-    const slash = (event) => {
+    const focusOnSlash = (event) => {
       if (event.key !== "/" || event.target.matches("input, textarea")) return;
       event.preventDefault();
       field.current?.focus();
     };
-    addEventListener("keydown", slash);
-    return () => removeEventListener("keydown", slash);
+    addEventListener("keydown", focusOnSlash);
+    return () => removeEventListener("keydown", focusOnSlash);
   }, []);
-  if (!value) return html`<${NothingYet} title="Functions" error=${error} />`;
+  if (!value) return html`<${Placeholder} title="Functions" error=${error} />`;
   const all = value.functions;
-  if (!all.length) return me.may.all ? html`<${None} />` : html`<h1>Functions</h1><p class="empty">Your key may call none of them.</p>`;
-  const wanted = filter.toLowerCase();
-  const fits = (it) => it.name.toLowerCase().includes(wanted) || it.preview?.toLowerCase() === wanted || it.troubles.some((each) => each.says.toLowerCase().includes(wanted));
-  const found = (wanted || group ? all.filter(isInGroup).filter(fits) : withPreviewsAsOne(all, setFilter)).sort(ORDERS[order]);
+  if (!all.length) return me.may.all ? html`<${Welcome} />` : html`<h1>Functions</h1><p class="empty">Your key may call none of them.</p>`;
+  const needle = filter.toLowerCase();
+  const matches = (fn) => fn.name.toLowerCase().includes(needle) || fn.preview?.toLowerCase() === needle || fn.troubles.some((condition) => condition.says.toLowerCase().includes(needle));
+  const visible = (needle || group ? all.filter(isInGroup).filter(matches) : collapsePreviews(all, setFilter)).sort(ORDERS[order]);
   const open = (event) => {
-    if (event.key === "Enter" && found.length && !found[0].show) location.hash = `#/function/${found[0].name}`;
+    if (event.key === "Enter" && visible.length && !visible[0].show) location.hash = `#/function/${visible[0].name}`;
   };
   return html`
     <div class="head">
@@ -73,91 +73,91 @@ export function FunctionsPage({ query, me }) {
       ${all.length > 1 && html`<input ref=${field} type="search" placeholder="Filter" aria-label="Filter functions" aria-keyshortcuts="/"
         value=${filter} onInput=${(event) => setFilter(event.target.value)} onKeyDown=${open} />`}
     </div>
-    ${(all.length >= MANY || group) && html`<${Choice} label="Which functions" value=${group} choose=${(show) => choose({ show })}
+    ${(all.length >= MIN_FUNCTIONS_FOR_GROUPS || group) && html`<${ToggleGroup} label="Function groups" value=${group} onChange=${(show) => setParams({ show })}
       choices=${GROUPS.map(([id, text, isIn]) => [id, `${text} ${all.filter(isIn).length.toLocaleString()}`])} />`}
-    ${found.length
-      ? html`<${Table} found=${found} order=${order} setOrder=${setOrder} />`
-      : html`<p class="empty">${filter ? `No function has “${filter}” in its name or state.` : "There is none."}</p>`}`;
+    ${visible.length
+      ? html`<${Table} visible=${visible} order=${order} setOrder=${setOrder} />`
+      : html`<p class="empty">${filter ? `No function has “${filter}” in its name or status.` : "No functions."}</p>`}`;
 }
 
-// Ten previews mustn't hide production. Each is one line at the end, which opens to show its functions.
-function withPreviewsAsOne(all, setFilter) {
-  const groups = Map.groupBy(all.filter((it) => it.preview), (it) => it.preview);
+// Collapses each preview environment into one expandable row, so that previews don't bury production.
+function collapsePreviews(all, setFilter) {
+  const groups = Map.groupBy(all.filter((fn) => fn.preview), (fn) => fn.preview);
   const lines = [...groups].map(([name, functions]) => {
-    const sum = (figure) => functions.reduce((total, it) => total + it[figure], 0);
-    const troubled = functions.filter(isTroubled), { expires } = functions[0];
-    const says = `${sum("wanted") ? "Preview" : "Preview, asleep"}${expires ? `. Goes ${until(expires)}` : ""}`;
-    const troubles = troubled.map((it) => ({ level: it.level, cause: it.name, says: `${it.troubles[0].says}: ${it.name}` }));
+    const sum = (field) => functions.reduce((total, fn) => total + fn[field], 0);
+    const unhealthy = functions.filter(isUnhealthy), { expires } = functions[0];
+    const says = `${sum("wanted") ? "Preview" : "Preview, asleep"}${expires ? `. Expires ${until(expires)}` : ""}`;
+    const troubles = unhealthy.map((fn) => ({ level: fn.level, cause: fn.name, says: `${fn.troubles[0].says}: ${fn.name}` }));
     return {
-      ...Object.fromEntries(["rate", "calls", "errors", "running", "wanted"].map((figure) => [figure, sum(figure)])),
-      name, line: [], level: troubled[0]?.level ?? (sum("wanted") ? "ok" : "idle"), show: () => setFilter(name),
+      ...Object.fromEntries(["rate", "calls", "errors", "running", "wanted"].map((field) => [field, sum(field)])),
+      name, line: [], level: unhealthy[0]?.level ?? (sum("wanted") ? "ok" : "idle"), show: () => setFilter(name),
       troubles: [...troubles, { level: "soft", says }],
     };
   });
-  return [...all.filter((it) => !it.preview), ...lines];
+  return [...all.filter((fn) => !fn.preview), ...lines];
 }
 
 function headline(all) {
-  const troubled = all.filter(isTroubled).length, failed = all.filter(hasFailed).length;
-  if (!troubled && failed) return all.length === 1 ? "Your function had failed calls" : `${failed} of ${count(all.length, "function")} had failed calls`;
-  if (!troubled) return all.length === 1 ? "Your function is OK" : `All ${all.length.toLocaleString()} functions are OK`;
-  return `${troubled} of ${count(all.length, "function")} ${troubled === 1 ? "needs" : "need"} a look`;
+  const unhealthy = all.filter(isUnhealthy).length, failed = all.filter(hasFailed).length;
+  if (!unhealthy && failed) return all.length === 1 ? "Your function had failed calls" : `${failed} of ${count(all.length, "function")} had failed calls`;
+  if (!unhealthy) return all.length === 1 ? "Your function is OK" : `All ${all.length.toLocaleString()} functions are OK`;
+  return `${unhealthy} of ${count(all.length, "function")} ${unhealthy === 1 ? "needs" : "need"} attention`;
 }
 
 function totals(all) {
-  const sum = (name) => all.reduce((total, it) => total + it[name], 0);
+  const sum = (name) => all.reduce((total, fn) => total + fn[name], 0);
   if (!sum("calls")) return "No calls in the last 5 minutes";
-  return `${rate(sum("rate"))} calls a second. In the last 5 minutes ${sum("errors") ? percent(sum("errors") / sum("calls")) : "none"} failed`;
+  return `${rate(sum("rate"))} calls per second. In the last 5 minutes ${sum("errors") ? percent(sum("errors") / sum("calls")) : "none"} failed`;
 }
 
-function Table({ found, order, setOrder }) {
-  const { ref, first, last, before, after } = useWindow(found.length);
+function Table({ visible, order, setOrder }) {
+  const { ref, first, last, before, after } = useVirtualList(visible.length);
   return html`
-    <div class="functions" role="table" aria-label="Functions" aria-rowcount=${found.length + 1}>
+    <div class="functions" role="table" aria-label="Functions" aria-rowcount=${visible.length + 1}>
       <div role="rowgroup">
         <div role="row" class="heads" aria-rowindex="1">
           ${COLUMNS.map(([id, text]) => html`
             <span role="columnheader" class=${id} aria-sort=${order === id ? (id === "name" || id === "state" ? "ascending" : "descending") : undefined}>
               <button class="plain" onClick=${() => setOrder(id)}>${text}</button></span>`)}
-          <span role="columnheader" class="line">15 minutes</span>
+          <span role="columnheader" class="line">p50, 15 min</span>
           <span role="columnheader" class="replicas">Replicas</span>
         </div>
       </div>
       <div role="rowgroup" ref=${ref} style=${{ paddingTop: before, paddingBottom: after }}>
-        ${found.slice(first, last).map((it, n) => html`<${Row} key=${it.name} it=${it} place=${first + n + 2} />`)}
+        ${visible.slice(first, last).map((fn, n) => html`<${Row} key=${fn.name} fn=${fn} rowIndex=${first + n + 2} />`)}
       </div>
     </div>`;
 }
 
-function Row({ it, place }) {
-  const isSlow = has(it, "slow");
+function Row({ fn, rowIndex }) {
+  const isSlow = has(fn, "slow");
   return html`
-    <div role="row" aria-rowindex=${place} class="row is-${it.level}">
-      <span role="cell" class="name">${it.show
-        ? html`<button class="plain" title="Show the functions of ${it.name}" onClick=${it.show}>${it.name}</button>`
-        : html`<a href="#/function/${it.name}" title=${it.name}>${it.name}</a>`}</span>
-      <span role="cell" class="state"><${States} troubles=${it.troubles} /></span>
-      <span role="cell" class="rate">${it.rate ? rate(it.rate) : "–"}</span>
-      <span role="cell" class="errors ${it.errors && it.level === "bad" ? "failing" : ""}">${it.errors ? percent(share(it)) : it.calls ? "0" : "–"}</span>
-      <span role="cell" class="median ${isSlow ? "slow" : ""}">${duration(it.median_ms)}</span>
-      <span role="cell" class="p95">${duration(it.p95_ms)}</span>
-      <span role="cell" class="line"><${Spark} values=${it.line} isSlow=${isSlow} /></span>
-      <span role="cell" class="replicas">${it.running === it.wanted ? it.running : `${it.running} of ${it.wanted}`}</span>
+    <div role="row" aria-rowindex=${rowIndex} class="row is-${fn.level}">
+      <span role="cell" class="name">${fn.show
+        ? html`<button class="plain" title="Show the functions of ${fn.name}" onClick=${fn.show}>${fn.name}</button>`
+        : html`<a href="#/function/${fn.name}" title=${fn.name}>${fn.name}</a>`}</span>
+      <span role="cell" class="state"><${Conditions} troubles=${fn.troubles} /></span>
+      <span role="cell" class="rate">${fn.rate ? rate(fn.rate) : "–"}</span>
+      <span role="cell" class="errors ${fn.errors && fn.level === "bad" ? "failing" : ""}">${fn.errors ? percent(errorRate(fn)) : fn.calls ? "0" : "–"}</span>
+      <span role="cell" class="median ${isSlow ? "slow" : ""}">${duration(fn.median_ms)}</span>
+      <span role="cell" class="p95">${duration(fn.p95_ms)}</span>
+      <span role="cell" class="line"><${Sparkline} values=${fn.line} isSlow=${isSlow} /></span>
+      <span role="cell" class="replicas">${fn.running === fn.wanted ? fn.running : `${fn.running} of ${fn.wanted}`}</span>
     </div>`;
 }
 
-// What is wrong, in words; the function that is to blame is a link.
-function States({ troubles }) {
+// A function's status messages. The name of the function that causes a condition is a link.
+function Conditions({ troubles }) {
   if (!troubles.length) return html`<span class="soft">OK</span>`;
-  return troubles.map((trouble, n) => {
-    const { level, cause } = trouble, says = saysHere(trouble);
+  return troubles.map((condition, n) => {
+    const { level, cause } = condition, says = localMessage(condition);
     const at = cause ? says.lastIndexOf(cause) : -1;
     const [before, after] = at < 0 ? [says, ""] : [says.slice(0, at), says.slice(at + cause.length)];
     return html`${n > 0 && html`<span class="soft"> · </span>`}<span class=${level === "note" ? "soft" : level} title=${says}>${before}${at >= 0 && html`<a href="#/function/${cause}">${cause}</a>`}${after}</span>`;
   });
 }
 
-function None() {
+function Welcome() {
   return html`
     <div class="welcome">
       <h1>No functions yet</h1>

@@ -1,50 +1,50 @@
-// One job: what it got, what it has done and waits for, and why it failed.
+// The view of one job: its steps, its input, its result or error, and its attempts.
 import { useState } from "preact/hooks";
-import { ask, useAnswer } from "../api.js";
-import { Text } from "./call.js";
+import { callBuiltin, useQuery } from "../api.js";
+import { TextSection } from "./call.js";
 import { clock } from "../clock.js";
 import { Confirm } from "../components/confirm.js";
 import { Copy } from "../components/copy.js";
 import { asJson, duration, json, pretty, seconds } from "../format.js";
 import { html } from "../html.js";
-import { Change, hasFailed, SOURCES, stateOf } from "./jobs.js";
-import { NothingYet } from "../components/loading.js";
+import { JobAction, hasFailed, SOURCES, stateOf } from "./jobs.js";
+import { Placeholder } from "../components/loading.js";
 
 export function JobPage({ id }) {
-  const { value: it, error, reload: reloadJob } = useAnswer("jobs", { do: "inspect", id }, 2);
-  const { value: steps, reload: reloadSteps } = useAnswer("jobs", { do: "steps", id }, 2);
-  if (!it) return html`<${NothingYet} title="Job" error=${error} />`;
+  const { value: job, error, reload: reloadJob } = useQuery("jobs", { do: "inspect", id }, 2);
+  const { value: steps, reload: reloadSteps } = useQuery("jobs", { do: "steps", id }, 2);
+  if (!job) return html`<${Placeholder} title="Job" error=${error} />`;
   const reload = () => Promise.all([reloadJob(), reloadSteps()]);
-  const facts = [clock(seconds(it.created_at)), SOURCES[it.source.split(":")[0]], it.idempotency_key && `key ${it.idempotency_key}`, it.share && `concurrency key ${it.share}`];
-  const { message = "", traceback = "" } = it.failure ?? {};
+  const details = [clock(seconds(job.created_at)), SOURCES[job.source.split(":")[0]], job.idempotency_key && `key ${job.idempotency_key}`, job.share && `concurrency key ${job.share}`];
+  const { message = "", traceback = "" } = job.failure ?? {};
   return html`
     <div class="head">
       <div>
-        <h1>A job of <a href="#/function/${it.function}">${it.function}</a>: ${stateOf(it)}</h1>
-        <p class="soft">${facts.filter(Boolean).join(" · ")} · <${Copy} text=${it.id} /></p>
+        <h1>A job of <a href="#/function/${job.function}">${job.function}</a>: ${stateOf(job)}</h1>
+        <p class="soft">${details.filter(Boolean).join(" · ")} · <${Copy} text=${job.id} /></p>
       </div>
-      <${Change} it=${it} reload=${reload} />
+      <${JobAction} job=${job} reload=${reload} />
     </div>
     ${steps?.length > 0 && html`
       <section>
         <h2>Steps</h2>
-        <ol class="lines steps">${steps.map((step) => html`<${Step} key=${step.name} step=${step} job=${it} reload=${reload} />`)}</ol>
+        <ol class="lines steps">${steps.map((step) => html`<${Step} key=${step.name} step=${step} job=${job} reload=${reload} />`)}</ol>
       </section>`}
     <div class="halves">
-      <${Text} title="Input" text=${shown(it.input)} none="No input, or none that is text." />
-      ${it.failure
-        ? html`<${Text} title="Error" text=${traceback.includes(message) ? traceback.trim() : `${message}\n\n${traceback}`.trim()} bad />`
-        : html`<${Text} title="Answer" text=${shown(it)} none=${it.state === "done" ? "No answer, or none that is text." : "There is none yet."} />`}
+      <${TextSection} title="Input" text=${displayText(job.input)} none="The input is empty or binary." />
+      ${job.failure
+        ? html`<${TextSection} title="Error" text=${traceback.includes(message) ? traceback.trim() : `${message}\n\n${traceback}`.trim()} bad />`
+        : html`<${TextSection} title="Result" text=${displayText(job)} none=${job.state === "done" ? "The result is empty or binary." : "No result yet."} />`}
     </div>
-    ${it.calls.length > 0 && html`
+    ${job.calls.length > 0 && html`
       <section>
         <h2>Attempts</h2>
-        <p class="runs">${it.calls.map((call) => html`<a class="button" href="#/call/${call.id}">Attempt ${call.attempt}</a>`)}</p>
+        <p class="runs">${job.calls.map((call) => html`<a class="button" href="#/call/${call.id}">Attempt ${call.attempt}</a>`)}</p>
       </section>`}`;
 }
 
-// A JSON `value`, or a `body` in base64.
-function shown({ value, body }) {
+// Returns a JSON `value` or a base64 `body` as text, or "" if it is binary.
+function displayText({ value, body }) {
   if (value !== undefined) return pretty(json(value));
   const text = new TextDecoder().decode(Uint8Array.from(atob(body ?? ""), (letter) => letter.charCodeAt(0)));
   return /[\0\ufffd]/.test(text) ? "" : text;
@@ -53,24 +53,24 @@ function shown({ value, body }) {
 function Step({ step, job, reload }) {
   const [typed, setTyped] = useState("true");
   const { name, kind, state, failure, until, begun_at, ended_at } = step;
-  const isUnknown = state === "running" && hasFailed(job), isOver = job.state === "done" || job.state === "cancelled";
-  const isOpen = isUnknown || (state === "waiting" && kind === "wait" && !isOver);
-  const word = isUnknown ? "may have run" : { dead: "failed", waiting: kind === "sleep" ? "sleeps" : "waits" }[state] ?? state;
-  const said = failure?.message ?? (state === "waiting" ? `until ${clock(seconds(until), { isBrief: true })}` : step.value === null ? "" : shown(step));
-  const act = () => ask("jobs", { do: "answer", id: job.id, name, body: base64(asJson(typed)) }).then(reload);
+  const isUnknown = state === "running" && hasFailed(job), isJobFinished = job.state === "done" || job.state === "cancelled";
+  const acceptsSignal = isUnknown || (state === "waiting" && kind === "wait" && !isJobFinished);
+  const label = isUnknown ? "may have run" : { dead: "failed", waiting: kind === "sleep" ? "sleeping" : "waiting" }[state] ?? state;
+  const detail = failure?.message ?? (state === "waiting" ? `until ${clock(seconds(until), { isBrief: true })}` : step.value === null ? "" : displayText(step));
+  const action = () => callBuiltin("jobs", { do: "answer", id: job.id, name, body: base64(asJson(typed)) }).then(reload);
   return html`
     <li>
       <b>${name}</b>
-      <span class=${isUnknown || state === "dead" ? "bad" : "soft"}>${word}</span>
-      <span class="said" title=${said}>${said}</span>
-      ${isOpen ? html`
+      <span class=${isUnknown || state === "dead" ? "bad" : "soft"}>${label}</span>
+      <span class="truncate" title=${detail}>${detail}</span>
+      ${acceptsSignal ? html`
         <span class="confirm">
           <input aria-label="Signal value for ${name}, as JSON or text" value=${typed} onInput=${(event) => setTyped(event.target.value)} />
-          <${Confirm} main text="Signal" sure="Only the first signal counts." act=${act} />
+          <${Confirm} main text="Signal" prompt="Only the first signal counts." action=${action} />
         </span>`
         : html`<span class="soft">${ended_at && kind && duration(1000 * (seconds(ended_at) - seconds(begun_at)))}</span>`}
     </li>`;
 }
 
-// As bytes, long numbers stay as they were typed.
+// Signals are sent as bytes, so that large numbers aren't rounded.
 const base64 = (text) => btoa(String.fromCharCode(...new TextEncoder().encode(text)));

@@ -71,7 +71,7 @@ def beginning(title: str) -> str:
         '<!doctype html><html lang="en"><meta charset="utf-8">'
         '<meta name="viewport" content="width=device-width">'
         f"<title>{escape(title)}</title>"
-        f"<style>{_file('tokens.css')}{_file('visitor.css')}</style><main>"
+        f"<style>{_file('tokens.css')}{_file('app-pages.css')}</style><main>"
     )
 
 
@@ -97,7 +97,7 @@ def refused(request: Request) -> Response:
 
 def sign_in(request: Request, status: int, message: str) -> Response:
     name = escape(request.target.function)
-    script = _file("visitor-sign-in.js")
+    script = _file("app-sign-in.js")
     form_data = {
         "app": request.prefix.decode("latin-1") + "/",
         "method": request.method,
