@@ -57,7 +57,7 @@ function Settings({ fn }) {
       subscribe.length > 0 && ["Events", subscribe.join(", ")],
       ["Timeout", duration(timeout_s * 1000)],
       ["Each call runs in", { none: "the same process", process: "a fresh process", container: "a fresh replica" }[isolation] ?? isolation],
-      variables.length > 0 && ["Environment", variables.join(", ")],
+      variables.length > 0 && ["Env variables", variables.join(", ")],
       secrets.length > 0 && ["Secrets", secrets.join(", ")],
     );
   }
