@@ -1,4 +1,4 @@
-"""`python -m funker.jobs`: see `server`."""
+"""`python -m funker.jobs` starts the job service. See `funker.jobs.server`."""
 
 from funker.jobs.server import main
 

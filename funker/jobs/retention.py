@@ -1,8 +1,8 @@
-"""Removes old jobs, in small batches so that other queries needn't wait.
+"""Retention policy: deletes old jobs, in small batches so that other queries aren't blocked.
 
-FUNKER_JOBS_KEEP       how long successful and cancelled jobs and the history of calls are kept (7d)
-FUNKER_JOBS_KEEP_SIZE  how much space these jobs may take. The oldest go first (4g)
-FUNKER_JOBS_KEEP_DEAD  how long jobs that are dead or lost are kept (90d)
+FUNKER_JOBS_KEEP       how long successful and cancelled jobs and the call history are kept (7d)
+FUNKER_JOBS_KEEP_SIZE  the storage limit for these jobs. The oldest are deleted first (4g)
+FUNKER_JOBS_KEEP_DEAD  how long dead and lost jobs are kept (90d)
 """
 
 from __future__ import annotations
@@ -22,12 +22,11 @@ from funker.spec.parse.values import parse_duration, parse_size
 
 log = logging.getLogger(__name__)
 
-#: Seconds between sweeps.
 SWEEP_S = 600.0
 
 
 class Retention(NamedTuple):
-    """Seconds to keep finished jobs, and bytes to keep of them."""
+    """Retention limits. `done` is successful and cancelled jobs, `dead` is dead and lost ones."""
 
     done_s: float
     done_bytes: int
@@ -35,7 +34,7 @@ class Retention(NamedTuple):
 
     @classmethod
     def read(cls, environ: Mapping[str, str]) -> Self:
-        """Raises `SpecError`."""
+        """Read the limits from environment variables. Raises `SpecError`."""
         keep = "FUNKER_JOBS_KEEP"
         size = "FUNKER_JOBS_KEEP_SIZE"
         dead = "FUNKER_JOBS_KEEP_DEAD"
@@ -57,7 +56,7 @@ async def run(store_thread: StoreThread, history: CallHistory, retention: Retent
 
 
 async def sweep(store_thread: StoreThread, retention: Retention, now: float) -> None:
-    """Remove jobs that are too old or take too much space. Raises errors of the store."""
+    """Delete the jobs that exceed the age or size limits. Raises store errors."""
     too_much = await _size_cutoff(store_thread, retention.done_bytes)
     done = max(now - retention.done_s, too_much)
     for is_dead, before in ((False, done), (True, now - retention.dead_s)):
@@ -70,7 +69,10 @@ async def sweep(store_thread: StoreThread, retention: Retention, now: float) -> 
 
 
 async def _size_cutoff(store_thread: StoreThread, most: int) -> float:
-    """Return since which time finished jobs fit into `most` bytes. The last job always stays."""
+    """Return the earliest end time from which successful and cancelled jobs fit into `max_bytes`.
+
+    The newest job is always kept. Returns 0 if all jobs fit.
+    """
     since = math.inf
     total = 0
     while some := await store_thread.run(lambda store, before=since: store.done_sizes(before)):  # type: ignore[misc]

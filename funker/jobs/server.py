@@ -1,15 +1,15 @@
-"""The jobs' process: serves `funker.jobs`, and runs due jobs.
+"""Entry point of the job service, which serves `funker.jobs` and runs due jobs.
 
 FUNKER_STORE            where jobs are stored: a file, or `postgresql://USER:PASSWORD@HOST/DATABASE`
                         (/var/lib/funker/jobs.db)
-FUNKER_STORE_FILE       a file that contains the same, such as a secret
-FUNKER_ROUTER           where the router is (funker-router:5571)
+FUNKER_STORE_FILE       a file that contains the value of FUNKER_STORE, such as a secret
+FUNKER_ROUTER           the router's address (funker-router:5571)
 FUNKER_ROUTER_KEY_FILE  the file with the router's keys (/run/secrets/funker-router-key)
-FUNKER_MAX_BODY         the largest body of a job or a result, in bytes (16 MiB)
-FUNKER_CALLBACK_HOSTS   the only hosts that callbacks may call, separated by commas
+FUNKER_MAX_BODY         the maximum size of a job's body or result, in bytes (16 MiB)
+FUNKER_CALLBACK_HOSTS   a comma-separated allowlist of hosts for callbacks
                         (public addresses; with a token, private ones, too)
 
-`retention` has the settings for removing old jobs.
+The retention settings are in `funker.jobs.retention`.
 """
 
 from __future__ import annotations
@@ -58,13 +58,13 @@ log = logging.getLogger(__name__)
 
 #: Exit status if the volume contains no store.
 NO_STORE = 3
-#: Seconds to wait for the store, which is created shortly after a manual deploy of the stack.
+#: How long to wait for the store file. After a manual stack deploy, it is created a moment later.
 NEW_STORE_S = 3.0
-#: Concurrent calls. Most wait for the end of a job.
+#: Concurrency limit of `funker.jobs` and of `funker.async`. Most of their calls are long polls.
 SLOTS = 4096
-#: Concurrent calls of the page's functions. Each takes little time.
+#: Concurrency limit of each of the dashboard's built-in functions. Their calls are short.
 PAGE_SLOTS = 64
-#: Seconds on shutdown to answer the current calls.
+#: Timeout for each phase of a graceful shutdown: draining calls, and releasing the lease.
 GOODBYE_S = 2.0
 
 
@@ -99,7 +99,7 @@ async def serve(environ: Mapping[str, str]) -> None:
     if store.is_shared:
         work.append(runner.listen())
     running = [reporting, *(asyncio.create_task(each) for each in work)]
-    # A router in a network belongs to the controller's own network.
+    # If the router is reached over TCP, the attached networks are the controller's.
     controller_networks = () if address.startswith("ipc:") else connected_networks()
     hosts = AllowedHosts.read(environ.get(SETTING, ""), controller_networks)
     jobs = Jobs(store_thread, runner, triggers, history, hosts)
@@ -129,7 +129,7 @@ async def serve(environ: Mapping[str, str]) -> None:
     with contextlib.suppress(FunkerError, TimeoutError):
         async with asyncio.timeout(GOODBYE_S):
             await store_thread.run(Store.release_lease)
-    # Stop as if killed: the running calls continue, and the next process asks for their outcomes.
+    # Exit as if killed: in-flight calls keep running, and the next process collects their outcomes.
     os._exit(0)
 
 
@@ -143,7 +143,7 @@ def _store_location(environ: Mapping[str, str]) -> str:
 
 
 async def _open_store(place: str, leaving: asyncio.Event, errors: StoreErrors) -> Store | None:
-    """Open the store, and retry if unavailable. Returns None on shutdown. Raises `NoStore`."""
+    """Open the store, retrying while it is unavailable. None on shutdown. Raises `NoStore`."""
     last_error = ""
     give_up = time.monotonic() + NEW_STORE_S
     while not leaving.is_set():
@@ -169,7 +169,7 @@ async def _open_store(place: str, leaving: asyncio.Event, errors: StoreErrors) -
 
 
 class NoStore(FunkerError):
-    """Raised when the volume contains no store. An empty store would hide missing jobs."""
+    """Raised when the volume contains no store. Creating an empty one would hide data loss."""
 
 
 def main() -> None:

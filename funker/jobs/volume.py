@@ -1,10 +1,10 @@
-"""Reports the jobs in a node's volume, or creates an empty store there.
+"""Inspects the job store in a node's volume, or creates an empty one.
 
-    python -m funker.jobs.volume          prints numbers of jobs as JSON, {} without a store
+    python -m funker.jobs.volume          prints job counts as JSON, or {} if there is no store
     python -m funker.jobs.volume --new    creates an empty store if there is none
 
-On a swarm, the jobs' process never creates a store itself: an empty volume may be on the wrong
-node, or on a new disk.
+On a swarm, the job service never creates a store itself: an empty volume could mean that the
+service is on the wrong node, or that the disk was replaced.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from pathlib import Path
 
 from funker.jobs.db.database import Database
 
-#: The store in the jobs' container.
+#: Path of the store in the job service's container.
 FILE = Path("/var/lib/funker/jobs.db")
-#: Counts all jobs and unfinished jobs, in the tables of any release.
+#: Counts all jobs and unfinished jobs. Works with the schema of every release.
 _OPEN = "SELECT count(*), coalesce(sum(state IN ('waiting', 'running')), 0) FROM jobs"
 
 
 def contents(file: Path) -> dict[str, float | None]:
-    """Return the numbers of all and of unfinished jobs, and the time of the last change.
+    """Return the total and unfinished job counts, and the store's modification time.
 
-    The store may be in use, or belong to another release. The numbers are None if unreadable.
+    The store may be in use, or from another release. The counts are None if it can't be read.
     """
     if not file.exists():
         return {}
-    # SQLite first writes changes to a separate file.
+    # SQLite writes changes to the write-ahead log first.
     files = [file, file.with_name(f"{file.name}-wal")]
     changed = max(each.stat().st_mtime for each in files if each.exists())
     jobs = waiting = None

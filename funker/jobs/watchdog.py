@@ -1,10 +1,10 @@
-"""Finds what has stopped although the jobs' process runs, and reports it to the router.
+"""Detects stalled work in a running job service, and sends health reports to the router.
 
-- The store fails, or doesn't answer.
-- Jobs are due, and don't start.
-- A schedule has missed its time.
+- The store fails or hangs.
+- Jobs are due but don't start.
+- A scheduled run is overdue.
 
-Whoever asks the router hears of it, even if the store is broken or this process has ended.
+The router keeps the reports, so they stay available if the store is broken or this process exits.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ LAST_REPORT_S = 2.0
 
 
 class StoreErrors:
-    """The errors of a store until it works again. Threads may call `add`."""
+    """Tracks a store's errors until it recovers. `add` may be called from any thread."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        # The last error, and the times of the first one and of the last one.
+        # The latest error message, and the times of the first and the latest error.
         self._last: tuple[str, float, float] | None = None
 
     def add(self, error: FunkerError) -> None:
@@ -42,7 +42,10 @@ class StoreErrors:
         self._last = (error.message, last[1] if last else now, now)
 
     def worked(self) -> None:
-        """Note that the store works. It may still refuse other work, as a full disk does."""
+        """Record a successful check, which clears errors older than `CHECK_INTERVAL_S`.
+
+        Newer errors are kept, because some writes can succeed while others fail, as on a full disk.
+        """
         if self._last is not None and self._clock() > self._last[2] + LOOK_S:
             self._last = None
 
@@ -54,14 +57,17 @@ class StoreErrors:
 
 
 class DueJobs:
-    """Notices jobs that stay the next ones of their functions. Pure."""
+    """Tracks how long each function's next due job has been at the head of its queue. Pure."""
 
     def __init__(self) -> None:
-        # By function, its next job, and since when.
+        # By function: the ID of the job at the head of the queue, and when it was first seen there.
         self._next: Mapping[str, tuple[str, float]] = {}
 
     def see(self, due: Iterable[Due], running: int, now: float) -> list[Fact]:
-        """`due` has the jobs that could start, in order, and `running` counts the others."""
+        """Return a report for each function with due jobs.
+
+        `due` lists the jobs that could start, in queue order. `running` is the number in flight.
+        """
         first = {job.function: job.id for job in reversed([*due])}
         known = self._next
         self._next = {
@@ -73,25 +79,25 @@ class DueJobs:
 
 
 class StoppedWork:
-    """Reports to the router until the connection is closed. Belongs to one event loop."""
+    """Checks the job service's health and reports it to the router. Bound to one event loop."""
 
     def __init__(self, router: LoopTransport) -> None:
         self.store_errors = StoreErrors()
         self._router = router
         self._due = DueJobs()
-        #: The result of the last look, and its time.
+        #: The time and the findings of the last check.
         self._found: tuple[float, list[Fact]] = (0.0, [])
-        #: Since when a look at the store waits for its end.
+        #: When the check in progress started, or None between checks.
         self._looking_since: float | None = None
 
     async def report(self) -> None:
         while not self._router.is_closed:
-            with contextlib.suppress(CallError):  # without a router, nobody could ask for it
+            with contextlib.suppress(CallError):  # without a router, no client could read it anyway
                 await self._router.report_facts(self._facts())
             await asyncio.sleep(REPORT_S)
 
     async def report_no_start(self, error: FunkerError) -> None:
-        """Report why this process ends. The next one won't start either."""
+        """Report a startup failure. The next process will fail in the same way."""
         with contextlib.suppress(CallError, TimeoutError):
             async with asyncio.timeout(LAST_REPORT_S):
                 await self._router.report_facts([Fact("start", why=error.message)])
@@ -100,7 +106,7 @@ class StoppedWork:
         return not any(each.kind == "store" for each in self._facts())
 
     def _facts(self) -> list[Fact]:
-        # Without its store, the process can't know the rest.
+        # The other findings depend on the store, so they are stale while it fails.
         if (error := self.store_errors.fact()) is not None:
             return [error]
         waits_s = time.monotonic() - (self._looking_since or time.monotonic())
@@ -112,16 +118,16 @@ class StoppedWork:
     async def look(
         self, store_thread: StoreThread, runner: Runner, triggers: TriggeredJobs
     ) -> None:
-        """Look for jobs and runs that should have started, and try the store."""
+        """Periodically probe the store, and check for overdue jobs and scheduled runs."""
 
         def find(store: Store) -> tuple[list[Due], list[Fact]]:
             now = time.time()
-            store.write_note("looked", str(round(now)))  # a full disk may still be read
+            store.write_note("looked", str(round(now)))  # only a write detects a full disk
             return store.due(now, limit=MAX_CALLS, busy=runner.busy), triggers.missed(store, now)
 
         while True:
             self._looking_since = time.monotonic()
-            with contextlib.suppress(FunkerError):  # `store_errors` has heard of it
+            with contextlib.suppress(FunkerError):  # already recorded in `store_errors`
                 due, missed = await store_thread.run(find)
                 self.store_errors.worked()
                 now = time.monotonic()

@@ -1,1 +1,10 @@
-"""The built-in functions `funker.jobs` and `funker.async`."""
+"""The built-in functions `funker.jobs` and `funker.async`.
+
+jobs_function     the handler of `funker.jobs`, which dispatches to the request classes
+job_requests      requests that submit, list and manage jobs
+step_requests     requests for durable steps, progress and signals
+history_requests  requests that read the call history
+context           dependencies, job lookup and access control shared by all requests
+async_function    the handler of `funker.async`, which serves `/async-function/`
+responses         builds results that carry an HTTP status and headers
+"""

@@ -1,12 +1,13 @@
-"""Answers `funker.async`: requests to `/async-function/` at the gateway become jobs.
+"""Serves `funker.async`, which turns gateway requests to `/async-function/` into jobs.
 
-    POST /NAME[/PATH]         202: the request is stored, and the function gets it unchanged
-    GET /ID                   the job's state
-    GET /ID/result[?wait=30s] the function's answer, or 202 before the end of the job
+    POST /NAME[/PATH]         202: the request is stored, and later passed to the function unchanged
+    GET /ID                   the job's status
+    GET /ID/result[?wait=30s] the function's response, or 202 if the job hasn't finished
     DELETE /ID                cancels the job
 
-Anyone may submit requests to public functions. A job submitted with a token is visible only with
-this token, other jobs to anyone who knows the id. Only with a token can ID be an idempotency key.
+Public functions accept anonymous requests. A job submitted with a token is visible only with that
+token. An anonymous job is visible to any client that has its ID. Only authenticated clients may use
+an idempotency key in place of the ID.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ STATE = "x-job-state"
 
 
 class AsyncFunctions:
-    """Answers calls of `funker.async`. Not thread-safe."""
+    """The handler of `funker.async`. Not thread-safe."""
 
     def __init__(self, jobs: Jobs) -> None:
         self._jobs = jobs
@@ -100,14 +101,14 @@ class AsyncFunctions:
         if call.caller == ANYBODY:
             await self._make_room(len(body))
         id = await self._jobs.submit(job)
-        # The caller's own name for the request, or else the job's id.
+        # Echo the client's `X-Call-Id` if it sent one. The default is the job's ID.
         label = request_headers.get("x-call-id", call.id)
         headers = {"location": f"/async-function/{id}"} if id else {}
         headers["x-call-id"] = id if id and label == call.id else label
         return http_answer(202, b"", TEXT, **headers)
 
     async def _make_room(self, size: int) -> None:
-        """Raises `QueueFull`."""
+        """Charge `size` bytes to the anonymous quota. Raises `QueueFull` if they don't fit."""
         wait = FULL_S if self._bytes + size > MAX_BYTES else COUNT_S
         if time.monotonic() >= self._counted_at + wait:
             self._counted_at = time.monotonic()

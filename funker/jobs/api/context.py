@@ -1,4 +1,4 @@
-"""What all requests to `funker.jobs` share: submitting and finding jobs, and who may see them."""
+"""Dependencies, job submission, lookup and access control shared by all `funker.jobs` requests."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ from funker.spec.parse.values import SpecError
 
 
 class NoSuchJob(FunkerError):
-    """Raised when no job has this id, or the job belongs to another caller."""
+    """Raised when no job has this ID, or the job belongs to another caller."""
 
 
 class KeyReused(FunkerError):
-    """Raised when an idempotency key is reused with another input."""
+    """Raised when an idempotency key is reused with a different input."""
 
 
 class Jobs:
-    """The components that requests use, and the operations that they share. Not thread-safe."""
+    """The dependencies and common operations of request handlers. Not thread-safe."""
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class Jobs:
         history: CallHistory,
         hosts: AllowedHosts,
     ) -> None:
-        """`hosts` may receive callbacks."""
+        """`hosts` is the allowlist for callback URLs."""
         self.history = history
         self.store_thread = store_thread
         self.runner = runner
@@ -48,11 +48,11 @@ class Jobs:
         self._hosts = hosts
 
     async def submit(self, job: NewJob, service: str = "") -> str:
-        """Store a job and return its id, or the id of an existing identical job.
+        """Store a job and return its ID, or the ID of the existing job that it duplicates.
 
-        Returns "" if the existing job is another anonymous client's (see `anonymous_jobs`).
-        Functions are stored by their full names. `service` is the caller's own service. Raises
-        `SpecError`, `KeyReused`, `PayloadTooLarge`, or errors of the store.
+        Returns "" if the existing job belongs to another anonymous client (see `anonymous_keys`).
+        Short function names are resolved to full names, relative to the caller's `service`. Raises
+        `SpecError`, `KeyReused`, `PayloadTooLarge`, or a store error.
         """
         check_function(job.function)
         if len(job.body) > (limit := max_body()):
@@ -91,10 +91,11 @@ class Jobs:
         return id
 
     async def find(self, id: str, caller: str, *, or_of: str = "") -> Job:
-        """Return the caller's job with this id or idempotency key, or one of the function `or_of`.
+        """Look up a job by ID or idempotency key, among the jobs that the caller may see.
 
-        Keys can be guessed, so anonymous callers need the id, and their jobs never hide another
-        job with the same key. Raises `NoSuchJob`, or `SpecError` if a key fits several jobs.
+        Jobs of the function `or_function` are visible too. Idempotency keys can be guessed, so
+        anonymous callers must use the ID, and an anonymous job never shadows another job with the
+        same key. Raises `NoSuchJob`, or `SpecError` if the key matches several jobs.
         """
 
         async def visible(query: Callable[[Store], list[Job]]) -> list[Job]:
@@ -114,16 +115,16 @@ class Jobs:
         return found[0]
 
     async def sees_all(self, caller: str) -> bool:
-        """Whether a key's owner may see and change the jobs of all callers."""
+        """Whether the caller's key may see and modify the jobs of all callers."""
         return caller in ("", CONTROL) or covers(await self.history.grants(caller), FLEET)
 
     async def ended(self, id: str, caller: str, wait: float) -> Job:
-        """Return a job when it has ended, or after `wait` seconds."""
+        """Long-poll a job: return it once it has finished, or after `wait_s` seconds."""
         job = await self.find(id, caller)
         if job.state in FINAL or not wait:
             return job
         with self.runner.end_of(job.id) as end:
-            # The job may have ended before `end_of` was called.
+            # The job may have finished before the waiter was registered.
             job = await self.find(job.id, caller)
             if job.state not in FINAL:
                 await asyncio.wait([end], timeout=wait)
@@ -132,15 +133,15 @@ class Jobs:
 
 
 class JobsRequest(Request):
-    """A request to `funker.jobs`, with its parameters as fields."""
+    """Base class of the requests to `funker.jobs`. The fields are the request's parameters."""
 
     async def answer(self, jobs: Jobs, call: Call) -> object:
-        """Raises `FunkerError`."""
+        """Execute the request and return its result. Raises `FunkerError`."""
         raise NotImplementedError
 
 
 def check_function(name: str) -> None:
-    """Raise `SpecError` for a function that jobs may not call."""
+    """Raise `SpecError` if jobs may not call this function."""
     if is_reserved(name):
         raise SpecError("function", f"{name} can't be called by jobs", hint="Call it directly.")
 

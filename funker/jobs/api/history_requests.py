@@ -1,4 +1,4 @@
-"""The requests of `funker.jobs` that read the call history."""
+"""The `funker.jobs` requests that read the call history."""
 
 from __future__ import annotations
 
@@ -20,18 +20,20 @@ from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import Call
 from funker.spec.parse.values import SpecError
 
-#: Calls of a job to search for an earlier run.
+#: How many of a job's latest attempts to search for a call that ran.
 SEARCHED_CALLS = 20
-#: Seconds in which the record of a call reaches the history.
+#: Maximum expected delay between the end of a call and its record appearing in the history.
 RECORD_S = 5.0
 
 
 class Calls(JobsRequest):
-    """List finished calls, the latest first, of functions that the caller may call.
+    """List finished calls, newest first, of the functions that the caller may call.
 
-    `id` is the beginning of a call's id, `since` a Unix time. `after` is the id of the last call on
-    the page before. With `slowest`, the slowest come first. `gaps` lists missing calls: `dropped`
-    calls before the time `at`, or if 0, an unknown number after `at` because a router was killed.
+    `id` is a prefix of call IDs, and `since` a Unix time. `after` is the pagination cursor: the ID
+    of the last call on the previous page. `slowest` sorts by duration instead.
+
+    The result's `gaps` reports missing records: `dropped` calls before the time `at`, or, if
+    `dropped` is 0, an unknown number after `at` because a router was killed.
     """
 
     do = "calls"
@@ -51,9 +53,9 @@ class Calls(JobsRequest):
 
 
 class Tree(JobsRequest):
-    """List the calls that belong to a call: those above, and all below the first one.
+    """List the call tree that contains a call: its root, and all of the root's descendants.
 
-    The `parent` of a call is the call whose function made it.
+    A call's `parent` is the call whose handler made it.
     """
 
     do = "tree"
@@ -65,9 +67,9 @@ class Tree(JobsRequest):
 
 
 class Replay(OneJob):
-    """Return everything needed to repeat a job's call. `id` is the job's or the call's id.
+    """Return everything needed to replay a job's call. `id` is a job ID or a call ID.
 
-    `image` is the function's image in the job's last call, or empty if unknown.
+    The result's `image` is the image that ran the job's last call, or empty if unknown.
     """
 
     do = "replay"
@@ -84,7 +86,7 @@ class Replay(OneJob):
             )
         job = await jobs.find(job_id, call.caller)
         if record is None or not record.image:
-            # A record comes from the router, a moment after the job has its result.
+            # The router delivers the call record shortly after the job has its result.
             expected_by = (job.ended_at or job.started_at or 0) + RECORD_S
             while not (last := await self._last(jobs, job, grants)) and time.time() < expected_by:
                 await asyncio.sleep(0.2)
@@ -99,7 +101,7 @@ class Replay(OneJob):
         }
 
     async def _last(self, jobs: Jobs, job: Job, grants: Sequence[str]) -> CallRecord | None:
-        """Return the record of the last call that ran. The current call may still be waiting."""
+        """Return the record of the job's last call that ran. The current one may be queued."""
         for attempt in range(job.attempt, max(job.attempt - SEARCHED_CALLS, 0), -1):
             id = job_retries.call_id(job._replace(attempt=attempt))
             record = await jobs.history.find_one(id, grants=grants)

@@ -1,4 +1,4 @@
-"""The requests of `funker.jobs` that submit, list and manage jobs."""
+"""The `funker.jobs` requests that submit, list and manage jobs."""
 
 from __future__ import annotations
 
@@ -31,17 +31,18 @@ from funker.protocol.messages import JSON, Call
 from funker.spec.parse.values import MAX_LIFE_S, MAX_WAIT_S, SpecError, parse_duration
 
 T = TypeVar("T")
-#: Maximum seconds to wait for the end of a job.
+#: Maximum duration of a long poll for a job's result.
 WAIT_S = 60.0
-#: Seconds to wait for a cancelled job to stop.
+#: How long a cancel request waits for a running job to stop.
 CANCEL_S = 5.0
-#: Jobs to retry or remove at a time. Other queries run in between.
+#: Jobs to retry, transfer or remove per query. Other queries can run between batches.
 BATCH = 1000
-#: Failed jobs in each state to read for the list of failures.
+#: Maximum number of dead jobs, and of lost jobs, that `Failures` reads.
 MAX_FAILURES = 1000
-#: Seconds from the removal of a key to the question for its jobs, at most. Jobs fail meanwhile.
+#: Maximum time between a key's revocation and the `Dependents` request that follows it. Jobs
+#: rejected as unauthorized within this window still count as dependents.
 REVOCATION_S = 30.0
-#: Jobs of a key to list.
+#: Maximum number of jobs that `Dependents` lists.
 MAX_DEPENDENTS = 20
 
 
@@ -51,12 +52,12 @@ def _seconds(field: str, most: float = MAX_LIFE_S) -> BeforeValidator:
     )
 
 
-#: Fields of `Submit` that have another name in the Python client and on the command line.
+#: Fields of `Submit` that have a different name in the Python client and the CLI.
 OPTION_NAMES = {"share": "concurrency_key", "at_once": "concurrency_limit"}
 
 
 class Submit(JobsRequest):
-    """Submit a job. Returns its `id` once the job is stored.
+    """Submit a job. Returns its `id` once the job is durably stored.
 
     The input is a JSON `value`, or a `body` (base64) with its `content_type`.
     """
@@ -66,29 +67,29 @@ class Submit(JobsRequest):
     value: Any = Field(default_factory=dict)
     body: Base64Bytes | None = None
     content_type: str = JSON
-    #: When the job may start: after a delay, or at a time.
+    #: The earliest start: either after `delay` seconds, or at the time `at`.
     delay: Annotated[float, _seconds("delay", MAX_WAIT_S)] = 0.0
     at: AwareDatetime | None = None
     priority: int = Field(default=0, ge=-1_000_000, le=1_000_000)
     #: Requests with the same key create only one job per caller and function.
     idempotency_key: str = Field(default="", max_length=255)
-    #: A function or URL to notify of the result.
+    #: A function or webhook URL that receives the job's outcome.
     callback: str = Field(default="", max_length=MAX_URL)
     retries: int | None = Field(default=None, ge=0, le=1_000_000)
     timeout: Annotated[float | None, _seconds("timeout")] = None
-    #: Seconds from now after which the job is pointless.
+    #: Seconds from now after which the job expires.
     deadline: Annotated[float | None, _seconds("deadline")] = None
     idempotent: bool = False
-    #: The concurrency key and limit: only `at_once` of a function's jobs per key run at a time.
+    #: The concurrency key and limit: at most `at_once` of a function's jobs run per key.
     share: str = Field(default="", max_length=255)
     at_once: int | None = Field(default=None, ge=1, le=MOST_AT_ONCE)
-    #: Cancels the caller's jobs with the same text that haven't begun.
+    #: The debounce key. Cancels the caller's jobs with the same key that haven't started.
     debounce: str = Field(default="", max_length=255)
 
     @model_validator(mode="wrap")
     @classmethod
     def _check_concurrency(cls, data: Any, handler: ValidatorFunctionWrapHandler) -> Any:
-        """Raises `SpecError` under the option's name, with the request's field in the hint."""
+        """Report errors under the option's public name, with the JSON field in the hint."""
         try:
             request = handler(data)
         except SpecError as error:
@@ -123,7 +124,7 @@ class Submit(JobsRequest):
             timeout=self.timeout,
             idempotent=self.idempotent,
             expires_at=None if self.deadline is None else now + self.deadline,
-            # A repeated call must not create a second job.
+            # Reusing the call's ID deduplicates the job if this call is retried.
             id=call.id,
             parent=call.parent or "",
             share=self.share,
@@ -134,7 +135,7 @@ class Submit(JobsRequest):
 
 
 class Ls(JobsRequest):
-    """List the latest jobs, or those with all words of `search`. See `job_search`."""
+    """List the newest jobs, optionally only those that contain every word of `search`."""
 
     do = "ls"
     function: str = ""
@@ -156,7 +157,7 @@ class Ls(JobsRequest):
 
 
 class Status(OneJob):
-    """Return the state of a job."""
+    """Return a job's status."""
 
     do = "status"
 
@@ -165,7 +166,7 @@ class Status(OneJob):
 
 
 class Inspect(OneJob):
-    """Return a job with its `input`, its result, its last `calls`, and its HTTP request if any."""
+    """Return a job's status, `input`, outcome, latest `calls`, and HTTP request if it has one."""
 
     do = "inspect"
 
@@ -179,7 +180,7 @@ class Inspect(OneJob):
 
 
 class Result(OneJob):
-    """Return a job's answer or error. Waits up to `wait` seconds for the end of the job."""
+    """Return a job's result or error. Long-polls for up to `wait` seconds until it finishes."""
 
     do = "result"
     wait: float = Field(default=0.0, ge=0, le=WAIT_S)
@@ -190,7 +191,7 @@ class Result(OneJob):
 
 
 class Cancel(OneJob):
-    """Cancel a job, and return its state."""
+    """Cancel a job, and return its status."""
 
     do = "cancel"
 
@@ -214,7 +215,7 @@ class Cancel(OneJob):
 
 
 class CancelWaiting(JobsRequest):
-    """Cancel all waiting jobs of functions that have gone, without callbacks."""
+    """Cancel all waiting jobs of removed functions, without sending callbacks."""
 
     do = "cancel_waiting"
     functions: tuple[str, ...] = Field(max_length=1000)
@@ -232,14 +233,14 @@ class CancelWaiting(JobsRequest):
 
 
 async def _named(jobs: Jobs, ids: Sequence[str], caller: str) -> list[Job]:
-    """Return the jobs with these ids or idempotency keys, without their bodies and answers."""
+    """Look up jobs by ID or idempotency key, and drop their bodies and results."""
     return [(await jobs.find(id, caller))._replace(body=b"", answer=None) for id in ids]
 
 
 async def _in_batches(
     jobs: Jobs, ids: Sequence[str], work: Callable[[Store, Sequence[str]], T]
 ) -> list[T]:
-    """Run a query for each batch of jobs, and return the results."""
+    """Run `work` on each batch of job IDs, and return the results."""
     results: list[T] = []
     for start in range(0, len(ids), BATCH):
         batch = ids[start : start + BATCH]
@@ -248,7 +249,7 @@ async def _in_batches(
 
 
 class _ManyJobs(JobsRequest):
-    """Jobs by their `ids`, or all jobs of a `function` in a `state`."""
+    """Base class of bulk requests. Selects jobs by `ids`, or else by `function` and `state`."""
 
     ids: tuple[str, ...] = ()
     function: str = ""
@@ -268,14 +269,15 @@ class _ManyJobs(JobsRequest):
 class Retry(_ManyJobs):
     """Run finished jobs again.
 
-    A job that `ids` names and whose key no longer exists becomes the caller's. If there are such
-    jobs, `taken_over` has their number.
+    If a job is listed in `ids` and its key has been revoked, it is transferred to the caller.
+    The result's `taken_over` counts these jobs, and is omitted if there are none.
     """
 
     do = "retry"
 
     async def answer(self, jobs: Jobs, call: Call) -> object:
-        # Not for a whole `function`: that would also run what a revoked key has submitted.
+        # Adopt only jobs listed in `ids`. Doing so for a whole `function` would also run unreviewed
+        # jobs that a revoked key submitted.
         named = await _named(jobs, self.ids, call.caller)
         owners = {job.caller for job in named} - {call.caller, ""}
         gone = {owner for owner in owners if not await jobs.history.grants(owner)}
@@ -292,10 +294,10 @@ class Retry(_ManyJobs):
 
 
 class Transfer(JobsRequest):
-    """Give jobs to another key: those with these `ids`, or all of the key `from_key`.
+    """Transfer jobs to another key: those in `ids`, or all that belong to `from_key`.
 
-    The jobs then run with the rights of `to_key`, and only its owner sees them. The default is the
-    caller's key. Only for callers that see all jobs. Returns how many jobs were `transferred`.
+    The jobs then run with the permissions of `to_key` (by default the caller's key), and only that
+    key sees them. Requires access to all jobs. Returns the number of jobs `transferred`.
     """
 
     do = "transfer"
@@ -343,9 +345,9 @@ class Transfer(JobsRequest):
 
 
 class Dependents(JobsRequest):
-    """Return the `count` of the jobs that need a key to finish, and the oldest `jobs` of them.
+    """Return the `count` of jobs that can't finish without a key, and the oldest of these `jobs`.
 
-    Jobs that have just failed for lack of the key count, too.
+    Includes jobs that have just failed because the key was revoked.
     """
 
     do = "dependents"
@@ -375,14 +377,14 @@ class Rm(_ManyJobs):
 
 
 class Publish(JobsRequest):
-    """Publish events: submit a job for each subscribed function. Returns the ids of the jobs.
+    """Publish events: submit a job to each subscribed function. Returns the job IDs.
 
-    The events are in the JSON format of CloudEvents. Either all are stored, or none.
+    The events are in the CloudEvents JSON format. They are stored atomically.
     """
 
     do = "publish"
     events: tuple[dict[str, Any], ...] = Field(max_length=1000)
-    #: The environment of the subscribers. Default: the caller's own.
+    #: The environment whose subscribers receive the events. Defaults to the caller's.
     environment: str = ""
 
     async def answer(self, jobs: Jobs, call: Call) -> object:
@@ -390,7 +392,7 @@ class Publish(JobsRequest):
 
 
 class Schedules(JobsRequest):
-    """List schedules, each with its last and next run, and whether the caller may run it."""
+    """List schedules, each with its last and next run and whether the caller may trigger it."""
 
     do = "schedules"
     function: str = ""
@@ -407,7 +409,7 @@ class Schedules(JobsRequest):
 
 
 class Count(JobsRequest):
-    """Return how many jobs there are in each state."""
+    """Return the number of jobs in each state."""
 
     do = "count"
     function: str = ""
@@ -420,9 +422,9 @@ class Count(JobsRequest):
 
 
 class Failures(JobsRequest):
-    """List the last thousand failed jobs in groups with the same function and error.
+    """List the latest failed jobs, grouped by function and error.
 
-    Each group has the `ids` of its jobs, and the `latest` end of one.
+    Each group has the `ids` of its jobs, and the time of the `latest` failure.
     """
 
     do = "failures"

@@ -1,10 +1,10 @@
-"""Answers `funker.jobs`, which submits and manages jobs.
+"""Serves `funker.jobs`, the built-in function that submits and manages jobs.
 
     funker.call("funker.jobs", do="submit", function="add", value={"x": 1})
 
 Each request is a class in one of the `*_requests` modules, with its parameters as fields. Callers
-see and change only their own jobs, except with the controller's own key, the key for stack files,
-or a key for `funker.fleet`.
+can see and modify only their own jobs. The controller's key, the key for stack files, and keys that
+may call `funker.fleet` have access to all jobs.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Results with a status and headers for HTTP."""
+"""Builds call results that carry an HTTP status and headers."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import json
 
 from funker.protocol.messages import JSON, Call, Result
 
-#: Bytes that fit into a packet anyway.
+#: Bodies up to this size fit into one packet, so compressing them gains nothing.
 SHORT = 1200
 
 
@@ -21,15 +21,16 @@ def json_answer(status: int, value: object, **headers: str) -> Result:
 
 
 def accepts_gzip(call: Call) -> bool:
-    """Whether the call is a request of a client that reads compressed answers."""
+    """Whether the call is an HTTP request whose `Accept-Encoding` includes gzip."""
     headers = call.http["headers"] if call.http else ()
     return any(name.lower() == "accept-encoding" and "gzip" in value for name, value in headers)
 
 
 def as_result(value: object, *, compress: bool, good_for_s: int = 0) -> Result:
-    """Encode a value for the page: over a slow line, a thousand functions would take seconds.
+    """Encode a value as a compact JSON response for the dashboard.
 
-    The gateway may give the same answer again for `good_for_s` seconds.
+    Without compression, a list of a thousand functions takes seconds over a slow link. The gateway
+    may cache the response for `max_age_s` seconds.
     """
     body = json.dumps(value, separators=(",", ":")).encode()
     headers = {}

@@ -1,4 +1,7 @@
-"""The requests of `funker.jobs` about steps: those of a job's handler, and answers of others."""
+"""The `funker.jobs` requests for durable steps, progress and signals.
+
+`funker.testing` looks these classes up by name: each is its `do` value in title case.
+"""
 
 from __future__ import annotations
 
@@ -20,15 +23,15 @@ Name = Annotated[str, Field(pattern=r"^[^\x00-\x1f]{1,255}$")]
 
 
 def is_handler(job: Job, call: Call) -> bool:
-    """Whether the job's function asks. Functions of stack files share the key without a name."""
+    """Whether the caller is the job's own function. Stack file functions share the unnamed key."""
     if call.caller == canary_of(job.function):
-        # An unrelated function may have this name, but only a canary gets the job's calls.
+        # An unrelated function could have this name, but only the canary receives the job's calls.
         return any(call.parent == attempt["id"] for attempt in retries.last_calls(job))
     return call.caller in (job.function, "")
 
 
 class OfHandler(JobsRequest):
-    """A request that only counts from the job's present call, and not from a replica given up."""
+    """A request that only the job's current call may make. Fences off stale replicas."""
 
     id: str
 
@@ -49,7 +52,8 @@ class OfHandler(JobsRequest):
 class Begin(OfHandler):
     """Begin a step, a sleep or a wait, and return it. See `steps.begin`.
 
-    With `all`, the answer also has all ended `steps`, which the handler needn't ask for then.
+    With `all`, the result also lists the other finished `steps`, which saves a request for each
+    step that the handler replays.
     """
 
     do = "begin"
@@ -69,7 +73,7 @@ class Begin(OfHandler):
 
 
 class Fail(OfHandler):
-    """Note the error of a step, and return the step."""
+    """Record a step's error, and return the step."""
 
     do = "fail"
     name: Name
@@ -81,7 +85,7 @@ class Fail(OfHandler):
 
 
 class Progress(OfHandler):
-    """Note how far a job is."""
+    """Record a job's progress."""
 
     do = "progress"
     fraction: float = Field(ge=0, le=1)
@@ -93,7 +97,10 @@ class Progress(OfHandler):
 
 
 class Answer(JobsRequest):
-    """Answer a step, unless it has an answer. Returns the step, and whether the answer `is_new`."""
+    """Store a step's result or deliver a signal. The first value wins.
+
+    Returns the step, and whether this value `is_new`.
+    """
 
     do = "answer"
     id: str
@@ -109,7 +116,7 @@ class Answer(JobsRequest):
                 return None
             return job, self.apply(store, job, time.time())
 
-        # Most answers are the handler's. For others, the router has to be asked.
+        # Most of these requests come from the handler. Authorizing others takes a router query.
         done = await jobs.store_thread.run(lambda store: work(store, self.id, is_allowed=False))
         if done is None:
             id = (await jobs.find(self.id, call.caller, or_of=call.caller)).id

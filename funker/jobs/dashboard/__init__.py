@@ -1,1 +1,12 @@
-"""The built-in functions behind the dashboard: `funker.page` and `funker.sign-in`."""
+"""The built-in functions behind the dashboard: `funker.page` and `funker.sign-in`.
+
+dashboard_function  the handler of `funker.page`, which dispatches to the request classes
+context             dependencies and caches shared by all requests
+status_requests     requests that describe functions and the caller's key
+call_requests       requests that list and describe calls
+tool_requests       the request that lists functions as MCP tools
+sign_in             invitations, and the handler of `funker.sign-in`
+sign_in_codes       storage of single-use sign-in codes
+overview            the cached status of all functions: metrics and conditions
+baselines           compares each function's recent latency with its baseline
+"""

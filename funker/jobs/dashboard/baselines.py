@@ -1,6 +1,6 @@
-"""Compares how fast functions answer now with how fast they did before.
+"""Compares each function's recent latency with its baseline, using the stored rollups.
 
-Reads the minutes that are stored. The past of a version changes slowly, so it is read rarely.
+A version's latency baseline changes slowly, so it is cached.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from funker.telemetry.function_conditions import QUIET_S
 from funker.telemetry.latency_regression import FEWEST, UNKNOWN, Counts, Pace, pace
 from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, CallMinute
 
-#: Minutes of the line in a list of functions.
+#: Time span of the sparkline in the function list, in minutes.
 LINE_MIN = 15
 #: Seconds for which a version's past is remembered, and for reading pasts at a time. With a
 #: thousand functions, the first comparison takes several rounds.
@@ -26,35 +26,36 @@ MAX_BACK = 5
 
 
 class Present(NamedTuple):
-    """What runs now under a function's name."""
+    """The function and version currently deployed under a name."""
 
-    #: The number of the version. 0: unknown.
+    #: 0 if unknown.
     version: int = 0
-    #: A Unix time. The name may have belonged to another function before.
+    #: Unix time at which the function was created. Older rollups belong to a namesake.
     created: float = 0.0
 
 
 class _Past(NamedTuple):
-    #: Whose past this is.
+    #: The version that this baseline is for.
     present: Present
     read_at: float
-    #: The calls of the version before, and the version that followed.
+    #: The calls of the latest earlier version that had enough of them.
     before: Counts = Counts()
+    #: The version that replaced it, to which a regression is attributed.
     since: int = 0
-    #: The earlier calls of the same version.
+    #: The current version's own calls from before the recent window.
     earlier: Counts = Counts()
 
 
 class Paces:
-    """The pace of each function that was called in the last minutes. Not thread-safe."""
+    """The latency of each recently called function, compared with its baseline. Not thread-safe."""
 
     def __init__(self, store: MinutesStore) -> None:
         self._store = store
         self._known: tuple[tuple[float, int], Mapping[str, Present]] = ((-1, 0), {})
         self._pasts: dict[str, _Past] = {}
-        #: Whether the last reading has compared all functions.
+        #: Whether the last refresh compared all functions within its time budget.
         self.is_whole = True
-        #: The last `LINE_MIN` minutes, by function.
+        #: The rollups of the last `SPARKLINE_MINUTES`, by function.
         self.minutes: Mapping[str, list[CallMinute]] = {}
         self.paces: dict[str, Pace] = {}
         self._last_calls: dict[tuple[str, float], tuple[float, float]] = {}
@@ -62,13 +63,13 @@ class Paces:
     def read(
         self, now: float, functions: Mapping[str, Present], *, compares_all: bool = False
     ) -> None:
-        """Read the minutes that have ended since the last time. `now` is a Unix time.
+        """Update the comparisons if there are new rollups or versions. `now` is a Unix time.
 
-        With `compares_all`, this may take longer than `BUDGET_S`.
+        `compare_all` ignores `LOAD_BUDGET_S`.
         """
-        # Two routers can count the same minute, and their rows come one after the other.
+        # Includes the row count: two routers can report the same minute at different times.
         newest = self._store.newest()
-        # Without new minutes, the old ones still go out of date.
+        # Even without new rollups, old ones must age out of the window.
         known = max(newest, (_minutes_ago(2, now), 0)), functions
         if known == self._known and self.is_whole:
             return
@@ -86,7 +87,7 @@ class Paces:
             present = functions.get(name, Present())
             if not present.version:
                 present = present._replace(version=minutes[-1].version)
-            # Another function may have had the name before, and the same version's number.
+            # A removed function may have had the same name and version number.
             own = [each for each in minutes if each.at >= present.created]
             recent = [each for each in own if each.version == present.version]
             last = [each for each in recent if each.at >= since]
@@ -104,7 +105,7 @@ class Paces:
                     self.is_whole = False
             past = past or _Past(present, now)
             earlier = past.earlier
-            if earlier.calls < FEWEST:  # the version was new when its past was read
+            if earlier.calls < FEWEST:  # the version was new when its baseline was loaded
                 earlier = Counts.of(each for each in recent if each.at < since)
             of_all = [each for each in own if each.at >= since]
             mended = self._mended(name, present, of_all, last_paces.get(name, UNKNOWN))
@@ -115,9 +116,10 @@ class Paces:
     def _mended(
         self, name: str, present: Present, recent: list[CallMinute], last: Pace
     ) -> dict[str, Any]:
-        """Return the fields of a `Pace` if the present version has replaced a slow one.
+        """Return the `Latency` fields that report a recovery, if a slow version was just replaced.
 
-        `last` is the result of the last comparison, whatever the version.
+        `previous` is the result of the last comparison, for whichever version. Returns {} if there
+        is no recovery.
         """
         old = [each for each in recent if each.version != present.version]
         counts = Counts.of(each for each in old if each.version == old[-1].version)
@@ -132,7 +134,7 @@ class Paces:
         return {"slow_version": version, "mended_at": at} if was.is_slower else {}
 
     def last_calls(self, now: float, functions: Mapping[str, Present]) -> dict[str, float]:
-        """Return when functions without recent calls were called last. 0: not within a week."""
+        """Return the time of each idle function's last call, or 0 if it had none within a week."""
         known = self._last_calls
         self._last_calls = {}
         for name, (_, created) in functions.items():
@@ -164,5 +166,5 @@ class Paces:
 
 
 def _minutes_ago(number: int, now: float) -> float:
-    """Return when the last `number` whole minutes began."""
+    """Return the start time of the last `number` complete minutes."""
     return now // MINUTE_S * MINUTE_S - number * MINUTE_S

@@ -1,4 +1,4 @@
-"""The requests of `funker.page` that list and describe calls."""
+"""The `funker.page` requests that list and describe calls."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from funker.protocol.errors import (
 )
 from funker.telemetry.payload_samples import CallContents
 
-#: Seconds until a call that has just ended is stored.
+#: Maximum expected delay between the end of a call and its record being stored.
 STORED_S = 2.0
-#: Characters of an input or an error in a list of calls.
+#: Inputs and error messages are truncated to this many characters in call lists.
 BRIEF = 200
 
 
 class Calls(PageRequest):
-    """List ended calls, the latest or the slowest first. `after` is the last one before."""
+    """List finished calls, newest or slowest first. `after` is the previous page's last call ID."""
 
     do = "calls"
     function: str = ""
@@ -61,9 +61,9 @@ def _brief(record: CallRecord, contents: CallContents | None) -> dict[str, Any]:
 
 
 class OneCall(PageRequest):
-    """Describe a call and those that belong to it, with the beginnings of input and answer.
+    """Describe a call, with its call tree and samples of its input and result.
 
-    A call that has just ended is stored a moment later, so the answer waits for it.
+    A call that has just finished is stored with a short delay, so this request polls for it.
     """
 
     do = "call"
@@ -95,4 +95,4 @@ class OneCall(PageRequest):
 
 
 class NoSuchCall(FunkerError):
-    """No such call is stored, or the caller may not see it."""
+    """Raised when no such call is stored, or the caller may not see it."""

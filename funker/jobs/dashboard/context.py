@@ -1,4 +1,4 @@
-"""What all requests to `funker.page` share."""
+"""Dependencies and caches shared by all `funker.page` requests."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ NEW_S = 0.2
 
 
 class Page:
-    """The components that requests use, and a cache of `funker.fleet`. Not thread-safe."""
+    """The dependencies of request handlers, and a cache of `funker.fleet`. Not thread-safe."""
 
     def __init__(
         self,
@@ -44,24 +44,24 @@ class Page:
         self.history = history
         self.store_thread = store_thread
         self._router = router
-        #: The last lists of functions, for all who ask at the same time.
+        #: Encoded function lists of the latest snapshot, by snapshot time, grants and use of gzip.
         self.lists: dict[tuple[float, tuple[str, ...], bool], Result] = {}
-        #: Answers of `funker.fleet`, each with its time.
+        #: Results of `funker.fleet` with their fetch times, by operation, function and version.
         self._answers: dict[tuple[str, str, int | None], tuple[float, Any]] = {}
 
     async def fleet(
         self, request: BuiltinRequest[T], *, version: int | None = 0, is_new: bool = False
     ) -> T | None:
-        """Ask `funker.fleet` about a function. The answer may be `KNOWN_S` old, but is for this
-        `version`.
+        """Send a request to `funker.fleet`, or return its cached result.
 
-        Returns None if the reconciler doesn't answer, or doesn't know the function.
+        Results are cached for `FLEET_CACHE_TTL_S`, separately for each `version`. Returns None if
+        the reconciler is unavailable or the function doesn't exist.
         """
         key = (request.operation, request.get("name", ""), version)
         now = time.monotonic()
         known: T | None
         at, known = self._answers.get(key, (-math.inf, None))
-        if is_new:  # all who ask meanwhile share the next answer
+        if is_new:  # concurrent requests share the next result
             await asyncio.sleep(at + NEW_S - now)
             at, known = self._answers.get(key, (-math.inf, None))
         if now < at + (0 if is_new else KNOWN_S):
@@ -77,11 +77,11 @@ class Page:
 
 
 class Asker(NamedTuple):
-    """Who asks, and what this key's owner may call."""
+    """The caller's key: its name, and the patterns of the functions that it may call."""
 
     name: str
     grants: tuple[str, ...]
-    #: Whether compressed answers are welcome.
+    #: Whether the client accepts gzip-compressed responses.
     gzip: bool
 
     def sees(self, function: str) -> bool:
@@ -90,5 +90,5 @@ class Asker(NamedTuple):
 
 class PageRequest(Request):
     async def answer(self, page: Page, asker: Asker) -> object:
-        """Raises `FunkerError`."""
+        """Execute the request and return its result. Raises `FunkerError`."""
         raise NotImplementedError

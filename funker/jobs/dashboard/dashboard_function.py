@@ -1,9 +1,10 @@
-"""Answers `funker.page`, which says how functions are, and `funker.sign-in`.
+"""Serves `funker.page`, the built-in function that reports the status of functions.
 
     funker.call("funker.page", do="functions")
 
-The page and `funker ls` ask here, so both say the same. Every key may ask: the answers have only
-the functions that the key may call. The rest needs the same rights as `funker.fleet`.
+The dashboard and `funker ls` both use it, so they always agree. Any key may call it, and sees only
+the functions that it may call. Versions, settings and payload samples require permission to call
+`funker.fleet`.
 """
 
 from __future__ import annotations

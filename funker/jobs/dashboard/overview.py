@@ -1,6 +1,6 @@
-"""How all functions are: the router's figures, and what is wrong and why.
+"""Status of each function for the dashboard: router metrics and diagnosed conditions.
 
-Made at most once in 2 seconds, however many people look.
+All viewers share one snapshot, which is rebuilt at most every 2 seconds.
 """
 
 from __future__ import annotations
@@ -23,33 +23,33 @@ from funker.telemetry.function_conditions import Trouble, about_quiet, troubles
 from funker.telemetry.latency_regression import UNKNOWN, Counts, Pace
 from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, CallMinute, quantile_ms
 
-#: Seconds for which all askers get the same answer. Pages ask as often, so ten cost little more
-#: than one.
+#: How long a snapshot is cached. Dashboards poll at the same interval, so ten open dashboards cost
+#: little more than one.
 FRESH_S = 2.0
-#: Seconds whose calls count as recent.
+#: Length of the window in which calls count as recent.
 RECENT_S = RECENT_MIN * MINUTE_S
-#: Seconds for which failed jobs aren't counted again.
+#: How long the counts of failed and suspended jobs are cached.
 JOBS_S = 5.0
 
-#: Whether somebody may know of a function.
+#: Returns whether the viewer may see the function with this name.
 Sees = Callable[[str], bool]
 
 
 class States(NamedTuple):
-    """All functions at one moment."""
+    """A snapshot of the status of all functions."""
 
     at: float = 0.0
     functions: Mapping[str, FunctionStatus] = {}
     troubles: Mapping[str, list[Trouble]] = {}
     paces: Mapping[str, Pace] = {}
-    #: The medians of the last `LINE_MIN` minutes. None: no calls.
+    #: Median latency in ms for each of the last `SPARKLINE_MINUTES`. None if a minute had no calls.
     lines: Mapping[str, list[float | None]] = {}
-    #: By function and kind of trouble: the functions that have this trouble because of the first.
+    #: Maps (cause, kind of condition) to the functions that have the condition because of `cause`.
     affected: Mapping[tuple[str, str], list[str]] = {}
     environments: Environments = Environments()
 
     def describe(self, name: str, sees: Sees) -> dict[str, Any]:
-        """Return a function as JSON, without the names of functions that the asker doesn't see."""
+        """Return a function's status as JSON, hiding the functions that the viewer may not see."""
         status = self.functions[name]
         found = self.troubles.get(name, ())
         recent = status.recent
@@ -81,12 +81,12 @@ class States(NamedTuple):
         return {**known, "affects": affects}
 
     def callers(self, name: str) -> list[str]:
-        """Return the functions that have called this one in the last minutes."""
+        """Return the functions that have recently called this one."""
         return [other for other, pace in sorted(self.paces.items()) if name in pace.spent]
 
 
 def level(found: Collection[Trouble]) -> str:
-    """Return `bad`, `slow`, `idle` or `ok`."""
+    """Return a function's overall level: `bad`, `slow`, `idle` or `ok`."""
     levels = {each.level for each in found}
     worst = next((each for each in ("bad", "slow") if each in levels), "")
     is_off = any(each.kind in ("asleep", "stopped") for each in found)
@@ -94,7 +94,7 @@ def level(found: Collection[Trouble]) -> str:
 
 
 class FunctionStates:
-    """Belongs to one event loop."""
+    """Builds and caches the snapshot of all functions. Bound to one event loop."""
 
     def __init__(
         self,
@@ -115,9 +115,9 @@ class FunctionStates:
         self._dead_at = 0.0
 
     async def read(self, *, is_new: bool = False) -> States:
-        """Return the states, which may be `FRESH_S` old unless `is_new`.
+        """Return the snapshot, which may be `SNAPSHOT_TTL_S` old unless `bypass_cache` is set.
 
-        Raises a `CallError` without a router.
+        Raises a `CallError` if the router is unavailable.
         """
         async with self._asking:
             if is_new or time.time() >= self._last.at + FRESH_S:
@@ -125,7 +125,7 @@ class FunctionStates:
             return self._last
 
     async def _ask(self, *, is_whole: bool) -> States:
-        """With `is_whole`, wait until all functions are compared: the slow one may be the last."""
+        """Build a snapshot. `compare_all` lifts the time budget, so no slow function is missed."""
         now = time.time()
         status = RouterStatus.from_json(await self._router.query("status"))
         functions = {
@@ -135,7 +135,7 @@ class FunctionStates:
             name: Present(each.version or 0, each.created or 0.0)
             for name, each in functions.items()
         }
-        if self._store_works():  # else the last figures are better than none
+        if self._store_works():  # otherwise, stale metrics are better than none
             with contextlib.suppress(QueueFull, BadStore):
                 await self._read_store(now, present, is_whole=is_whole)
         paces = self._paces.paces
@@ -156,7 +156,7 @@ class FunctionStates:
     async def _read_store(
         self, now: float, present: Mapping[str, Present], *, is_whole: bool
     ) -> None:
-        """Raises errors of the store."""
+        """Refresh the baselines and job counts. Raises store errors."""
         await asyncio.to_thread(self._paces.read, now, present, compares_all=is_whole)
         if now >= self._dead_at + JOBS_S:
             created = {name: each.created for name, each in present.items()}
@@ -179,7 +179,7 @@ class FunctionStates:
 
 
 def _with_minutes(status: FunctionStatus, its_pace: Pace) -> FunctionStatus:
-    """Take the figures of the last minutes from the store, if the router has just started."""
+    """Use the stored metrics if they cover more calls than the router's, as after its restart."""
     if its_pace.calls <= status.recent.calls:
         return status
     recent = status.recent.with_figures(its_pace._asdict())

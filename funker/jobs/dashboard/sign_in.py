@@ -17,14 +17,14 @@ from funker.service.builtin_request import Request, read_request
 
 
 class SignIn(Request):
-    """Return the token of a key for a code. The code works once."""
+    """Exchange a single-use code for a key's token."""
 
     do = "sign_in"
     code: str = Field(max_length=100)
 
 
 class Invite(PageRequest):
-    """Return a code with which the page gets a token, once and within a minute."""
+    """Return a single-use code, valid for a minute, that the dashboard exchanges for `token`."""
 
     do = "invite"
     token: str = Field(min_length=1, max_length=200, repr=False)
@@ -37,11 +37,12 @@ class Invite(PageRequest):
 
 
 class InviteToApp(PageRequest):
-    """Return a code that signs a key's owner in to an app, once. Only for the command line."""
+    """Return a single-use code that signs a key's owner in to a web app. Only for the CLI."""
 
     do = "invite_to_app"
     #: The SHA-256 of the key's token.
     credential: str = Field(pattern="^[0-9a-f]{64}$")
+    #: The code's lifetime in seconds.
     lasts: float = Field(gt=0, le=30 * 86_400)
 
     async def answer(self, page: Page, asker: Asker) -> object:
@@ -53,7 +54,7 @@ class InviteToApp(PageRequest):
 
 
 async def handle_sign_in(page: Page, call: Call) -> object:
-    """Answer `funker.sign-in`: `{"do": "sign_in", "code": …}`. Raises `FunkerError`."""
+    """Handle a call of `funker.sign-in`: `{"do": "sign_in", "code": …}`. Raises `FunkerError`."""
     kind, fields = read_request(call, {SignIn.do: SignIn})
     token = await page.store_thread.run(
         lambda store: sign_in_codes.take(store, kind(**fields).code)

@@ -1,6 +1,7 @@
-"""Codes for the page and for web apps: each gives a key's token, or its SHA-256, once.
+"""Single-use sign-in codes for the dashboard and web apps.
 
-That text is stored only in a form that nobody can read without the code.
+A code is exchanged for a key's token, or for the token's SHA-256. That secret is stored encrypted
+with the code, and the code only as a hash.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ _codes = sa.Table(
 
 
 def add(database: Database, token: str, lasts: float = LASTS_S) -> str:
-    """Store a token for so many seconds, and return the code for it."""
+    """Store a token for `lifetime_s` seconds, and return the code that redeems it."""
     code = secrets.token_urlsafe(24)
     row = {"id": _id(code), "sealed": _sealed(token.encode(), code)}
     now = time.time()
@@ -44,7 +45,7 @@ def add(database: Database, token: str, lasts: float = LASTS_S) -> str:
 
 
 def take(database: Database, code: str) -> str | None:
-    """Return the token for a code, which then works no more. None: the code is unknown."""
+    """Return a code's token and invalidate the code. None if the code is unknown or expired."""
     taken = _codes.delete().where(_codes.c.id == _id(code), _codes.c.expires_at >= time.time())
     with database.transaction() as connection:
         sealed = connection.scalar(taken.returning(_codes.c.sealed))
@@ -56,6 +57,6 @@ def _id(code: str) -> str:
 
 
 def _sealed(text: bytes, code: str) -> bytes:
-    """Combine a text with as many random bytes, which follow from the code. Twice: the text."""
+    """Encrypt or decrypt: XOR the text with a keystream derived from the code."""
     pad = hashlib.shake_256(b"funker sign-in " + code.encode()).digest(len(text))
     return bytes(one ^ other for one, other in zip(text, pad, strict=True))

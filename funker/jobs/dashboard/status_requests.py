@@ -1,4 +1,4 @@
-"""The requests of `funker.page` that describe functions and the caller's key."""
+"""The `funker.page` requests that describe functions and the caller's key."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from funker.telemetry.function_conditions import is_stopped
 from funker.telemetry.latency_regression import OWN, QUEUE, Counts
 from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, START, CallMinute, quantile_ms
 
-#: Points of a graph. Over a longer time, a point stands for several minutes.
+#: Maximum number of points in a graph. Over longer spans, each point aggregates several minutes.
 POINTS = 180
-#: Seconds that count for a function's slowest calls.
+#: How far back to search for a function's slowest call.
 SLOWEST_S = 3600.0
 
 
 class Me(PageRequest):
-    """Describe the caller's key: its name, and what the page may offer."""
+    """Return the name of the caller's key, and the dashboard features that it may use."""
 
     do = "me"
 
@@ -49,10 +49,10 @@ class Me(PageRequest):
 
 
 class Functions(PageRequest):
-    """List functions, each with its figures and its troubles, the worst first."""
+    """List functions by name, each with its metrics and its conditions (most severe first)."""
 
     do = "functions"
-    #: Whether the answer may not be a second old, which is good enough for pages.
+    #: Bypass the cached snapshot, which can be 2 seconds old. Dashboards don't need this.
     new: bool = False
 
     async def answer(self, page: Page, asker: Asker) -> object:
@@ -69,9 +69,9 @@ class Functions(PageRequest):
 
 
 class Function(PageRequest):
-    """Describe a function, with its figures over the last `minutes`.
+    """Describe a function, with its metrics over the last `minutes`.
 
-    Keys for `funker.fleet` also get its versions and settings.
+    Keys that may call `funker.fleet` also get its versions and settings.
     """
 
     do = "function"
@@ -122,7 +122,7 @@ def _is_shown(part: str, sees: Sees) -> bool:
 
 
 def _series(kept: Sequence[CallMinute], until: int, minutes: int) -> dict[str, Any]:
-    """Return the figures of whole minutes as lists of points."""
+    """Aggregate the rollups of the `minutes` before `until` into one time series per metric."""
     step = math.ceil(minutes / POINTS) * MINUTE_S
     first = until - minutes * MINUTE_S
     points: list[list[CallMinute]] = [[] for _ in range(first, until, step)]
@@ -141,7 +141,7 @@ def _series(kept: Sequence[CallMinute], until: int, minutes: int) -> dict[str, A
 
 
 def _settings(known: fleet_api.FunctionConfigInfo) -> dict[str, Any]:
-    """Return what people ask for most, from an answer of `funker.fleet`."""
+    """Return the most commonly needed settings from a function's `funker.fleet` description."""
     config = known["config"]
     scale = config.get("scale") or {}
     return {

@@ -1,4 +1,4 @@
-"""The request of `funker.page` that lists functions as MCP tools."""
+"""The `funker.page` request that lists functions as MCP tools."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from funker.spec.signature import read as read_signature
 
 
 class Tools(PageRequest):
-    """List the functions for language models, each with the label that describes it."""
+    """List the functions that are exposed as tools, each with its signature label."""
 
     do = "tools"
     new: bool = False

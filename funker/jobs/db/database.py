@@ -1,7 +1,8 @@
-"""The connection to the jobs' database, SQLite or PostgreSQL.
+"""The connection to the job store's database, SQLite or PostgreSQL.
 
-Only this module knows the differences. An SQLite file has a single process. Processes that share a
-PostgreSQL database exclude each other with `lock`, and exchange messages with `notify`.
+This module hides the differences between the two. An SQLite file is used by a single process.
+Processes that share a PostgreSQL database synchronize with `lock` (an advisory lock) and `notify`
+(LISTEN/NOTIFY).
 """
 
 from __future__ import annotations
@@ -20,9 +21,9 @@ from funker.jobs.db.schema import migrate
 from funker.protocol.errors import FunkerError, QueueFull
 from funker.spec.parse.values import SpecError
 
-#: Seconds that an SQLite transaction waits for another process.
+#: How long an SQLite transaction waits for another process's lock.
 LOCKED_S = 5.0
-#: A silent connection to PostgreSQL is closed after some ten seconds.
+#: Connection options. With these TCP keepalives, a dead connection is detected in about 10 seconds.
 _POSTGRESQL: dict[str, Any] = {
     "client_encoding": "utf8",  # otherwise a database without an encoding returns bytes
     "connect_timeout": 5,
@@ -31,14 +32,14 @@ _POSTGRESQL: dict[str, Any] = {
     "keepalives_count": 3,
     "tcp_user_timeout": 10_000,
 }
-#: Seconds after which PostgreSQL ends the transaction of a silent client, and releases its locks.
+#: PostgreSQL aborts a transaction that is idle for this long, and releases its locks.
 ABANDONED_S = 10.0
-#: The first version of SQLite with `RETURNING`.
+#: The first SQLite version that supports `RETURNING`.
 MIN_SQLITE = (3, 35)
 _CHANNEL = "funker_jobs"
-#: PostgreSQL's error for a read-only connection, such as to a standby.
+#: PostgreSQL's error code for a write on a read-only connection, such as to a standby.
 _READ_ONLY = "25006"
-#: PostgreSQL's error for a transaction that it has aborted to resolve a deadlock.
+#: PostgreSQL's error code for a transaction that it aborted to resolve a deadlock.
 _DEADLOCK = "40P01"
 
 
@@ -51,31 +52,31 @@ class Deadlock(QueueFull):
 
 
 class BadStore(FunkerError):
-    """Raised when the configured store is damaged, or can't be a store."""
+    """Raised when the configured store is corrupt, invalid or unsupported."""
 
 
 class Database:
-    """A database with two connections, which are renewed after errors. Thread-safe.
+    """A database with two connections, which reconnect after errors. Thread-safe.
 
-    `transaction` has one connection, and `reading` the other. With a single writer in the process,
-    SQLite never reports a conflict between two transactions.
+    `transaction` uses one connection, and `reading` the other. Because the process has a single
+    writer, SQLite never reports a conflict between two transactions.
     """
 
     def __init__(self, place: str) -> None:
-        """`place` is a file, or a URL like `postgresql://user:password@host/name`.
+        """Connect and migrate. `location` is a file path or `postgresql://user:password@host/name`.
 
-        Raises `BadStore` or `NewerStore` for an unusable store, `QueueFull` for a temporary
-        problem.
+        Raises `BadStore` or `NewerStore` if the store is unusable, and `QueueFull` for a transient
+        error.
         """
         url = _url(place)
         self.is_shared = url.get_backend_name() == "postgresql"
-        #: Without passwords, also in the URL's parameters.
+        # The name appears in messages, so redact passwords, including those in query parameters.
         shown_url = url.difference_update_query(("password", "sslpassword"))
         self.name = shown_url.render_as_string() if self.is_shared else str(url.database)
         self._lock = threading.RLock()
         self._connection: sa.Connection | None = None
         self._read_lock = threading.Lock()
-        #: Hears each error of the database, in the thread of the query.
+        #: Called for each error that indicates an unhealthy store, in the query's thread.
         self.on_error: Callable[[FunkerError], None] = lambda _: None
         self._engine = _create_engine(url)
         self._read_engine = _create_engine(url)
@@ -95,11 +96,11 @@ class Database:
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[sa.Connection]:
-        """Run a transaction, which is on disk afterwards. Inner transactions join the outer one.
+        """Run a transaction that is durable on exit. Nested transactions join the outer one.
 
-        Raises `QueueFull` if the database can't execute it. Nothing has changed then, except
-        perhaps when the connection is lost during the commit. Raises `SpecError` for a value that
-        the database can't store.
+        Raises `QueueFull` if the database can't execute it. The transaction is then rolled back,
+        unless the connection was lost during the commit, in which case its fate is unknown. Raises
+        `SpecError` for a value that the database can't store.
         """
         with self._lock:
             if self._connection is not None:
@@ -116,7 +117,7 @@ class Database:
     def reading(self) -> Iterator[sa.Connection]:
         """Run queries on the second connection, so that a slow one doesn't delay `transaction`.
 
-        They see only committed data. Not reentrant. Raises errors like `transaction`.
+        The queries see only committed data. Not reentrant. Raises the same errors as `transaction`.
         """
         with self._read_lock, self._begin(self._read_engine) as connection:
             yield connection
@@ -136,23 +137,23 @@ class Database:
             raise self._translate(error, is_connected=not error.connection_invalidated) from None
 
     def lock(self) -> None:
-        """Block other processes at this point until the transaction ends."""
+        """Take a lock shared by all processes, and hold it until the transaction ends."""
         if self.is_shared:
             with self.transaction() as connection:
                 lock = sa.func.pg_advisory_xact_lock(sa.func.hashtext(_CHANNEL))
                 connection.execute(sa.select(lock))
 
     def notify(self, news: str) -> None:
-        """Send a message to all processes when the transaction ends."""
+        """Send a notification to all processes when the transaction commits."""
         if self.is_shared:
             with self.transaction() as connection:
                 connection.execute(sa.select(sa.func.pg_notify(_CHANNEL, news)))
 
     async def notifications(self) -> AsyncIterator[str]:
-        """Yield messages from the other processes.
+        """Yield the payloads of the notifications that processes send with `notify`.
 
-        An empty message comes first, because earlier messages may be lost. Raises `QueueFull` when
-        the connection is lost.
+        Yields "" first, to signal that earlier notifications may have been missed. Raises
+        `QueueFull` when the connection is lost.
         """
         import psycopg
 
@@ -172,7 +173,7 @@ class Database:
         return postgresql.insert(table) if self.is_shared else sqlite.insert(table)
 
     def upsert(self, table: sa.Table, rows: Sequence[Mapping[str, Any]]) -> None:
-        """Add or replace rows, but skip unchanged ones: every process receives every row."""
+        """Insert or update rows. Skips unchanged rows, because every process receives every row."""
         if not rows:
             return
         insert = self.insert(table)
@@ -228,7 +229,7 @@ def distinct_values(
 
 
 def _create_engine(url: sa.URL) -> sa.Engine:
-    """Return an engine with one connection, which is checked before each use."""
+    """Return an engine with a single connection, which is pinged before each use."""
     options: dict[str, Any] = {"pool_size": 1, "max_overflow": 0, "pool_pre_ping": True}
     if url.get_backend_name() == "postgresql":
         try:
@@ -264,9 +265,9 @@ def _url(place: str) -> sa.URL:
 
 
 def _set_up_postgresql(connection: Any, _: object) -> None:
-    """Make the server end the session of a lost node.
+    """Configure the server to end the session promptly if this node fails.
 
-    By default, the session keeps its locks until the system's TCP keepalive fails after two hours.
+    By default, a dead session holds its locks until TCP keepalive times out after two hours.
     """
     settings = {
         "idle_in_transaction_session_timeout": round(ABANDONED_S * 1000),
@@ -294,13 +295,14 @@ def _check_sqlite_version() -> None:
 
 
 def _set_up_sqlite(connection: Any, _: object) -> None:
-    # Python's module would leave schema changes outside of its transactions.
+    # Begin transactions explicitly: the `sqlite3` module would run DDL outside of them.
     connection.isolation_level = None
-    # An acknowledged job survives a crash of the machine.
+    # With these settings, an acknowledged job survives a power failure.
     for pragma in ("journal_mode=WAL", "synchronous=FULL"):
         connection.execute(f"PRAGMA {pragma}")
-    # SQLite needs temporary files to change many rows at once, and a read-only container has no
-    # other place for them. In memory they could take gigabytes: a migration copies whole tables.
+    # SQLite needs temporary files for bulk changes, and the store's directory is the only writable
+    # one in a read-only container. In memory they could take gigabytes, because a migration copies
+    # entire tables.
     _, _, file = connection.execute("PRAGMA database_list").fetchone()
     directory = str(Path(file).parent).replace("'", "''")
     connection.execute(f"PRAGMA temp_store_directory='{directory}'")

@@ -1,8 +1,8 @@
-"""The tables of the jobs' database, and migrations from older versions.
+"""The job store's tables, and schema migrations.
 
 At startup, missing tables, indexes and columns are created from `metadata`. A new column needs a
-`server_default` for existing rows, or computes their value (`milliseconds_in`). Other changes are a
-step in `STEPS`.
+`server_default` for existing rows, and can be backfilled (see `json_sum_backfill`). Any other
+change needs an entry in `MIGRATIONS`.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ jobs = sa.Table(
     sa.Column("attempt", sa.Integer, nullable=False),
     sa.Column("failures", sa.Integer, nullable=False),
     sa.Column("routers", sa.Text, nullable=False),
+    # The three `answer` columns hold the job's result.
     sa.Column("answer", sa.LargeBinary),
     sa.Column("answer_type", sa.Text, nullable=False),
     sa.Column("answer_http", sa.Text, nullable=False, server_default=""),
@@ -45,22 +46,23 @@ jobs = sa.Table(
     sa.Column("started_at", sa.Double),
     sa.Column("ended_at", sa.Double),
     sa.Column("http", sa.Text, nullable=False),
-    # Whether a waiting job's time has come. Makes due jobs easy to find among many.
+    # Whether a waiting job's `due_at` has passed. Allows a small partial index of runnable jobs.
     sa.Column("is_due", sa.Boolean, nullable=False, server_default=sa.false()),
-    # The process that runs the job, or ran it last.
+    # The process that is running the job, or ran it last.
     sa.Column("owner", sa.Text, nullable=False, server_default=""),
-    # Whether a running job should be cancelled.
+    # Whether cancellation of a running job was requested.
     sa.Column("unwanted", sa.Boolean, nullable=False, server_default=sa.false()),
-    # Bytes of the body and the answer.
+    # Combined size of the body and the result, in bytes.
     sa.Column("size", sa.BigInteger, nullable=False, server_default="0"),
-    # The call whose function submitted the job; empty: none.
+    # The call whose handler submitted the job, or empty.
     sa.Column("parent", sa.String(32), nullable=False, server_default=""),
-    # Whether a waiting job's handler has asked for the pause, and for which answer, if any.
+    # Whether a waiting job was suspended by its handler, and the signal that it waits for, if any.
     sa.Column("is_paused", sa.Boolean, nullable=False, server_default=sa.false()),
     sa.Column("awaits", sa.Text, nullable=False, server_default=""),
-    # What the handler has last said of its progress, as JSON.
+    # The progress that the handler last reported, as JSON.
     sa.Column("progress", sa.Text, nullable=False, server_default=""),
-    # Of the function's jobs with this share, `at_once` are due or run. The others are held.
+    # The concurrency key and limit. At most `at_once` of a function's jobs per key are due or
+    # running. The others are held.
     sa.Column("share", sa.Text, nullable=False, server_default=""),
     sa.Column("at_once", sa.Integer, nullable=False, server_default="0"),
     sa.Column("is_held", sa.Boolean, nullable=False, server_default=sa.false()),
@@ -82,8 +84,8 @@ IS_DONE = _c.state.in_([sa.literal_column("'done'"), sa.literal_column("'cancell
 IS_DEAD = _c.state.in_([sa.literal_column("'dead'"), sa.literal_column("'lost'")])
 IS_DERIVED = _c.source != sa.literal_column("'call'")
 HAS_KEY = _c.idempotency_key.is_not(None)
-# Always true where they are used. Without a range, SQLite 3.46 doesn't read a partial index in its
-# order, but sorts all jobs of the state.
+# Always true where they are used. Without a range condition, SQLite 3.46 sorts all jobs in the
+# state instead of scanning the partial index in order.
 ANY_DUE_TIME = _c.due_at > sa.literal_column("-1e300")
 ANY_END_TIME = _c.ended_at > sa.literal_column("-1e300")
 
@@ -111,8 +113,8 @@ for _name, _columns, _where in (
 ):
     sa.Index(_name, *_columns, unique=True, sqlite_where=_where, postgresql_where=_where)
 
-#: Statistics for a million jobs: rows per index, and rows with the same first columns. Otherwise
-#: SQLite would plan for a few rows.
+#: Fixed query planner statistics, as for a million jobs: rows in the index, then average rows per
+#: prefix of its columns. Without them, SQLite would plan for a small table.
 _STATISTICS = {
     "sqlite_autoindex_jobs_1": "1000000 1",
     "jobs_turn": "50000 5000 1000 1",
@@ -141,13 +143,15 @@ steps = sa.Table(
     sa.Column("kind", sa.String(16), nullable=False),
     # As for jobs: waiting, running, done or dead.
     sa.Column("state", sa.String(16), nullable=False),
-    # The place in the handler's main line, from 1. 0: in a branch.
+    # 1-based position in the handler's main sequence of steps. 0 for a step in a parallel branch.
     sa.Column("position", sa.Integer, nullable=False),
-    # The job's attempt that ran the step last, and the handler's run. A router may repeat a call.
+    # The job attempt and handler execution that last ran the step. One attempt can have several
+    # executions, because a router may retry a call.
     sa.Column("attempt", sa.Integer, nullable=False),
     sa.Column("run", sa.Text, nullable=False),
     sa.Column("failures", sa.Integer, nullable=False),
     sa.Column("until", sa.Double),
+    # The step's result, or the value of the signal.
     sa.Column("answer", sa.LargeBinary),
     sa.Column("answer_type", sa.Text, nullable=False),
     sa.Column("error", sa.Text, nullable=False),
@@ -155,6 +159,7 @@ steps = sa.Table(
     sa.Column("ended_at", sa.Double),
 )
 
+#: A key-value table for metadata, such as the schema version and each schedule's last run.
 notes = sa.Table(
     "notes",
     metadata,
@@ -162,16 +167,16 @@ notes = sa.Table(
     sa.Column("value", sa.Text, nullable=False),
 )
 
-#: The processes that share the database.
+#: The leases of the processes that share the database.
 runners = sa.Table(
     "runners",
     metadata,
     sa.Column("name", sa.Text, primary_key=True),
-    # By the database's clock. After this time, other processes may take over the jobs.
+    # Lease expiry, by the database's clock. Afterwards, other processes may take over the jobs.
     sa.Column("leased_until", sa.Double, nullable=False),
 )
 
-#: Further changes. The first step migrates version 1 to version 2, and so on.
+#: The SQL statements of each migration. The first migrates version 1 to version 2, and so on.
 STEPS: Sequence[Sequence[str]] = (
     (
         "UPDATE jobs SET size = length(body) + coalesce(length(answer), 0)",
@@ -180,18 +185,19 @@ STEPS: Sequence[Sequence[str]] = (
         "DROP INDEX jobs_created",
         "DROP INDEX jobs_key",
     ),
-    # Held jobs aren't for later. Earlier programs would run them, and take a pause for an answer.
+    # Exclude held jobs from this index. The new version also locks out earlier releases, which
+    # would run held jobs and mistake a suspension for a result.
     ("DROP INDEX IF EXISTS jobs_later",),
 )
 VERSION = len(STEPS) + 1
 
 
 class NewerStore(FunkerError):
-    """Raised when a later version of this program has created the store."""
+    """Raised when the store's schema is from a newer release."""
 
 
 def migrate(connection: sa.Connection, name: str) -> None:
-    """Create or migrate the tables in one transaction. `name` is the store's.
+    """Create or migrate the tables in one transaction. `name` identifies the store in errors.
 
     Raises `NewerStore`.
     """
@@ -201,6 +207,7 @@ def migrate(connection: sa.Connection, name: str) -> None:
     version = VERSION if is_new else int(noted.get("version", 1))
     if version > VERSION:
         release = noted.get("release", "as new as what has written it")
+        # `rolling_update` matches "and this program knows", also in the output of other releases.
         raise NewerStore(
             f"{name} is of version {version}, and this program knows {VERSION}",
             hint=f"Use funker {release}, or a later one.",
@@ -238,7 +245,7 @@ def _set_statistics(connection: sa.Connection) -> None:
 
 
 def milliseconds_in(column: str, *names: str) -> dict[str, str]:
-    """Return the `info` of a column whose value in old rows is the sum of these numbers in JSON."""
+    """Return a `Column.info` that backfills old rows with the sum of a JSON column's fields."""
     parts = {
         "sqlite": (f"json_extract({column}, '$.{name}')" for name in names),
         "postgresql": (f"(({column}::json ->> '{name}')::bigint)" for name in names),

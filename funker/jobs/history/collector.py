@@ -1,7 +1,7 @@
-"""Collects records of finished calls from the router, stores them, and answers queries.
+"""Collects call records, rollups and payload samples from the router, and queries them.
 
-The router keeps records until the next request, which confirms their storage. Callers may see all
-calls of the functions they may call.
+The router keeps records until the next request, which acknowledges that they were stored. A caller
+can see all calls of the functions that it may call.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ from funker.telemetry.rollups import CallMinute
 
 T = TypeVar("T")
 
-#: Seconds before asking the next router.
+#: Delay before polling again after a query to the router has failed.
 RETRY_S = 1.0
-#: Seconds between requests to a router on shutdown, once all records are here.
+#: Poll interval once a router that is shutting down has delivered all its records.
 LAST_S = 0.1
-#: Seconds to fetch the last records on shutdown.
+#: Timeout for fetching the remaining records on shutdown.
 CLOSE_S = 0.5
 
 
 class CallHistory:
-    """Collects and finds records. Not thread-safe."""
+    """Collects and queries the call history. Not thread-safe."""
 
     def __init__(
         self, store: CallHistoryStore, minutes: MinutesStore, router: LoopTransport
@@ -56,7 +56,7 @@ class CallHistory:
 
     async def _follow(self, what: str) -> None:
         while not self._router.is_closed:
-            with contextlib.suppress(CallError):  # the next router repeats its records
+            with contextlib.suppress(CallError):  # the router resends unacknowledged records
                 async for answer in self._router.news(what):
                     await self._keepers[what](answer)
                     if answer["complete"]:  # a router that ends answers at once
@@ -66,9 +66,9 @@ class CallHistory:
     async def find(
         self, query: HistoryQuery, *, function: str, grants: Sequence[str]
     ) -> dict[str, Any]:
-        """Return the records of granted functions as JSON, and the gaps between them."""
+        """Return matching records of the granted functions as JSON, with any gaps in them."""
         functions = None
-        if function or "*" not in grants:  # otherwise a query could contain too many names
+        if function or "*" not in grants:  # with "*", skip the filter: it could have too many names
             known = [function] if function else await self._run(CallHistoryStore.functions)
             functions = [name for name in known if covers(grants, name)]
         found = await self._run(lambda store: store.find(query._replace(functions=functions)))
@@ -83,36 +83,36 @@ class CallHistory:
         }
 
     async def find_one(self, id: str, *, grants: Sequence[str]) -> CallRecord | None:
-        """Return the record with this id, or the only record whose id begins like this."""
+        """Return the record with this ID or unique ID prefix. None if not found or not granted."""
         if not re.fullmatch(r"[0-9a-f]{4,32}", id):
             return None
         found = await self._run(lambda store: store.find(HistoryQuery(id=id, limit=2)))
         return found[0] if len(found) == 1 and covers(grants, found[0].function) else None
 
     async def tree(self, id: str, *, grants: Sequence[str]) -> list[CallRecord]:
-        """Return the calls of granted functions that belong to a call."""
+        """Return the call tree that contains a call, limited to the granted functions."""
         found = await self._run(lambda store: store.tree(id))
         return [record for record in found if covers(grants, record.function)]
 
     async def contents(
         self, ids: Collection[str], *, grants: Sequence[str]
     ) -> dict[str, CallContents]:
-        """Return the beginnings of input and answer, for keys that may use `funker.fleet`."""
+        """Return payload samples by call ID. Empty unless the grants include `funker.fleet`."""
         if not covers(grants, FLEET):
             return {}
         return await self._run(lambda store: store.contents(ids))
 
     async def read(self, work: Callable[[], T]) -> T:
-        """Run a query in the thread for the history."""
+        """Run a query in the history's database thread."""
         return await self._run(lambda _: work())
 
     async def grants(self, caller: str) -> Sequence[str]:
-        """Return what the owner of a key may call."""
+        """Return the patterns of the functions that a key may call."""
         found: Sequence[str] = await self._router.query("grants", id=caller)
         return found
 
     async def remove_old(self, before: float) -> None:
-        """Remove calls from before a time, and further ones if the history is too large.
+        """Delete calls that ended before a time, and the oldest ones beyond the size limit.
 
         Raises `FunkerError`.
         """
@@ -121,14 +121,14 @@ class CallHistory:
         await self._run(lambda _: self._minutes.remove_old(before))
 
     async def close(self) -> None:
-        """Fetch the last records before this process and perhaps the router stop."""
+        """Fetch the remaining records on shutdown, because the router may be stopping too."""
         with contextlib.suppress(CallError, TimeoutError):
             async with asyncio.timeout(CLOSE_S):
                 for what, keep in self._keepers.items():
                     await keep(await self._router.query(what))
 
     async def _store_records(self, answer: Mapping[str, Any]) -> None:
-        """Returns after the commit, since the router then forgets the records."""
+        """Return only after the commit, because the next poll makes the router drop the records."""
         records = [CallRecord.from_json(row) for row in _rows(answer, "calls")]
         router = HeardRouter(
             answer["epoch"],

@@ -1,10 +1,10 @@
-"""Stores records of finished calls in the jobs' database.
+"""Stores call records and payload samples in the job store's database.
 
-A record is JSON beside the columns for searches, so a new field needs no migration. Times are Unix
-times in seconds.
+A record is stored as JSON next to the searchable columns, so adding a field needs no migration.
+Times are Unix times in seconds.
 
-The beginnings of input and answer have a table and a limit of their own, so that they don't push
-out records. Queries use a connection of their own, so a slow one doesn't delay jobs.
+Payload samples (the first bytes of a call's input and result) have a separate table and size limit,
+so that they don't evict records. Reads use a separate connection, so a slow one doesn't delay jobs.
 """
 
 from __future__ import annotations
@@ -27,11 +27,12 @@ MAX_BYTES, MAX_CONTENTS = 256 << 20, 64 << 20
 MAX_TREE, MAX_DEPTH = 1000, 100
 #: Rows to remove at a time. Jobs can't be written meanwhile.
 REMOVE_BATCH = 500
-#: Bytes of a record besides its JSON.
+#: Estimated size of a row in addition to its JSON.
 ROW_OVERHEAD = 200
-#: Searchable names of functions. Callers may send any name, but indexes don't accept all.
+#: Matches function names that are safe to index. Callers can send arbitrary names.
 _is_name = re.compile(r"[!-~]{1,255}").fullmatch
 
+#: Call records.
 _records = sa.Table(
     "receipts",
     metadata,
@@ -41,9 +42,9 @@ _records = sa.Table(
     sa.Column("failed", sa.Boolean, nullable=False),
     sa.Column("size", sa.Integer, nullable=False),
     sa.Column("record", sa.Text, nullable=False),
-    # The call whose function made this call; empty: none.
+    # The call whose handler made this call, or empty.
     sa.Column("parent", sa.String(32), nullable=False, server_default=""),
-    # From the call's arrival at the router to its end.
+    # Duration from the call's arrival at the router until it finished.
     sa.Column(
         "took_ms",
         sa.BigInteger,
@@ -59,6 +60,7 @@ sa.Index("receipts_function", _c.function, _c.ended_at, _c.failed)
 sa.Index("receipts_ended", _c.ended_at, _c.size, _c.failed)
 sa.Index("receipts_slowest", _c.took_ms, _c.function, _c.ended_at, _c.failed)
 sa.Index("receipts_parent", _c.parent, sqlite_where=_HAS_PARENT, postgresql_where=_HAS_PARENT)
+#: Payload samples.
 _contents = sa.Table(
     "call_contents",
     metadata,
@@ -68,6 +70,7 @@ _contents = sa.Table(
     sa.Column("contents", sa.Text, nullable=False),
 )
 sa.Index("call_contents_ended", _contents.c.ended_at, _contents.c.size)
+#: One `RouterProgress` per router.
 _routers = sa.Table(
     "receipts_routers",
     metadata,
@@ -80,50 +83,51 @@ _routers = sa.Table(
 
 
 class HeardRouter(NamedTuple):
-    """A router, and how much of its history is here."""
+    """How much of one router's history has been collected. The fields are SQL columns."""
 
     epoch: str
+    #: When the router was last seen.
     heard_at: float
-    #: Calls that the router dropped before they were stored, and the end of the last one.
+    #: Records that the router dropped before they were collected, and when the last of them ended.
     dropped: int
     dropped_at: float
-    #: Whether the router has stopped after sending all records.
+    #: Whether the router shut down after delivering all its records.
     complete: bool
 
 
 class Gap(NamedTuple):
-    """`dropped` missing calls before the time `at`. If 0, an unknown number after `at`."""
+    """`dropped` calls are missing before the time `at`. If 0, an unknown number after `at`."""
 
     at: float
     dropped: int
 
 
 class HistoryQuery(NamedTuple):
-    """A search. Empty fields match everything."""
+    """Filters for a search of the call history. Empty fields match everything."""
 
     functions: Sequence[str] | None = None
-    #: The beginning of the id.
+    #: A prefix of the call ID.
     id: str = ""
     since: float = 0.0
     failed: bool = False
     limit: int = 20
-    #: The id of a call: find only the calls that come after it in the list.
+    #: Pagination cursor: return only the calls that sort after the call with this ID.
     after: str = ""
-    #: Whether the slowest come first, instead of the latest.
+    #: Sort by duration instead of by end time, both descending.
     slowest: bool = False
     until: float = 0.0
 
 
 class CallHistoryStore:
-    """The table of finished calls. All methods raise errors like `Database.transaction`."""
+    """Stores call records and payload samples. Methods raise like `Database.transaction`."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
     def add(self, records: Sequence[CallRecord], router: HeardRouter) -> None:
-        """Store what a router has sent. If a call has finished again, the last record counts."""
+        """Store records from a router. If a call finishes more than once, its last record wins."""
         rows = []
-        # Always in the same order, or processes with the same records could deadlock.
+        # Write in a fixed order, or two processes storing the same records could deadlock.
         for record in sorted(records, key=lambda record: record.id):
             text = json.dumps(record.to_json())
             rows.append(
@@ -151,7 +155,7 @@ class CallHistoryStore:
         self._database.upsert(_contents, rows)
 
     def contents(self, ids: Collection[str]) -> dict[str, CallContents]:
-        """Return what is known of the calls with these ids."""
+        """Return the stored payload samples of these calls, by call ID."""
         query = sa.select(_contents.c.contents).where(_contents.c.id.in_(ids))
         with self._database.reading() as connection:
             found = [CallContents.from_json(json.loads(text)) for text in connection.scalars(query)]
@@ -160,7 +164,7 @@ class CallHistoryStore:
     def find(self, search: HistoryQuery) -> list[CallRecord]:
         function: sa.ColumnElement[str] = _c.function
         ended_at: sa.ColumnElement[float] = _c.ended_at
-        if search.id:  # expressions can't use an index, so the database uses the index of ids
+        if search.id:  # wrap the columns in no-op expressions to force use of the primary key index
             function = function.concat("")
             ended_at = ended_at + 0
         first = _c.took_ms if search.slowest else ended_at
@@ -184,7 +188,7 @@ class CallHistoryStore:
             return [CallRecord.from_json(json.loads(text)) for text in connection.scalars(query)]
 
     def tree(self, id: str) -> list[CallRecord]:
-        """Return the call with this id, the calls above it, and all calls below the first one."""
+        """Return the call tree that contains this call: the root and its descendants."""
         with self._database.reading() as connection:
 
             def records(*where: sa.ColumnElement[bool], limit: int) -> list[CallRecord]:
@@ -214,7 +218,7 @@ class CallHistoryStore:
             return [*connection.scalars(distinct_values(_c.function))]
 
     def gaps(self, since: float, now_epoch: str) -> list[Gap]:
-        """Return the gaps since a time. `now_epoch` identifies the current router."""
+        """Return the gaps in the history since a time. `current_epoch` is the live router's."""
         query = sa.select(_routers).where(_routers.c.heard_at >= since)
         found = []
         with self._database.reading() as connection:
@@ -226,9 +230,9 @@ class CallHistoryStore:
         return sorted(found)
 
     def remove_old(self, before: float) -> int:
-        """Remove some old rows from before a time, or because there are too many.
+        """Delete one batch of rows that are older than `before` or exceed the size limits.
 
-        Returns 0 once there are no more.
+        Returns the number of rows deleted, which is 0 once nothing is left to delete.
         """
         with self._database.transaction() as connection:
             connection.execute(_routers.delete().where(_routers.c.heard_at < before))
@@ -244,7 +248,7 @@ class CallHistoryStore:
         return removed
 
     def _size_cutoff(self, table: sa.Table, most: int) -> float:
-        """Return the time before which rows must go to stay below `most` bytes.
+        """Return the time before which rows must be deleted to fit the table into `max_bytes`.
 
         Assumes that all rows have the same size.
         """

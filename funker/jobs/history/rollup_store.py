@@ -1,6 +1,6 @@
-"""Stores how many calls ended in each minute, by function and version.
+"""Stores per-minute rollups of call metrics, by function and version.
 
-Each router has rows of its own, because a minute can have two routers.
+Each router writes separate rows, because two routers can serve parts of the same minute.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from funker.jobs.db.database import Database
 from funker.jobs.db.schema import metadata
 from funker.telemetry.rollups import MINUTE_S, CallMinute
 
-#: Most rows of a version to compare with. From more, a sample spread over the whole time is taken.
+#: Target number of rollups in a baseline. Longer histories are sampled at even intervals.
 SAMPLE = 300
-#: Characters of the router's epoch, enough to tell routers apart.
+#: Characters of the router's epoch to store, enough to distinguish routers.
 _EPOCH = 8
-#: Columns of their own. The other fields are JSON.
+#: Rollup fields that are columns. The other fields are stored as JSON.
 _KEYS = ("function", "version", "at")
 
 _minutes = sa.Table(
@@ -37,13 +37,13 @@ sa.Index("call_minutes_at", _c.at)
 
 
 class MinutesStore:
-    """The table of minutes. All methods raise errors like `Database.transaction`."""
+    """The table of rollups. Methods raise the same errors as `Database.transaction`."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
     def add(self, minutes: Sequence[CallMinute], epoch: str) -> None:
-        """Store what the router with this epoch has counted."""
+        """Store rollups from the router with this epoch."""
         rows = []
         for each in sorted(minutes, key=lambda each: each[:3]):
             fields = each._asdict()
@@ -53,25 +53,25 @@ class MinutesStore:
         self._database.upsert(_minutes, rows)
 
     def since(self, at: float, function: str = "") -> list[CallMinute]:
-        """Return the minutes that began at this time or later, oldest first."""
+        """Return the rollups that start at or after `at`, oldest first."""
         query = sa.select(_minutes).where(_c.at >= at).order_by(_c.at)
         return self._read(query.where(_c.function == function) if function else query)
 
     def newest(self) -> tuple[int, int]:
-        """Return the beginning of the last minute, and how many rows it has. No minute: zeros."""
+        """Return the start time and row count of the newest minute, or (0, 0) if there is none."""
         query = sa.select(_c.at, sa.func.count()).group_by(_c.at).order_by(_c.at.desc()).limit(1)
         with self._database.reading() as connection:
             found = connection.execute(query).one_or_none()
         return (0, 0) if found is None else (found[0], found[1])
 
     def last(self, function: str, since: float) -> int:
-        """Return the beginning of a function's last minute with calls. 0: there is none."""
+        """Return the start time of a function's newest rollup, or 0 if it has none."""
         query = sa.select(sa.func.max(_c.at)).where(_c.function == function, _c.at >= since)
         with self._database.reading() as connection:
             return connection.scalar(query) or 0
 
     def version_before(self, function: str, version: int, since: float, at: float) -> int | None:
-        """Return the version that ran before this one, which began at this time. None: none."""
+        """Return the last other version with calls between `since` and `at`, or None."""
         with self._database.reading() as connection:
             mine = (_c.function == function, _c.at >= since, _c.at <= at)
             query = sa.select(_c.version).where(*mine, _c.version != version)
@@ -79,7 +79,7 @@ class MinutesStore:
             return connection.scalar(query)
 
     def sample(self, function: str, version: int, since: float, at: float) -> list[CallMinute]:
-        """Return up to `SAMPLE` minutes of a version, spread over the time between two times."""
+        """Return about `SAMPLE_SIZE` rollups of a version, evenly spaced from `since` to `at`."""
         mine = (_c.function == function, _c.version == version, _c.at >= since, _c.at < at)
         query = sa.select(_minutes).where(*mine).order_by(_c.at)
         found = self._read(query.limit(SAMPLE))
