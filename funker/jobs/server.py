@@ -150,7 +150,7 @@ async def _open_store(place: str, leaving: asyncio.Event, errors: StoreErrors) -
         if place == str(FILE) and not FILE.exists():
             if time.monotonic() > give_up:
                 raise NoStore(
-                    "the volume of the jobs is empty, though there have been jobs",
+                    "the jobs volume is empty, but it has held jobs before",
                     hint="Restore the disk or a copy of jobs.db, or start without the old jobs: "
                     "`funker up --new-jobs`.",
                 )

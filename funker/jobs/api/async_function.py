@@ -116,7 +116,7 @@ class AsyncFunctions:
                 lambda store: store.trim(ANYBODY, TRIMMED_BYTES)
             )
         if self._bytes + size > MAX_BYTES:
-            message = f"jobs without a token already take {MAX_BYTES} bytes"
+            message = f"jobs without a token have used up their quota of {MAX_BYTES} bytes"
             raise QueueFull(message, hint="Send a token, or try again later.")
         self._bytes += size
 

@@ -259,7 +259,7 @@ class _ManyJobs(JobsRequest):
         if self.ids:
             return [job.id for job in await _named(jobs, self.ids, call.caller)]
         if not self.function:
-            raise SpecError("ids", "no job is named", hint="Give `ids`, or a `function`.")
+            raise SpecError("ids", "no jobs specified", hint="Pass `ids` or `function`.")
         caller = None if await jobs.sees_all(call.caller) else call.caller
         return await jobs.store_thread.run(
             lambda store: store.ids(self.function, self.state, caller=caller)
@@ -319,10 +319,10 @@ class Transfer(JobsRequest):
 
     async def _chosen(self, jobs: Jobs, call: Call) -> list[str]:
         if bool(self.ids) == bool(self.from_key):
-            raise SpecError("ids", "name either jobs or a key", hint="Give `ids`, or `from_key`.")
+            raise SpecError("ids", "specify either jobs or a key", hint="Pass `ids` or `from_key`.")
         named = await _named(jobs, self.ids, call.caller)
         if ANYBODY in (self.from_key, *(job.caller for job in named)):
-            raise SpecError("ids", "a job that was submitted without a token has no key to change")
+            raise SpecError("ids", "a job that was submitted without a token can't be transferred")
         return [job.id for job in named] or await jobs.store_thread.run(
             lambda store: job_owners.ids_of(store, self.from_key)
         )

@@ -40,7 +40,7 @@ class OfHandler(JobsRequest):
             job = store.locked(self.id)
             is_present = job and job.state == State.RUNNING and retries.call_id(job) == call.parent
             if job is None or not (is_present and is_handler(job, call)):
-                raise steps.StepRefused(f"this isn't the present call of the job {self.id}")
+                raise steps.StepRefused(f"this isn't the current call of the job {self.id}")
             return self.apply(store, job, time.time())
 
         return await jobs.store_thread.run(work)
@@ -129,7 +129,7 @@ class Answer(JobsRequest):
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
         if job.state in (State.DONE, State.CANCELLED):
-            raise SpecError("id", f"the job is {job.state}, and waits for nothing")
+            raise SpecError("id", f"the job is {job.state}, and no longer accepts signals")
         kind, body = (
             encode_value(self.value) if self.body is None else (self.content_type, self.body)
         )

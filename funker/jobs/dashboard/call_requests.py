@@ -83,7 +83,7 @@ class OneCall(PageRequest):
         if record is None:
             raise NoSuchCall(
                 f"the call {self.id} isn't on record",
-                hint="Ended calls are kept for a week.",
+                hint="Finished calls are kept for a week.",
             )
         tree = await page.history.tree(record.id, grants=asker.grants)
         return {

@@ -21,7 +21,9 @@ class Tools(PageRequest):
 
     async def answer(self, page: Page, asker: Asker) -> object:
         if (known := await page.fleet(fleet_api.ls(), is_new=self.new)) is None:
-            raise RouterUnavailable("the reconciler doesn't answer", hint="`funker up` starts it.")
+            raise RouterUnavailable(
+                "the reconciler is not responding", hint="`funker up` starts it."
+            )
         return [
             {
                 "name": each["name"],

@@ -187,10 +187,10 @@ class Database:
     def _translate(self, error: sa.exc.DBAPIError, *, is_connected: bool) -> FunkerError:
         # Neither error means that the store is unhealthy, so `on_error` isn't called.
         if isinstance(error, sa.exc.DataError):
-            return SpecError("input", f"the jobs' store refuses a value: {error.orig}")
+            return SpecError("input", f"the job store rejected a value: {error.orig}")
         if getattr(error.orig, "sqlstate", "") == _DEADLOCK:
             hint = "Nothing was changed. Try again."
-            return Deadlock("two transactions of the jobs' store blocked each other", hint=hint)
+            return Deadlock("two transactions deadlocked in the job store", hint=hint)
         translated = self._typed(error, is_connected=is_connected)
         self.on_error(translated)
         return translated
@@ -202,7 +202,7 @@ class Database:
             self._engine.dispose()  # a reopened database may be writable
         code = getattr(error.orig, "sqlite_errorcode", None)
         if code == sqlite3.SQLITE_NOTADB:
-            hint = "Move it away, or name another file in FUNKER_STORE."
+            hint = "Move the file elsewhere, or set FUNKER_STORE to another file."
             return BadStore(f"{self.name} is not a database", hint=hint)
         if code == sqlite3.SQLITE_CORRUPT:
             hint = "Stop funker, and restore a copy, or the output of `sqlite3 FILE .recover`."
