@@ -57,28 +57,28 @@ async def run(store_thread: StoreThread, history: CallHistory, retention: Retent
 
 async def sweep(store_thread: StoreThread, retention: Retention, now: float) -> None:
     """Delete the jobs that exceed the age or size limits. Raises store errors."""
-    too_much = await _size_cutoff(store_thread, retention.done_bytes)
-    done = max(now - retention.done_s, too_much)
+    size_cutoff = await _size_cutoff(store_thread, retention.done_bytes)
+    done_cutoff = max(now - retention.done_s, size_cutoff)
     for is_dead, before in ((False, done), (True, now - retention.dead_s)):
 
-        def forget(store: Store, before: float = before, is_dead: bool = is_dead) -> int:
+        def remove_batch(store: Store, before: float = before, is_dead: bool = is_dead) -> int:
             return store.remove_old(before, is_dead=is_dead)
 
-        while await store_thread.run(forget) == REMOVE_BATCH:
+        while await store_thread.run(remove_batch) == REMOVE_BATCH:
             pass
 
 
-async def _size_cutoff(store_thread: StoreThread, most: int) -> float:
+async def _size_cutoff(store_thread: StoreThread, max_bytes: int) -> float:
     """Return the earliest end time from which successful and cancelled jobs fit into `max_bytes`.
 
     The newest job is always kept. Returns 0 if all jobs fit.
     """
     since = math.inf
     total = 0
-    while some := await store_thread.run(lambda store, before=since: store.done_sizes(before)):  # type: ignore[misc]
-        for ended_at, size in some:
-            if total and total + size > most:
+    while batch := await store_thread.run(lambda store, before=since: store.done_sizes(before)):  # type: ignore[misc]
+        for ended_at, size in batch:
+            if total and total + size > max_bytes:
                 return since
             since = ended_at
-            total = total + size
+            total += size
     return 0.0

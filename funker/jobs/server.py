@@ -70,41 +70,46 @@ GOODBYE_S = 2.0
 
 async def serve(environ: Mapping[str, str]) -> None:
     """Serve until SIGTERM. Raises `FunkerError`."""
-    leaving = asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, leaving.set)
+    stopping = asyncio.Event()
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(signal_number, stopping.set)
     address = environ.get("FUNKER_ROUTER") or f"{ROUTER_NAME}:{ROUTER_PORT}"
     keys = None
     if environ.get("FUNKER_INSECURE") != "1":
         keys = router_keys(environ.get("FUNKER_ROUTER_KEY_FILE") or ROUTER_FILE).as_client
-    kept = retention.Retention.read(environ)
+    retention_policy = retention.Retention.read(environ)
     router = LoopTransport(address, keys=keys)
-    stopped_work = StoppedWork(router)
-    reporting = asyncio.create_task(stopped_work.report())
+    watchdog = StoppedWork(router)
+    reporting = asyncio.create_task(watchdog.report())
     try:
-        store = await _open_store(_store_location(environ), leaving, stopped_work.store_errors)
+        store = await _open_store(_store_location(environ), stopping, watchdog.store_errors)
     except FunkerError as error:
-        await stopped_work.report_no_start(error)
+        await watchdog.report_no_start(error)
         raise
     if store is None:
         return
-    store.on_error = stopped_work.store_errors.add
+    store.on_error = watchdog.store_errors.add
     store_thread = StoreThread(store)
     runner = Runner(store_thread, router)
     triggers = TriggeredJobs(store_thread, runner, router)
-    minutes = MinutesStore(store)
-    history = CallHistory(CallHistoryStore(store), minutes, router)
-    work = [runner.run(), triggers.run(), history.run(), retention.run(store_thread, history, kept)]
-    work.append(stopped_work.look(store_thread, runner, triggers))
+    rollup_store = MinutesStore(store)
+    history = CallHistory(CallHistoryStore(store), rollup_store, router)
+    coroutines = [
+        runner.run(),
+        triggers.run(),
+        history.run(),
+        retention.run(store_thread, history, retention_policy),
+    ]
+    coroutines.append(watchdog.look(store_thread, runner, triggers))
     if store.is_shared:
-        work.append(runner.listen())
-    running = [reporting, *(asyncio.create_task(each) for each in work)]
+        coroutines.append(runner.listen())
+    tasks = [reporting, *(asyncio.create_task(coroutine) for coroutine in coroutines)]
     # If the router is reached over TCP, the attached networks are the controller's.
     controller_networks = () if address.startswith("ipc:") else connected_networks()
     hosts = AllowedHosts.read(environ.get(SETTING, ""), controller_networks)
     jobs = Jobs(store_thread, runner, triggers, history, hosts)
-    states = FunctionStates(store_thread, Paces(minutes), router, stopped_work.store_works)
-    page = Page(states, minutes, history, store_thread, router)
+    overview = FunctionStates(store_thread, Paces(rollup_store), router, watchdog.store_works)
+    dashboard = Page(overview, rollup_store, history, store_thread, router)
     limit = max_body()
     served: list[tuple[str, Handler, int, int]] = [
         (JOBS, partial(jobs_function.handle, jobs), SLOTS, in_json(limit)),
@@ -114,14 +119,14 @@ async def serve(environ: Mapping[str, str]) -> None:
         (SIGN_IN, partial(handle_sign_in, page), PAGE_SLOTS, limit),
     ]
     services = [
-        PlatformFunction(name, handler, router=address, keys=keys, slots=slots, max_body=most)
-        for name, handler, slots, most in served
+        PlatformFunction(name, handler, router=address, keys=keys, slots=slots, max_body=body_limit)
+        for name, handler, slots, body_limit in served
     ]
     log.info("started")
     await asyncio.wait(
-        [*running, asyncio.create_task(leaving.wait())], return_when=asyncio.FIRST_COMPLETED
+        [*tasks, asyncio.create_task(stopping.wait())], return_when=asyncio.FIRST_COMPLETED
     )
-    for task in running:
+    for task in tasks:
         if task.done():
             task.result()  # raises the task's error
     await history.close()
@@ -142,13 +147,13 @@ def _store_location(environ: Mapping[str, str]) -> str:
         raise FunkerError(f"FUNKER_STORE_FILE: {file}: {error.strerror}") from None
 
 
-async def _open_store(place: str, leaving: asyncio.Event, errors: StoreErrors) -> Store | None:
+async def _open_store(location: str, stopping: asyncio.Event, errors: StoreErrors) -> Store | None:
     """Open the store, retrying while it is unavailable. None on shutdown. Raises `NoStore`."""
     last_error = ""
-    give_up = time.monotonic() + NEW_STORE_S
-    while not leaving.is_set():
-        if place == str(FILE) and not FILE.exists():
-            if time.monotonic() > give_up:
+    deadline = time.monotonic() + NEW_STORE_S
+    while not stopping.is_set():
+        if location == str(FILE) and not FILE.exists():
+            if time.monotonic() > deadline:
                 raise NoStore(
                     "the jobs volume is empty, but it has held jobs before",
                     hint="Restore the disk or a copy of jobs.db, or start without the old jobs: "
@@ -156,7 +161,7 @@ async def _open_store(place: str, leaving: asyncio.Event, errors: StoreErrors) -
                 )
         else:
             try:
-                return await asyncio.to_thread(Store, place)
+                return await asyncio.to_thread(Store, location)
             except QueueFull as error:
                 errors.add(error)
                 if error.message != last_error:
@@ -164,7 +169,7 @@ async def _open_store(place: str, leaving: asyncio.Event, errors: StoreErrors) -
                 last_error = error.message
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(STORE_S):
-                await leaving.wait()
+                await stopping.wait()
     return None
 
 

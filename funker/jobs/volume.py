@@ -32,14 +32,14 @@ def contents(file: Path) -> dict[str, float | None]:
         return {}
     # SQLite writes changes to the write-ahead log first.
     files = [file, file.with_name(f"{file.name}-wal")]
-    changed = max(each.stat().st_mtime for each in files if each.exists())
-    jobs = waiting = None
+    changed = max(path.stat().st_mtime for path in files if path.exists())
+    total = unfinished = None
     with (
         contextlib.suppress(sqlite3.Error),
         contextlib.closing(sqlite3.connect(f"{file.as_uri()}?mode=ro", uri=True)) as connection,
     ):
-        jobs, waiting = connection.execute(_OPEN).fetchone()
-    return {"jobs": jobs, "open": waiting, "changed": changed}
+        total, unfinished = connection.execute(_OPEN).fetchone()
+    return {"jobs": total, "open": unfinished, "changed": changed}
 
 
 def main(arguments: list[str], file: Path = FILE) -> None:

@@ -22,9 +22,11 @@ from funker.jobs.triggers.dispatcher import TriggeredJobs
 from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.status import Fact
 
-#: Seconds between two reports, and between two looks at the store.
-REPORT_S, LOOK_S = 5.0, 10.0
-#: Seconds for the last report of a process that can't start.
+#: Interval between health reports to the router.
+REPORT_S = 5.0
+#: Interval between checks of the store. A check that takes longer counts as a store failure.
+LOOK_S = 10.0
+#: Timeout for reporting a startup failure before the process exits.
 LAST_REPORT_S = 2.0
 
 
@@ -52,8 +54,8 @@ class StoreErrors:
     def fact(self) -> Fact | None:
         if self._last is None:
             return None
-        why, since, _ = self._last
-        return Fact("store", why=why, age_s=self._clock() - since)
+        message, since, _ = self._last
+        return Fact("store", why=message, age_s=self._clock() - since)
 
 
 class DueJobs:
@@ -68,11 +70,11 @@ class DueJobs:
 
         `due` lists the jobs that could start, in queue order. `running` is the number in flight.
         """
-        first = {job.function: job.id for job in reversed([*due])}
-        known = self._next
+        heads = {job.function: job.id for job in reversed([*due])}
+        previous = self._next
         self._next = {
             name: known[name] if name in known and known[name][0] == id else (id, now)
-            for name, id in first.items()
+            for name, id in heads.items()
         }
         why = f"{running} others run or wait" if running else ""
         return [Fact("due", name, why, now - since) for name, (_, since) in self._next.items()]
@@ -103,17 +105,17 @@ class StoppedWork:
                 await self._router.report_facts([Fact("start", why=error.message)])
 
     def store_works(self) -> bool:
-        return not any(each.kind == "store" for each in self._facts())
+        return not any(report.kind == "store" for report in self._facts())
 
     def _facts(self) -> list[Fact]:
         # The other findings depend on the store, so they are stale while it fails.
         if (error := self.store_errors.fact()) is not None:
             return [error]
-        waits_s = time.monotonic() - (self._looking_since or time.monotonic())
-        if waits_s > LOOK_S:
-            return [Fact("store", why="the jobs' store doesn't answer", age_s=waits_s)]
-        at, found = self._found
-        return [each.older(time.monotonic() - at) for each in found]
+        elapsed_s = time.monotonic() - (self._looking_since or time.monotonic())
+        if elapsed_s > LOOK_S:
+            return [Fact("store", why="the job store is not responding", age_s=elapsed_s)]
+        checked_at, reports = self._found
+        return [report.older(time.monotonic() - checked_at) for report in reports]
 
     async def look(
         self, store_thread: StoreThread, runner: Runner, triggers: TriggeredJobs

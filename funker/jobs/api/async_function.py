@@ -26,15 +26,19 @@ from funker.protocol.key_permissions import ANYBODY
 from funker.protocol.messages import TEXT, Call, Error, Result
 from funker.spec.parse.values import SpecError, parse_duration
 
-#: Maximum number of requests that wait for the end of a job.
+#: Maximum number of concurrent long polls for a result. Further requests return without waiting.
 MAX_WAITING = 2048
-#: Maximum bytes of all jobs without a token, and the bytes left after removing old jobs.
-MAX_BYTES, TRIMMED_BYTES = 1024**3, 768 * 1024**2
-#: Seconds between counts of these bytes: normally, and while the limit is reached.
-COUNT_S, FULL_S = 60.0, 1.0
-#: Longest idempotency key, in characters.
+#: Storage quota shared by all anonymous jobs.
+MAX_BYTES = 1024**3
+#: Each recount deletes the oldest finished anonymous jobs until usage is at most this.
+TRIMMED_BYTES = 768 * 1024**2
+#: Interval between recounts of the storage that anonymous jobs use.
+COUNT_S = 60.0
+#: Interval between recounts while the quota is exhausted.
+FULL_S = 1.0
+#: In characters.
 MAX_KEY = 255
-#: The header that tells an unfinished job from a function's own answer with status 202.
+#: Response header that distinguishes an unfinished job from a function that returned 202 itself.
 STATE = "x-job-state"
 
 
@@ -44,8 +48,9 @@ class AsyncFunctions:
     def __init__(self, jobs: Jobs) -> None:
         self._jobs = jobs
         self._waiting = 0
-        # Bytes of the jobs without a token, since the last count.
-        self._bytes, self._counted_at = 0, -COUNT_S
+        # Storage used by anonymous jobs: the last count, plus the bodies submitted since.
+        self._bytes = 0
+        self._counted_at = -COUNT_S
 
     async def __call__(self, call: Call) -> Result:
         call = call.replace(caller=call.caller or ANYBODY)
@@ -64,8 +69,8 @@ class AsyncFunctions:
                 case "DELETE" if not slash:
                     return json_answer(202, await Cancel(id=name).answer(self._jobs, call))
             allowed = "GET" if path == "result" else "POST" if path else "GET, POST, DELETE"
-            refused = {"error": "not_allowed", "message": f"{http['method']} is not supported here"}
-            return json_answer(405, refused | {"hint": ""}, allow=allowed)
+            refusal = {"error": "not_allowed", "message": f"{http['method']} is not supported here"}
+            return json_answer(405, refusal | {"hint": ""}, allow=allowed)
         except CallError:
             raise
         except FunkerError as error:
@@ -109,8 +114,8 @@ class AsyncFunctions:
 
     async def _make_room(self, size: int) -> None:
         """Charge `size` bytes to the anonymous quota. Raises `QueueFull` if they don't fit."""
-        wait = FULL_S if self._bytes + size > MAX_BYTES else COUNT_S
-        if time.monotonic() >= self._counted_at + wait:
+        interval_s = FULL_S if self._bytes + size > MAX_BYTES else COUNT_S
+        if time.monotonic() >= self._counted_at + interval_s:
             self._counted_at = time.monotonic()
             self._bytes = await self._jobs.store_thread.run(
                 lambda store: store.trim(ANYBODY, TRIMMED_BYTES)
@@ -121,13 +126,13 @@ class AsyncFunctions:
         self._bytes += size
 
     async def _result(self, call: Call, id: str, query: str) -> Result:
-        (text, *_) = parse_qs(query).get("wait", ["0"])
-        wait = min(parse_duration(text, field="wait"), WAIT_S)
+        (wait_text, *_) = parse_qs(query).get("wait", ["0"])
+        wait_s = min(parse_duration(wait_text, field="wait"), WAIT_S)
         if self._waiting >= MAX_WAITING:
-            wait = 0.0
+            wait_s = 0.0
         self._waiting += 1
         try:
-            job = await self._jobs.ended(id, call.caller, wait)
+            job = await self._jobs.ended(id, call.caller, wait_s)
         finally:
             self._waiting -= 1
         if job.state not in FINAL:

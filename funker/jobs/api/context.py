@@ -62,9 +62,9 @@ class Jobs:
                 function=job.function,
             )
         callbacks.check(job.callback, self._hosts, caller=job.caller)
-        own_names = self.triggers.environments
+        environments = self.triggers.environments
         callback = callbacks.with_full_name(
-            job.callback, lambda name: own_names.full_name(name, service, job.caller)
+            job.callback, lambda name: environments.full_name(name, service, job.caller)
         )
         function, callback = [
             name and await self.triggers.full_name(name, service)
@@ -77,16 +77,16 @@ class Jobs:
             (id,) = store.add([anonymous_keys.with_own_key(store, job)], time.time())
             if id == job.id:
                 return id, replaced
-            if (known := store.get(id)) and known.body != job.body:
+            if (existing := store.get(id)) and existing.body != job.body:
                 raise KeyReused(
                     f"the idempotency key {job.idempotency_key!r} was used for another input",
                     hint="Use a new key for a new input.",
                 )
-            return id if not known or anonymous_keys.may_learn_id(known, job) else "", []
+            return id if not existing or anonymous_keys.may_learn_id(existing, job) else "", []
 
         id, replaced = await self.store_thread.run(add)
-        for each in replaced:
-            self.runner.notify_ended(each)
+        for replaced_id in replaced:
+            self.runner.notify_ended(replaced_id)
         self.runner.wake()
         return id
 
@@ -99,20 +99,20 @@ class Jobs:
         """
 
         async def visible(query: Callable[[Store], list[Job]]) -> list[Job]:
-            found = await self.store_thread.run(query)
-            own = [job for job in found if caller == job.caller or job.function == or_of]
-            return found if len(own) < len(found) and await self.sees_all(caller) else own
+            candidates = await self.store_thread.run(query)
+            own = [job for job in candidates if caller == job.caller or job.function == or_of]
+            return candidates if len(own) < len(candidates) and await self.sees_all(caller) else own
 
-        found = await visible(lambda store: [job] if (job := store.get(id)) else [])
-        if not found and caller != ANYBODY:
-            found = await visible(lambda store: store.with_key(id))
-            found = [job for job in found if job.caller != ANYBODY] or found
-        if not found:
+        matches = await visible(lambda store: [job] if (job := store.get(id)) else [])
+        if not matches and caller != ANYBODY:
+            matches = await visible(lambda store: store.with_key(id))
+            matches = [job for job in matches if job.caller != ANYBODY] or matches
+        if not matches:
             raise NoSuchJob(f"there is no job {id}", hint="`funker jobs ls` lists them.")
-        if len(found) > 1:
-            hint = f"Use an id: {', '.join(f'{job.id} ({job.function})' for job in found[:3])}."
-            raise SpecError("id", f"{len(found)} jobs have the key {id}", hint=hint)
-        return found[0]
+        if len(matches) > 1:
+            hint = f"Use an id: {', '.join(f'{job.id} ({job.function})' for job in matches[:3])}."
+            raise SpecError("id", f"{len(matches)} jobs have the key {id}", hint=hint)
+        return matches[0]
 
     async def sees_all(self, caller: str) -> bool:
         """Whether the caller's key may see and modify the jobs of all callers."""
@@ -123,11 +123,11 @@ class Jobs:
         job = await self.find(id, caller)
         if job.state in FINAL or not wait:
             return job
-        with self.runner.end_of(job.id) as end:
+        with self.runner.end_of(job.id) as finished:
             # The job may have finished before the waiter was registered.
             job = await self.find(job.id, caller)
             if job.state not in FINAL:
-                await asyncio.wait([end], timeout=wait)
+                await asyncio.wait([finished], timeout=wait)
                 job = await self.find(job.id, caller)
         return job
 

@@ -62,8 +62,8 @@ class Tree(JobsRequest):
     id: str = Field(pattern="^[0-9a-f]{32}$")
 
     async def answer(self, jobs: Jobs, call: Call) -> object:
-        found = await jobs.history.tree(self.id, grants=await jobs.history.grants(call.caller))
-        return [record.to_json() for record in found]
+        records = await jobs.history.tree(self.id, grants=await jobs.history.grants(call.caller))
+        return [record.to_json() for record in records]
 
 
 class Replay(OneJob):

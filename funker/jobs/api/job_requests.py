@@ -46,9 +46,9 @@ REVOCATION_S = 30.0
 MAX_DEPENDENTS = 20
 
 
-def _seconds(field: str, most: float = MAX_LIFE_S) -> BeforeValidator:
+def _seconds(field: str, max_s: float = MAX_LIFE_S) -> BeforeValidator:
     return BeforeValidator(
-        lambda value: None if value is None else parse_duration(value, field=field, most=most)
+        lambda value: None if value is None else parse_duration(value, field=field, most=max_s)
     )
 
 
@@ -146,14 +146,16 @@ class Ls(JobsRequest):
     async def answer(self, jobs: Jobs, call: Call) -> object:
         caller = None if await jobs.sees_all(call.caller) else call.caller
         state = self.state or ""
-        found = await jobs.store_thread.run(
+        matches = await jobs.store_thread.run(
             lambda store: job_search.find(
                 store, self.search, function=self.function, state=state, caller=caller,
                 limit=self.limit,
             )
         )  # fmt: skip
         stopped = jobs.runner.stopped
-        return [serialize.describe(job, stopped) | {"brief": serialize.brief(job)} for job in found]
+        return [
+            serialize.describe(job, stopped) | {"brief": serialize.brief(job)} for job in matches
+        ]
 
 
 class Status(OneJob):
@@ -172,11 +174,11 @@ class Inspect(OneJob):
 
     async def answer(self, jobs: Jobs, call: Call) -> object:
         job = await jobs.find(self.id, call.caller)
-        given = serialize.content(job.body, job.content_type)
+        job_input = serialize.content(job.body, job.content_type)
         http = {"http": json.loads(job.http)} if job.http else {}
-        about = serialize.describe(job, jobs.runner.stopped)
+        status = serialize.describe(job, jobs.runner.stopped)
         calls = job_retries.last_calls(job)
-        return {**about, "input": given, **http, **serialize.result(job), "calls": calls}
+        return {**about, "input": job_input, **http, **serialize.result(job), "calls": calls}
 
 
 class Result(OneJob):
@@ -201,9 +203,9 @@ class Cancel(OneJob):
             now = time.time()
 
             def cancel(store: Store) -> bool:
-                if done := store.cancel(job.id, now):
+                if was_waiting := store.cancel(job.id, now):
                     store.add(callbacks.create(job, Ended(State.CANCELLED), now), now)
-                return done
+                return was_waiting
 
             if await jobs.store_thread.run(cancel):
                 jobs.runner.notify_ended(job.id)
@@ -224,7 +226,11 @@ class CancelWaiting(JobsRequest):
         caller = None if await jobs.sees_all(call.caller) else call.caller
 
         def cancel(store: Store) -> list[str]:
-            ids = [id for f in self.functions for id in store.ids(f, State.WAITING, caller=caller)]
+            ids = [
+                id
+                for function in self.functions
+                for id in store.ids(function, State.WAITING, caller=caller)
+            ]
             return [id for id in ids if store.cancel(id, time.time())]
 
         for id in (cancelled := await jobs.store_thread.run(cancel)):
@@ -278,19 +284,19 @@ class Retry(_ManyJobs):
     async def answer(self, jobs: Jobs, call: Call) -> object:
         # Adopt only jobs listed in `ids`. Doing so for a whole `function` would also run unreviewed
         # jobs that a revoked key submitted.
-        named = await _named(jobs, self.ids, call.caller)
-        owners = {job.caller for job in named} - {call.caller, ""}
-        gone = {owner for owner in owners if not await jobs.history.grants(owner)}
-        orphans = [job.id for job in named if job.caller in gone and job.state in FINAL]
+        listed = await _named(jobs, self.ids, call.caller)
+        owners = {job.caller for job in listed} - {call.caller, ""}
+        revoked = {owner for owner in owners if not await jobs.history.grants(owner)}
+        orphans = [job.id for job in listed if job.caller in revoked and job.state in FINAL]
 
         def restart(store: Store, ids: Sequence[str]) -> int:
             job_owners.transfer(store, [*{*ids}.intersection(orphans)], call.caller)
             return store.restart(ids, time.time())
 
-        chosen = [job.id for job in named] or await self._chosen(jobs, call)
-        done = await _in_batches(jobs, chosen, restart)
+        selected_ids = [job.id for job in listed] or await self._chosen(jobs, call)
+        counts = await _in_batches(jobs, selected_ids, restart)
         jobs.runner.wake()
-        return {"retried": sum(done)} | ({"taken_over": len(orphans)} if orphans else {})
+        return {"retried": sum(counts)} | ({"taken_over": len(orphans)} if orphans else {})
 
 
 class Transfer(JobsRequest):
@@ -312,18 +318,18 @@ class Transfer(JobsRequest):
         ids = await self._chosen(jobs, call)
         owner = self.to_key or call.caller
         await self._check_rights(jobs, ids, owner, call)
-        done = await _in_batches(
+        counts = await _in_batches(
             jobs, ids, lambda store, batch: job_owners.transfer(store, batch, owner)
         )
-        return {"transferred": sum(done)}
+        return {"transferred": sum(counts)}
 
     async def _chosen(self, jobs: Jobs, call: Call) -> list[str]:
         if bool(self.ids) == bool(self.from_key):
             raise SpecError("ids", "specify either jobs or a key", hint="Pass `ids` or `from_key`.")
-        named = await _named(jobs, self.ids, call.caller)
-        if ANYBODY in (self.from_key, *(job.caller for job in named)):
+        listed = await _named(jobs, self.ids, call.caller)
+        if ANYBODY in (self.from_key, *(job.caller for job in listed)):
             raise SpecError("ids", "a job that was submitted without a token can't be transferred")
-        return [job.id for job in named] or await jobs.store_thread.run(
+        return [job.id for job in listed] or await jobs.store_thread.run(
             lambda store: job_owners.ids_of(store, self.from_key)
         )
 
@@ -336,10 +342,10 @@ class Transfer(JobsRequest):
             hint = "`funker keys ls` lists all keys."
             raise SpecError("to_key", f"there is no key {owner} that may call functions", hint=hint)
         functions = set().union(*await _in_batches(jobs, ids, job_owners.functions_to_call))
-        if refused := sorted(name for name in functions - {CALLBACK} if not covers(grants, name)):
+        if forbidden := sorted(name for name in functions - {CALLBACK} if not covers(grants, name)):
             raise SpecError(
                 "to_key",
-                f"the key {owner} may not call {', '.join(refused)}",
+                f"the key {owner} may not call {', '.join(forbidden)}",
                 hint="Choose another key. No job was transferred.",
             )
 
@@ -400,11 +406,11 @@ class Schedules(JobsRequest):
     async def answer(self, jobs: Jobs, call: Call) -> object:
         grants = await jobs.history.grants(call.caller)
         return [
-            each
-            | {"may_run": covers(grants, each["function"])}
-            | {"says": serialize.why_not(each["function"], jobs.runner.stopped)}
-            for each in await jobs.triggers.schedules()
-            if self.function in ("", each["function"])
+            schedule
+            | {"may_run": covers(grants, schedule["function"])}
+            | {"says": serialize.why_not(schedule["function"], jobs.runner.stopped)}
+            for schedule in await jobs.triggers.schedules()
+            if self.function in ("", schedule["function"])
         ]
 
 
@@ -432,7 +438,7 @@ class Failures(JobsRequest):
 
     async def answer(self, jobs: Jobs, call: Call) -> object:
         caller = None if await jobs.sees_all(call.caller) else call.caller
-        found = await jobs.store_thread.run(
+        failed_jobs = await jobs.store_thread.run(
             lambda store: [
                 job
                 for state in (State.DEAD, State.LOST)
@@ -441,4 +447,4 @@ class Failures(JobsRequest):
                 )
             ]
         )
-        return serialize.failures(found)
+        return serialize.failures(failed_jobs)

@@ -17,8 +17,8 @@ from funker.protocol.messages import Call
 from funker.service.builtin_request import read_request
 
 REQUESTS: Mapping[str, type[JobsRequest]] = {
-    kind.do: kind
-    for kind in (
+    request_class.do: request_class
+    for request_class in (
         job_requests.Submit,
         job_requests.Ls,
         job_requests.Status,
@@ -48,5 +48,5 @@ REQUESTS: Mapping[str, type[JobsRequest]] = {
 
 async def handle(jobs: Jobs, call: Call) -> object:
     """Handle a call of `funker.jobs`. Raises `FunkerError`."""
-    kind, fields = read_request(call, REQUESTS)
-    return await kind(**fields).answer(jobs, call)
+    request_class, fields = read_request(call, REQUESTS)
+    return await request_class(**fields).answer(jobs, call)

@@ -12,7 +12,7 @@ SHORT = 1200
 
 
 def http_answer(status: int, body: bytes, content_type: str, **headers: str) -> Result:
-    http = {"status": status, "headers": [[*each] for each in headers.items()]}
+    http = {"status": status, "headers": [[*header] for header in headers.items()]}
     return Result(id="", content_type=content_type, http=http, body=body)
 
 

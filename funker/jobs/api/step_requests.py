@@ -38,8 +38,8 @@ class OfHandler(JobsRequest):
     async def answer(self, jobs: Jobs, call: Call) -> object:
         def work(store: Store) -> dict[str, Any]:
             job = store.locked(self.id)
-            is_present = job and job.state == State.RUNNING and retries.call_id(job) == call.parent
-            if job is None or not (is_present and is_handler(job, call)):
+            is_current = job and job.state == State.RUNNING and retries.call_id(job) == call.parent
+            if job is None or not (is_current and is_handler(job, call)):
                 raise steps.StepRefused(f"this isn't the current call of the job {self.id}")
             return self.apply(store, job, time.time())
 
@@ -65,10 +65,10 @@ class Begin(OfHandler):
     all: bool = False
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
-        known = steps.of_job(store, job.id) if self.all else []
-        ended = [each.to_json() for each in known if each.kind and each.state in steps.ENDED]
+        stored = steps.of_job(store, job.id) if self.all else []
+        ended = [step.to_json() for step in stored if step.kind and step.state in steps.ENDED]
         fields = self.model_dump(exclude={"id", "all"})
-        others = [each for each in ended if each["name"] != self.name]
+        others = [step for step in ended if step["name"] != self.name]
         return {**steps.begin(store, job, now, **fields).to_json(), "steps": others}
 
 
@@ -117,23 +117,26 @@ class Answer(JobsRequest):
             return job, self.apply(store, job, time.time())
 
         # Most of these requests come from the handler. Authorizing others takes a router query.
-        done = await jobs.store_thread.run(lambda store: work(store, self.id, is_allowed=False))
-        if done is None:
+        applied = await jobs.store_thread.run(lambda store: work(store, self.id, is_allowed=False))
+        if applied is None:
             id = (await jobs.find(self.id, call.caller, or_of=call.caller)).id
-            done = await jobs.store_thread.run(lambda store: work(store, id, is_allowed=True))
-        if done is None:
+            applied = await jobs.store_thread.run(lambda store: work(store, id, is_allowed=True))
+        if applied is None:
             raise NoSuchJob(f"the job {self.id} has just been removed")
-        if done[0].state == State.WAITING:
+        job, step_fields = applied
+        if job.state == State.WAITING:
             jobs.runner.wake()
-        return done[1]
+        return step_fields
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
         if job.state in (State.DONE, State.CANCELLED):
             raise SpecError("id", f"the job is {job.state}, and no longer accepts signals")
-        kind, body = (
+        content_type, body = (
             encode_value(self.value) if self.body is None else (self.content_type, self.body)
         )
-        step, is_new = steps.answer(store, job, now, name=self.name, content_type=kind, body=body)
+        step, is_new = steps.answer(
+            store, job, now, name=self.name, content_type=content_type, body=body
+        )
         return {**step.to_json(), "is_new": is_new, "job_state": job.state}
 
 
@@ -149,8 +152,8 @@ class Steps(JobsRequest):
             step.to_json()
             | {"failures": step.failures}
             | {
-                at: serialize.time_text(getattr(step, at))
-                for at in ("begun_at", "until", "ended_at")
+                field: serialize.time_text(getattr(step, field))
+                for field in ("begun_at", "until", "ended_at")
             }
             for step in await jobs.store_thread.run(lambda store: steps.of_job(store, job.id))
         ]

@@ -18,10 +18,12 @@ from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, CallMinute
 
 #: Time span of the sparkline in the function list, in minutes.
 LINE_MIN = 15
-#: Seconds for which a version's past is remembered, and for reading pasts at a time. With a
-#: thousand functions, the first comparison takes several rounds.
-PAST_S, BUDGET_S = LINE_MIN * MINUTE_S, 0.2
-#: How many versions to go back, until one has enough calls.
+#: How long a version's baseline, and the time of an idle function's last call, are cached.
+PAST_S = LINE_MIN * MINUTE_S
+#: Time budget for loading baselines in one refresh. With a thousand functions, the first comparison
+#: takes several refreshes.
+BUDGET_S = 0.2
+#: How many earlier versions to search for one with enough calls to serve as the baseline.
 MAX_BACK = 5
 
 
@@ -70,34 +72,38 @@ class Paces:
         # Includes the row count: two routers can report the same minute at different times.
         newest = self._store.newest()
         # Even without new rollups, old ones must age out of the window.
-        known = max(newest, (_minutes_ago(2, now), 0)), functions
-        if known == self._known and self.is_whole:
+        cache_key = max(newest, (_minutes_ago(2, now), 0)), functions
+        if cache_key == self._known and self.is_whole:
             return
-        self._known = known
+        self._known = cache_key
         by_function: dict[str, list[CallMinute]] = defaultdict(list)
-        for each in self._store.since(_minutes_ago(LINE_MIN, now)):
-            by_function[each.function].append(each)
-        self.minutes, last_paces, self.paces = by_function, self.paces, {}
-        self._pasts = {name: past for name, past in self._pasts.items() if name in by_function}
+        for rollup in self._store.since(_minutes_ago(LINE_MIN, now)):
+            by_function[rollup.function].append(rollup)
+        previous_latencies = self.paces
+        self.minutes = by_function
+        self.paces = {}
+        self._pasts = {
+            name: baseline for name, baseline in self._pasts.items() if name in by_function
+        }
         self.is_whole = True
-        give_up = math.inf if compares_all else time.monotonic() + BUDGET_S
+        deadline = math.inf if compares_all else time.monotonic() + BUDGET_S
         has_begun = False
         since = _minutes_ago(RECENT_MIN, now)
-        for name, minutes in by_function.items():
+        for name, rollups in by_function.items():
             present = functions.get(name, Present())
             if not present.version:
-                present = present._replace(version=minutes[-1].version)
+                present = present._replace(version=rollups[-1].version)
             # A removed function may have had the same name and version number.
-            own = [each for each in minutes if each.at >= present.created]
-            recent = [each for each in own if each.version == present.version]
-            last = [each for each in recent if each.at >= since]
+            own = [rollup for rollup in rollups if rollup.at >= present.created]
+            recent = [rollup for rollup in own if rollup.version == present.version]
+            last = [rollup for rollup in recent if rollup.at >= since]
             counts = Counts.of(last)
             past = self._pasts.get(name)
-            said = last_paces.get(name)
+            said = previous_latencies.get(name)
             if past is not None and past.present != present:
                 past = said = None
             if counts.calls >= FEWEST and (past is None or now >= past.read_at + PAST_S):
-                if not has_begun or time.monotonic() < give_up:
+                if not has_begun or time.monotonic() < deadline:
                     has_begun = True
                     past = self._past(name, present, now)
                     self._pasts[name] = past
@@ -106,48 +112,50 @@ class Paces:
             past = past or _Past(present, now)
             earlier = past.earlier
             if earlier.calls < FEWEST:  # the version was new when its baseline was loaded
-                earlier = Counts.of(each for each in recent if each.at < since)
-            of_all = [each for each in own if each.at >= since]
-            mended = self._mended(name, present, of_all, last_paces.get(name, UNKNOWN))
+                earlier = Counts.of(rollup for rollup in recent if rollup.at < since)
+            of_all = [rollup for rollup in own if rollup.at >= since]
+            mended = self._mended(name, present, of_all, previous_latencies.get(name, UNKNOWN))
             self.paces[name] = pace(
                 counts, past.before, earlier, version=past.since, last=said or UNKNOWN
             )._replace(**mended)
 
     def _mended(
-        self, name: str, present: Present, recent: list[CallMinute], last: Pace
+        self, name: str, current: Present, recent: list[CallMinute], previous: Pace
     ) -> dict[str, Any]:
         """Return the `Latency` fields that report a recovery, if a slow version was just replaced.
 
         `previous` is the result of the last comparison, for whichever version. Returns {} if there
         is no recovery.
         """
-        old = [each for each in recent if each.version != present.version]
-        counts = Counts.of(each for each in old if each.version == old[-1].version)
+        old_rollups = [rollup for rollup in recent if rollup.version != current.version]
+        counts = Counts.of(
+            rollup for rollup in old_rollups if rollup.version == old_rollups[-1].version
+        )
         if counts.calls < FEWEST:
             return {}
-        version = old[-1].version
-        new = (each for each in recent if each.version == present.version)
-        at = next((each.at for each in new), old[-1].at + MINUTE_S)
-        past = self._past(name, present._replace(version=version), at)
-        last = Pace(last.is_slower or last.slow_version == version)
-        was = pace(counts, past.before, past.earlier, version=past.since, last=last)
+        version = old_rollups[-1].version
+        new = (rollup for rollup in recent if rollup.version == current.version)
+        at = next((rollup.at for rollup in new), old_rollups[-1].at + MINUTE_S)
+        past = self._past(name, current._replace(version=version), at)
+        previous = Pace(previous.is_slower or previous.slow_version == version)
+        was = pace(counts, past.before, past.earlier, version=past.since, last=previous)
         return {"slow_version": version, "mended_at": at} if was.is_slower else {}
 
     def last_calls(self, now: float, functions: Mapping[str, Present]) -> dict[str, float]:
         """Return the time of each idle function's last call, or 0 if it had none within a week."""
-        known = self._last_calls
+        cached = self._last_calls
         self._last_calls = {}
         for name, (_, created) in functions.items():
             if name not in self.minutes and now >= created + QUIET_S:
-                read_at, at = known.get((name, created), (-math.inf, 0.0))
+                read_at, at = cached.get((name, created), (-math.inf, 0.0))
                 if now >= read_at + PAST_S:
                     read_at = now
                     at = self._store.last(name, created)
                 self._last_calls[name, created] = read_at, at
-        return {name: at for (name, _), (_, at) in self._last_calls.items()}
+        return {name: called_at for (name, _), (_, called_at) in self._last_calls.items()}
 
-    def _past(self, function: str, present: Present, now: float) -> _Past:
-        version, born = present
+    def _past(self, function: str, current: Present, now: float) -> _Past:
+        version, born = current
         until = _minutes_ago(RECENT_MIN, now)
         own = minutes = self._store.sample(function, version, born, now)
         before = Counts()
@@ -161,8 +169,8 @@ class Paces:
             if (before := Counts.of(minutes)).calls >= FEWEST:
                 break
             since = last
-        earlier = Counts.of(each for each in own if each.at < until)
-        return _Past(present, now, before, since, earlier)
+        earlier = Counts.of(rollup for rollup in own if rollup.at < until)
+        return _Past(current, now, before, since, earlier)
 
 
 def _minutes_ago(number: int, now: float) -> float:

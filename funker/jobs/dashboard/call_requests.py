@@ -34,18 +34,20 @@ class Calls(PageRequest):
     after: str = Field(default="", pattern="^([0-9a-f]{32})?$")
     limit: int = Field(default=20, ge=1, le=200)
 
-    async def answer(self, page: Page, asker: Asker) -> object:
+    async def answer(self, context: Page, viewer: Asker) -> object:
         wanted = self.model_dump(exclude={"function"})
-        found = await page.history.find(
-            HistoryQuery(**wanted), function=self.function, grants=asker.grants
+        found = await context.history.find(
+            HistoryQuery(**wanted), function=self.function, grants=viewer.grants
         )
-        records = [CallRecord.from_json(each) for each in found["calls"]]
-        contents = await page.history.contents([each.id for each in records], grants=asker.grants)
-        return [_brief(each, contents.get(each.id)) for each in records]
+        records = [CallRecord.from_json(fields) for fields in found["calls"]]
+        contents = await context.history.contents(
+            [record.id for record in records], grants=viewer.grants
+        )
+        return [_brief(record, contents.get(record.id)) for record in records]
 
 
-def _brief(record: CallRecord, contents: CallContents | None) -> dict[str, Any]:
-    given = (contents.input or contents.query) if contents else ""
+def _brief(record: CallRecord, sample: CallContents | None) -> dict[str, Any]:
+    given = (sample.input or sample.query) if sample else ""
     return {
         "id": record.id,
         "function": record.function,
@@ -69,12 +71,12 @@ class OneCall(PageRequest):
     do = "call"
     id: str = Field(pattern="^[0-9a-f]{4,32}$")
 
-    async def answer(self, page: Page, asker: Asker) -> object:
+    async def answer(self, context: Page, viewer: Asker) -> object:
         give_up = time.monotonic() + STORED_S
         found = None
         while True:
-            if record := await page.history.find_one(self.id, grants=asker.grants):
-                contents = await page.history.contents([record.id], grants=asker.grants)
+            if record := await context.history.find_one(self.id, grants=viewer.grants):
+                contents = await context.history.contents([record.id], grants=viewer.grants)
                 found = contents.get(record.id)
             is_new = record is None or time.time() < (record.at or 0.0) + STORED_S
             if found or not is_new or time.monotonic() > give_up:
@@ -85,12 +87,12 @@ class OneCall(PageRequest):
                 f"the call {self.id} isn't on record",
                 hint="Finished calls are kept for a week.",
             )
-        tree = await page.history.tree(record.id, grants=asker.grants)
+        tree = await context.history.tree(record.id, grants=viewer.grants)
         return {
             **record.to_json(),
             "took_ms": record.took_ms,
             "contents": found and found._asdict(),
-            "tree": [_brief(each, None) for each in tree],
+            "tree": [_brief(related, None) for related in tree],
         }
 
 

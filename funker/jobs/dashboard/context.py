@@ -22,9 +22,11 @@ from funker.service.builtin_request import Request
 
 T = TypeVar("T")
 
-#: Seconds for `funker.fleet` to answer, and for which the answer is used again.
-FLEET_S, KNOWN_S = 5.0, 5.0
-#: Seconds between two new answers. Each costs the engine a list of all services.
+#: Timeout of a request to `funker.fleet`.
+FLEET_S = 5.0
+#: How long a result of `funker.fleet` is cached.
+KNOWN_S = 5.0
+#: Rate limit for requests that bypass the cache. Each makes the Docker engine list all services.
 NEW_S = 0.2
 
 
@@ -59,21 +61,21 @@ class Page:
         """
         key = (request.operation, request.get("name", ""), version)
         now = time.monotonic()
-        known: T | None
-        at, known = self._answers.get(key, (-math.inf, None))
+        result: T | None
+        fetched_at, result = self._answers.get(key, (-math.inf, None))
         if is_new:  # concurrent requests share the next result
-            await asyncio.sleep(at + NEW_S - now)
-            at, known = self._answers.get(key, (-math.inf, None))
-        if now < at + (0 if is_new else KNOWN_S):
-            return known
+            await asyncio.sleep(fetched_at + NEW_S - now)
+            fetched_at, result = self._answers.get(key, (-math.inf, None))
+        if now < fetched_at + (0 if is_new else KNOWN_S):
+            return result
         now = time.monotonic()
         try:
-            known = request.result(await self._router.run_routed(request.call(deadline=FLEET_S)))
+            result = request.result(await self._router.run_routed(request.call(deadline=FLEET_S)))
         except CallError:
-            known = None
-        recent = {key: each for key, each in self._answers.items() if now < each[0] + KNOWN_S}
-        self._answers = {**recent, key: (now, known)}
-        return known
+            result = None
+        recent = {key: entry for key, entry in self._answers.items() if now < entry[0] + KNOWN_S}
+        self._answers = {**recent, key: (now, result)}
+        return result
 
 
 class Asker(NamedTuple):
@@ -89,6 +91,6 @@ class Asker(NamedTuple):
 
 
 class PageRequest(Request):
-    async def answer(self, page: Page, asker: Asker) -> object:
+    async def answer(self, context: Page, viewer: Asker) -> object:
         """Execute the request and return its result. Raises `FunkerError`."""
         raise NotImplementedError

@@ -21,17 +21,18 @@ from funker.protocol.messages import Call, Result
 from funker.service.builtin_request import read_request
 
 REQUESTS: Mapping[str, type[PageRequest]] = {
-    kind.do: kind for kind in (Me, Tools, Invite, InviteToApp, Functions, Function, Calls, OneCall)
+    request_class.do: request_class
+    for request_class in (Me, Tools, Invite, InviteToApp, Functions, Function, Calls, OneCall)
 }
 
 
 async def handle(page: Page, call: Call) -> object:
     """Handle a call of `funker.page`. Raises `FunkerError`."""
-    kind, fields = read_request(call, REQUESTS)
+    request_class, fields = read_request(call, REQUESTS)
     grants = await page.history.grants(call.caller)
     asker = Asker(call.caller, tuple(grants), accepts_gzip(call))
     try:
-        answer = await kind(**fields).answer(page, asker)
+        answer = await request_class(**fields).answer(page, asker)
     except NoSuchCall as error:
         if call.http is None:
             raise

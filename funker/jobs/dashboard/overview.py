@@ -48,7 +48,7 @@ class States(NamedTuple):
     affected: Mapping[tuple[str, str], list[str]] = {}
     environments: Environments = Environments()
 
-    def describe(self, name: str, sees: Sees) -> dict[str, Any]:
+    def describe(self, name: str, can_see: Sees) -> dict[str, Any]:
         """Return a function's status as JSON, hiding the functions that the viewer may not see."""
         status = self.functions[name]
         found = self.troubles.get(name, ())
@@ -61,7 +61,7 @@ class States(NamedTuple):
             **preview,
             "name": name,
             "level": level(found),
-            "troubles": [self._shown(name, each, sees) for each in found],
+            "troubles": [self._shown(name, condition, can_see) for condition in found],
             "rate": round(status.arrivals, 3),
             "calls": recent.calls,
             "errors": recent.errors,
@@ -72,24 +72,24 @@ class States(NamedTuple):
             "line": self.lines.get(name, []),
         }
 
-    def _shown(self, name: str, trouble: Trouble, sees: Sees) -> dict[str, Any]:
-        affects = [*filter(sees, self.affected.get((name, trouble.kind), ()))]
-        if trouble.cause and not sees(trouble.cause):
-            says = trouble.says.replace(trouble.cause, "another function")
-            trouble = trouble._replace(cause="", says=says)
-        known = {name: value for name, value in trouble.to_json().items() if value}
+    def _shown(self, name: str, condition: Trouble, can_see: Sees) -> dict[str, Any]:
+        affects = [*filter(can_see, self.affected.get((name, condition.kind), ()))]
+        if condition.cause and not can_see(condition.cause):
+            says = condition.says.replace(condition.cause, "another function")
+            condition = condition._replace(cause="", says=says)
+        known = {name: value for name, value in condition.to_json().items() if value}
         return {**known, "affects": affects}
 
     def callers(self, name: str) -> list[str]:
         """Return the functions that have recently called this one."""
-        return [other for other, pace in sorted(self.paces.items()) if name in pace.spent]
+        return [caller for caller, latency in sorted(self.paces.items()) if name in latency.spent]
 
 
-def level(found: Collection[Trouble]) -> str:
+def level(conditions: Collection[Trouble]) -> str:
     """Return a function's overall level: `bad`, `slow`, `idle` or `ok`."""
-    levels = {each.level for each in found}
-    worst = next((each for each in ("bad", "slow") if each in levels), "")
-    is_off = any(each.kind in ("asleep", "stopped") for each in found)
+    levels = {condition.level for condition in conditions}
+    worst = next((candidate for candidate in ("bad", "slow") if candidate in levels), "")
+    is_off = any(condition.kind in ("asleep", "stopped") for condition in conditions)
     return worst or ("idle" if is_off else "ok")
 
 
@@ -129,18 +129,21 @@ class FunctionStates:
         now = time.time()
         status = RouterStatus.from_json(await self._router.query("status"))
         functions = {
-            name: each for name, each in status.functions.items() if each.wanted is not None
+            name: function
+            for name, function in status.functions.items()
+            if function.wanted is not None
         }
-        present = {
-            name: Present(each.version or 0, each.created or 0.0)
-            for name, each in functions.items()
+        current_versions = {
+            name: Present(function.version or 0, function.created or 0.0)
+            for name, function in functions.items()
         }
         if self._store_works():  # otherwise, stale metrics are better than none
             with contextlib.suppress(QueueFull, BadStore):
-                await self._read_store(now, present, is_whole=is_whole)
+                await self._read_store(now, current_versions, is_whole=is_whole)
         paces = self._paces.paces
         functions = {
-            name: _with_minutes(each, paces.get(name, UNKNOWN)) for name, each in functions.items()
+            name: _with_minutes(function, paces.get(name, UNKNOWN))
+            for name, function in functions.items()
         }
         found = troubles(functions, paces, self._dead, status.facts, self._awaiting)
         for name, at in self._last_calls.items():
@@ -154,36 +157,38 @@ class FunctionStates:
         return States(now, functions, found, dict(paces), self._lines(now), affected, environments)
 
     async def _read_store(
-        self, now: float, present: Mapping[str, Present], *, is_whole: bool
+        self, now: float, current_versions: Mapping[str, Present], *, is_whole: bool
     ) -> None:
         """Refresh the baselines and job counts. Raises store errors."""
-        await asyncio.to_thread(self._paces.read, now, present, compares_all=is_whole)
+        await asyncio.to_thread(self._paces.read, now, current_versions, compares_all=is_whole)
         if now >= self._dead_at + JOBS_S:
-            created = {name: each.created for name, each in present.items()}
+            created = {name: current.created for name, current in current_versions.items()}
             self._dead, self._awaiting = await self._store_thread.run(
                 lambda store: (store.failed_by_function(created), store.awaiting())
             )
-            self._last_calls = await asyncio.to_thread(self._paces.last_calls, now, present)
+            self._last_calls = await asyncio.to_thread(
+                self._paces.last_calls, now, current_versions
+            )
             self._dead_at = now
 
     def _lines(self, now: float) -> dict[str, list[float | None]]:
-        first = int(now // MINUTE_S) - LINE_MIN
+        first_minute = int(now // MINUTE_S) - LINE_MIN
         lines = {}
         for name, minutes in self._paces.minutes.items():
             places: list[list[CallMinute]] = [[] for _ in range(LINE_MIN)]
             for each in minutes:
-                if 0 <= (place := each.at // MINUTE_S - first) < LINE_MIN:
+                if 0 <= (place := each.at // MINUTE_S - first_minute) < LINE_MIN:
                     places[place].append(each)
-            lines[name] = [quantile_ms(Counts.of(each).took, 0.5) for each in places]
+            lines[name] = [quantile_ms(Counts.of(bucket).took, 0.5) for bucket in places]
         return lines
 
 
-def _with_minutes(status: FunctionStatus, its_pace: Pace) -> FunctionStatus:
+def _with_minutes(status: FunctionStatus, latency: Pace) -> FunctionStatus:
     """Use the stored metrics if they cover more calls than the router's, as after its restart."""
-    if its_pace.calls <= status.recent.calls:
+    if latency.calls <= status.recent.calls:
         return status
-    recent = status.recent.with_figures(its_pace._asdict())
-    return replace(status, recent=recent, arrivals=its_pace.calls / RECENT_S)
+    recent = status.recent.with_figures(latency._asdict())
+    return replace(status, recent=recent, arrivals=latency.calls / RECENT_S)
 
 
 def _ms(seconds: float | None) -> int | None:

@@ -29,10 +29,10 @@ class Invite(PageRequest):
     do = "invite"
     token: str = Field(min_length=1, max_length=200, repr=False)
 
-    async def answer(self, page: Page, asker: Asker) -> object:
+    async def answer(self, context: Page, viewer: Asker) -> object:
         if self.token.startswith(FOR_APP):
-            raise Unauthorized(f"the key {asker.name} may not invite people to apps")
-        code = await page.store_thread.run(lambda store: sign_in_codes.add(store, self.token))
+            raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
+        code = await context.store_thread.run(lambda store: sign_in_codes.add(store, self.token))
         return {"code": code}
 
 
@@ -45,21 +45,23 @@ class InviteToApp(PageRequest):
     #: The code's lifetime in seconds.
     lasts: float = Field(gt=0, le=30 * 86_400)
 
-    async def answer(self, page: Page, asker: Asker) -> object:
-        if asker.name not in ("", CONTROL):
-            raise Unauthorized(f"the key {asker.name} may not invite people to apps")
+    async def answer(self, context: Page, viewer: Asker) -> object:
+        if viewer.name not in ("", CONTROL):
+            raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
         text = FOR_APP + self.credential
-        code = await page.store_thread.run(lambda store: sign_in_codes.add(store, text, self.lasts))
+        code = await context.store_thread.run(
+            lambda store: sign_in_codes.add(store, text, self.lasts)
+        )
         return {"code": code}
 
 
-async def handle_sign_in(page: Page, call: Call) -> object:
+async def handle_sign_in(context: Page, call: Call) -> object:
     """Handle a call of `funker.sign-in`: `{"do": "sign_in", "code": …}`. Raises `FunkerError`."""
     kind, fields = read_request(call, {SignIn.do: SignIn})
-    token = await page.store_thread.run(
+    token = await context.store_thread.run(
         lambda store: sign_in_codes.take(store, kind(**fields).code)
     )
     if token is not None:
         return {"token": token}
-    refused = {"error": "refused", "message": "this address has been used, or is too old"}
-    return json_answer(403, refused | {"hint": "`funker open` makes a new one."})
+    refusal = {"error": "refused", "message": "this link has already been used, or has expired"}
+    return json_answer(403, refusal | {"hint": "Run `funker open` to get a new one."})

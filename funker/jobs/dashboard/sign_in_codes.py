@@ -15,9 +15,11 @@ import sqlalchemy as sa
 from funker.jobs.db.database import Database
 from funker.jobs.db.schema import metadata
 
-#: Seconds for which a code works, and most codes at a time.
-LASTS_S, MAX_CODES = 60.0, 100
-#: Most codes that work for longer. They don't count as others.
+#: Default lifetime of a code.
+LASTS_S = 60.0
+#: Maximum number of codes that expire within the default lifetime. The oldest are evicted.
+MAX_CODES = 100
+#: Separate limit for codes with a longer lifetime.
 MAX_INVITATIONS = 10_000
 
 _codes = sa.Table(
@@ -36,8 +38,10 @@ def add(database: Database, token: str, lasts: float = LASTS_S) -> str:
     now = time.time()
     with database.transaction() as connection:
         connection.execute(_codes.delete().where(_codes.c.expires_at < now))
-        is_long = _codes.c.expires_at > now + LASTS_S
-        kind, most = (is_long, MAX_INVITATIONS) if lasts > LASTS_S else (~is_long, MAX_CODES)
+        is_long_lived = _codes.c.expires_at > now + LASTS_S
+        kind, most = (
+            (is_long_lived, MAX_INVITATIONS) if lasts > LASTS_S else (~is_long_lived, MAX_CODES)
+        )
         newest = sa.select(_codes.c.id).where(kind).order_by(_codes.c.expires_at.desc())
         connection.execute(_codes.delete().where(kind, _codes.c.id.not_in(newest.limit(most - 1))))
         connection.execute(_codes.insert().values(**row, expires_at=now + lasts))
@@ -46,9 +50,9 @@ def add(database: Database, token: str, lasts: float = LASTS_S) -> str:
 
 def take(database: Database, code: str) -> str | None:
     """Return a code's token and invalidate the code. None if the code is unknown or expired."""
-    taken = _codes.delete().where(_codes.c.id == _id(code), _codes.c.expires_at >= time.time())
+    delete = _codes.delete().where(_codes.c.id == _id(code), _codes.c.expires_at >= time.time())
     with database.transaction() as connection:
-        sealed = connection.scalar(taken.returning(_codes.c.sealed))
+        sealed = connection.scalar(delete.returning(_codes.c.sealed))
     return None if sealed is None else _sealed(sealed, code).decode()
 
 
@@ -58,5 +62,5 @@ def _id(code: str) -> str:
 
 def _sealed(text: bytes, code: str) -> bytes:
     """Encrypt or decrypt: XOR the text with a keystream derived from the code."""
-    pad = hashlib.shake_256(b"funker sign-in " + code.encode()).digest(len(text))
-    return bytes(one ^ other for one, other in zip(text, pad, strict=True))
+    keystream = hashlib.shake_256(b"funker sign-in " + code.encode()).digest(len(text))
+    return bytes(text_byte ^ key_byte for text_byte, key_byte in zip(text, keystream, strict=True))

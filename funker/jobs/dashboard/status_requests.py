@@ -33,15 +33,15 @@ class Me(PageRequest):
 
     do = "me"
 
-    async def answer(self, page: Page, asker: Asker) -> object:
-        may_fleet = asker.sees(FLEET)
-        info = await page.fleet(fleet_api.info())
+    async def answer(self, context: Page, viewer: Asker) -> object:
+        may_fleet = viewer.sees(FLEET)
+        info = await context.fleet(fleet_api.info())
         return {
-            "name": asker.name,
+            "name": viewer.name,
             "backend": info["backend"] if info else "",
             "may": {
-                "all": "*" in asker.grants,
-                "jobs": asker.sees(JOBS),
+                "all": "*" in viewer.grants,
+                "jobs": viewer.sees(JOBS),
                 "fleet": may_fleet,
                 "deploy": may_fleet and bool(info and info["remote_deploy"]),
             },
@@ -55,17 +55,21 @@ class Functions(PageRequest):
     #: Bypass the cached snapshot, which can be 2 seconds old. Dashboards don't need this.
     new: bool = False
 
-    async def answer(self, page: Page, asker: Asker) -> object:
-        states = await page.states.read(is_new=self.new)
-        sees = asker.sees
-        key = (states.at, asker.grants, asker.gzip)
-        if key not in page.lists:
+    async def answer(self, context: Page, viewer: Asker) -> object:
+        states = await context.states.read(is_new=self.new)
+        sees = viewer.sees
+        key = (states.at, viewer.grants, viewer.gzip)
+        if key not in context.lists:
             found = [states.describe(name, sees) for name in sorted(states.functions) if sees(name)]
             value = {"at": round(states.at, 1), "functions": found}
-            answer = as_result(value, compress=asker.gzip, good_for_s=round(FRESH_S))
-            recent = {each: list for each, list in page.lists.items() if each[0] == states.at}
-            page.lists = {**recent, key: answer}
-        return page.lists[key]
+            answer = as_result(value, compress=viewer.gzip, good_for_s=round(FRESH_S))
+            current_lists = {
+                cache_key: cached
+                for cache_key, cached in context.lists.items()
+                if cache_key[0] == snapshot.at
+            }
+            context.lists = {**recent, key: answer}
+        return context.lists[key]
 
 
 class Function(PageRequest):
@@ -78,23 +82,27 @@ class Function(PageRequest):
     name: str
     minutes: int = Field(default=60, ge=1, le=7 * 24 * 60)
 
-    async def answer(self, page: Page, asker: Asker) -> object:
-        states = await page.states.read()
-        sees = asker.sees
+    async def answer(self, context: Page, viewer: Asker) -> object:
+        states = await context.states.read()
+        sees = viewer.sees
         name = self.name
         if name not in states.functions:  # the function may be new
-            states = await page.states.read(is_new=True)
+            states = await context.states.read(is_new=True)
         if name not in states.functions or not sees(name):
             raise FunctionNotFound(f"there is no function {name}", function=name)
         until = int(states.at // MINUTE_S) * MINUTE_S
-        kept = await page.history.read(
-            lambda: page.minutes.since(until - self.minutes * MINUTE_S, name)
+        kept = await context.history.read(
+            lambda: context.minutes.since(until - self.minutes * MINUTE_S, name)
         )
-        now = [each for each in kept if each.at >= until - RECENT_MIN * MINUTE_S]
-        spent = {part: ms for part, ms in Counts.of(now).spent.items() if _is_shown(part, sees)}
+        now = [rollup for rollup in kept if rollup.at >= until - RECENT_MIN * MINUTE_S]
+        spent = {
+            component: ms
+            for component, ms in Counts.of(now).spent.items()
+            if _is_shown(component, sees)
+        }
         scaling = states.functions[name].scaling or {}
         version = states.functions[name].version
-        known = await page.fleet(fleet_api.inspect(name), version=version)
+        known = await context.fleet(fleet_api.inspect(name), version=version)
         found = {
             **states.describe(name, sees),
             "minutes": _series(kept, until, self.minutes),
@@ -103,58 +111,60 @@ class Function(PageRequest):
             "scaling": scaling.get("reason", ""),
             "is_stopped": is_stopped(states.functions[name]),
             "signature": read_signature(known["labels"] if known else {}).to_json(),
-            "failed": await self._first(page, asker, failed=True),
-            "slowest": await self._first(page, asker, slowest=True, since=states.at - SLOWEST_S),
+            "failed": await self._first(context, viewer, failed=True),
+            "slowest": await self._first(
+                context, viewer, slowest=True, since=states.at - SLOWEST_S
+            ),
         }
-        if asker.sees(FLEET):
-            found["versions"] = await page.fleet(fleet_api.versions(name), version=version) or []
+        if viewer.sees(FLEET):
+            found["versions"] = await context.fleet(fleet_api.versions(name), version=version) or []
             found["settings"] = _settings(known) if known else None
         return found
 
-    async def _first(self, page: Page, asker: Asker, **wanted: Any) -> str | None:
-        query = HistoryQuery(limit=1, **wanted)
-        found = await page.history.find(query, function=self.name, grants=asker.grants)
+    async def _first(self, context: Page, viewer: Asker, **filters: Any) -> str | None:
+        query = HistoryQuery(limit=1, **filters)
+        found = await context.history.find(query, function=self.name, grants=viewer.grants)
         return found["calls"][0]["id"] if found["calls"] else None
 
 
-def _is_shown(part: str, sees: Sees) -> bool:
-    return part in (OWN, QUEUE, START) or sees(part)
+def _is_shown(component: str, can_see: Sees) -> bool:
+    return component in (OWN, QUEUE, START) or can_see(component)
 
 
-def _series(kept: Sequence[CallMinute], until: int, minutes: int) -> dict[str, Any]:
+def _series(rollups: Sequence[CallMinute], until: int, minutes: int) -> dict[str, Any]:
     """Aggregate the rollups of the `minutes` before `until` into one time series per metric."""
     step = math.ceil(minutes / POINTS) * MINUTE_S
     first = until - minutes * MINUTE_S
     points: list[list[CallMinute]] = [[] for _ in range(first, until, step)]
-    for each in kept:
+    for each in rollups:
         if first <= each.at < until:
             points[(each.at - first) // step].append(each)
-    counts = [Counts.of(each) for each in points]
+    counts = [Counts.of(bucket) for bucket in points]
     return {
         "first": first,
         "step_s": step,
-        "calls": [each.calls for each in counts],
-        "errors": [each.errors for each in counts],
-        "median_ms": [quantile_ms(each.took, 0.5) for each in counts],
-        "p95_ms": [quantile_ms(each.took, 0.95) for each in counts],
+        "calls": [point.calls for point in counts],
+        "errors": [point.errors for point in counts],
+        "median_ms": [quantile_ms(point.took, 0.5) for point in counts],
+        "p95_ms": [quantile_ms(point.took, 0.95) for point in counts],
     }
 
 
-def _settings(known: fleet_api.FunctionConfigInfo) -> dict[str, Any]:
+def _settings(info: fleet_api.FunctionConfigInfo) -> dict[str, Any]:
     """Return the most commonly needed settings from a function's `funker.fleet` description."""
-    config = known["config"]
+    config = info["config"]
     scale = config.get("scale") or {}
     return {
-        "image": known["image"],
-        "min": scale.get("min", known["replicas"]),
-        "max": scale.get("max", known["replicas"]),
+        "image": info["image"],
+        "min": scale.get("min", info["replicas"]),
+        "max": scale.get("max", info["replicas"]),
         "pinned": bool(config.get("pinned")),
         "timeout_s": (config.get("settings") or {}).get("timeout"),
         "isolation": config.get("isolation"),
-        "public": known["public"],
-        "http": known.get("http") or {},
+        "public": info["public"],
+        "http": info.get("http") or {},
         "schedule": (config.get("triggers") or {}).get("schedule") or "",
         "subscribe": (config.get("triggers") or {}).get("subscribe") or [],
-        "variables": sorted(known["env"]),
-        "secrets": known["secrets"],
+        "variables": sorted(info["env"]),
+        "secrets": info["secrets"],
     }

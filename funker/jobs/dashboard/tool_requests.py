@@ -19,19 +19,19 @@ class Tools(PageRequest):
     do = "tools"
     new: bool = False
 
-    async def answer(self, page: Page, asker: Asker) -> object:
-        if (known := await page.fleet(fleet_api.ls(), is_new=self.new)) is None:
+    async def answer(self, context: Page, viewer: Asker) -> object:
+        if (known := await context.fleet(fleet_api.ls(), is_new=self.new)) is None:
             raise RouterUnavailable(
                 "the reconciler is not responding", hint="`funker up` starts it."
             )
         return [
             {
-                "name": each["name"],
+                "name": function["name"],
                 "label": labels[PARAMETERS],
                 "is_idempotent": read_policies(labels).calls.idempotent,
             }
-            for each in known
-            if asker.sees(each["name"])
-            and read_signature(labels := each["labels"]).is_tool
+            for function in known
+            if viewer.sees(function["name"])
+            and read_signature(labels := function["labels"]).is_tool
             and CANARY not in labels
         ]

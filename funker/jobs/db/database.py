@@ -143,11 +143,11 @@ class Database:
                 lock = sa.func.pg_advisory_xact_lock(sa.func.hashtext(_CHANNEL))
                 connection.execute(sa.select(lock))
 
-    def notify(self, news: str) -> None:
+    def notify(self, payload: str) -> None:
         """Send a notification to all processes when the transaction commits."""
         if self.is_shared:
             with self.transaction() as connection:
-                connection.execute(sa.select(sa.func.pg_notify(_CHANNEL, news)))
+                connection.execute(sa.select(sa.func.pg_notify(_CHANNEL, payload)))
 
     async def notifications(self) -> AsyncIterator[str]:
         """Yield the payloads of the notifications that processes send with `notify`.
@@ -157,8 +157,8 @@ class Database:
         """
         import psycopg
 
-        _, given = self._engine.dialect.create_connect_args(self._engine.url)
-        options = {**given, **_POSTGRESQL, "autocommit": True}
+        _, connect_args = self._engine.dialect.create_connect_args(self._engine.url)
+        options = {**connect_args, **_POSTGRESQL, "autocommit": True}
         try:
             connection = await psycopg.AsyncConnection.connect(**options)
             async with connection:
@@ -178,9 +178,11 @@ class Database:
             return
         insert = self.insert(table)
         keys = [*table.primary_key.columns]
-        changed = {each.name: insert.excluded[each.name] for each in table.c if each not in keys}
-        is_new = sa.or_(*(table.c[name] != value for name, value in changed.items()))
-        put = insert.on_conflict_do_update(index_elements=keys, set_=changed, where=is_new)
+        changed = {
+            column.name: insert.excluded[column.name] for column in table.c if column not in keys
+        }
+        differs = sa.or_(*(table.c[name] != value for name, value in changed.items()))
+        statement = insert.on_conflict_do_update(index_elements=keys, set_=changed, where=differs)
         with self.transaction() as connection:
             connection.execute(put, rows)
 
@@ -207,14 +209,14 @@ class Database:
         if code == sqlite3.SQLITE_CORRUPT:
             hint = "Stop funker, and restore a copy, or the output of `sqlite3 FILE .recover`."
             return BadStore(f"{self.name} is damaged: {error.orig}", hint=hint)
-        why = str(error.orig).strip()
+        reason = str(error.orig).strip()
         if not is_connected:
             hint = "Funker keeps trying. Check whether the database is running and reachable."
             return StoreUnreachable(
-                f"no connection to the jobs' store {self.name}: {why}", hint=hint
+                f"no connection to the jobs' store {self.name}: {reason}", hint=hint
             )
         hint = "Nothing was changed. Check the store's disk."
-        return QueueFull(f"the jobs' store is not available: {why}", hint=hint)
+        return QueueFull(f"the jobs' store is not available: {reason}", hint=hint)
 
 
 def distinct_values(
@@ -222,9 +224,11 @@ def distinct_values(
 ) -> sa.Select[str]:
     """Select the distinct values of a column, with one index lookup per value."""
     first = sa.select(sa.func.min(column).label("value")).where(*where)
-    one = first.cte("found", recursive=True)
-    following = sa.select(sa.func.min(column)).where(*where, column > one.c.value)
-    all = one.union_all(sa.select(following.scalar_subquery()).where(one.c.value.is_not(None)))
+    values_cte = first.cte("found", recursive=True)
+    following = sa.select(sa.func.min(column)).where(*where, column > values_cte.c.value)
+    all = values_cte.union_all(
+        sa.select(following.scalar_subquery()).where(values_cte.c.value.is_not(None))
+    )
     return sa.select(all.c.value).where(all.c.value.is_not(None))
 
 
@@ -249,10 +253,10 @@ def _create_engine(url: sa.URL) -> sa.Engine:
     return engine
 
 
-def _url(place: str) -> sa.URL:
-    if "://" not in place:
-        return sa.URL.create("sqlite", database=place)
-    scheme, _, rest = place.partition("://")
+def _url(location: str) -> sa.URL:
+    if "://" not in location:
+        return sa.URL.create("sqlite", database=location)
+    scheme, _, rest = location.partition("://")
     if scheme not in ("sqlite", "postgresql", "postgres"):
         hint = "Give a file, or postgresql://USER:PASSWORD@HOST/DATABASE."
         raise BadStore(f"FUNKER_STORE: {scheme} is not supported", hint=hint)
@@ -286,9 +290,11 @@ def _set_up_postgresql(connection: Any, _: object) -> None:
 
 def _check_sqlite_version() -> None:
     if sqlite3.sqlite_version_info < MIN_SQLITE:
-        needed, found = (".".join(map(str, v)) for v in (MIN_SQLITE, sqlite3.sqlite_version_info))
+        required, installed = (
+            ".".join(map(str, version)) for version in (MIN_SQLITE, sqlite3.sqlite_version_info)
+        )
         raise BadStore(
-            f"jobs need SQLite {needed} or later, and this Python has {found}",
+            f"jobs need SQLite {required} or later, and this Python has {installed}",
             hint="Install Funker with a Python that has a newer SQLite, for example from "
             "`uv python install`, or name a PostgreSQL database in FUNKER_STORE.",
         )

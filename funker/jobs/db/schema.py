@@ -203,10 +203,10 @@ def migrate(connection: sa.Connection, name: str) -> None:
     """
     is_new = not sa.inspect(connection).has_table(jobs.name)
     metadata.create_all(connection)
-    noted = {note.name: note.value for note in connection.execute(sa.select(notes))}
-    version = VERSION if is_new else int(noted.get("version", 1))
+    stored_values = {note.name: note.value for note in connection.execute(sa.select(notes))}
+    version = VERSION if is_new else int(stored_values.get("version", 1))
     if version > VERSION:
-        release = noted.get("release", "as new as what has written it")
+        release = stored_values.get("release", "at the release that wrote the store")
         # `rolling_update` matches "and this program knows", also in the output of other releases.
         raise NewerStore(
             f"{name} is of version {version}, and this program knows {VERSION}",
@@ -221,10 +221,10 @@ def migrate(connection: sa.Connection, name: str) -> None:
             index.create(connection, checkfirst=True)
     if is_new or version < VERSION:
         # Older releases print this release in `NewerStore`.
-        version_notes = {"version": str(VERSION), "release": __version__}
-        connection.execute(notes.delete().where(notes.c.name.in_(version_notes)))
+        version_values = {"version": str(VERSION), "release": __version__}
+        connection.execute(notes.delete().where(notes.c.name.in_(version_values)))
         connection.execute(
-            notes.insert(), [{"name": k, "value": v} for k, v in version_notes.items()]
+            notes.insert(), [{"name": key, "value": value} for key, value in version_values.items()]
         )
     if connection.dialect.name == "sqlite":
         _set_statistics(connection)
@@ -246,22 +246,22 @@ def _set_statistics(connection: sa.Connection) -> None:
 
 def milliseconds_in(column: str, *names: str) -> dict[str, str]:
     """Return a `Column.info` that backfills old rows with the sum of a JSON column's fields."""
-    parts = {
+    terms_by_dialect = {
         "sqlite": (f"json_extract({column}, '$.{name}')" for name in names),
         "postgresql": (f"(({column}::json ->> '{name}')::bigint)" for name in names),
     }
     return {
-        dialect: " + ".join(f"coalesce({part}, 0)" for part in each)
-        for dialect, each in parts.items()
+        dialect: " + ".join(f"coalesce({term}, 0)" for term in terms)
+        for dialect, terms in terms_by_dialect.items()
     }
 
 
 def _add_columns(connection: sa.Connection) -> None:
     inspector = sa.inspect(connection)
     for table in metadata.sorted_tables:
-        known = {column["name"] for column in inspector.get_columns(table.name)}
+        existing = {column["name"] for column in inspector.get_columns(table.name)}
         for column in table.columns:
-            if column.name not in known:
+            if column.name not in existing:
                 definition = sa.schema.CreateColumn(column).compile(dialect=connection.dialect)
                 connection.exec_driver_sql(f"ALTER TABLE {table.name} ADD COLUMN {definition}")
                 if value := column.info.get(connection.dialect.name):

@@ -52,14 +52,14 @@ class CallHistory:
 
     async def run(self) -> None:
         """Collect records until the connection to the router is closed."""
-        await asyncio.gather(*(self._follow(what) for what in self._keepers))
+        await asyncio.gather(*(self._follow(topic) for topic in self._keepers))
 
-    async def _follow(self, what: str) -> None:
+    async def _follow(self, topic: str) -> None:
         while not self._router.is_closed:
             with contextlib.suppress(CallError):  # the router resends unacknowledged records
-                async for answer in self._router.news(what):
-                    await self._keepers[what](answer)
-                    if answer["complete"]:  # a router that ends answers at once
+                async for answer in self._router.news(topic):
+                    await self._keepers[topic](answer)
+                    if reply["complete"]:  # a stopping router replies at once; avoid a busy loop
                         await asyncio.sleep(LAST_S)
             await asyncio.sleep(RETRY_S)
 
@@ -69,8 +69,8 @@ class CallHistory:
         """Return matching records of the granted functions as JSON, with any gaps in them."""
         functions = None
         if function or "*" not in grants:  # with "*", skip the filter: it could have too many names
-            known = [function] if function else await self._run(CallHistoryStore.functions)
-            functions = [name for name in known if covers(grants, name)]
+            names = [function] if function else await self._run(CallHistoryStore.functions)
+            functions = [name for name in names if covers(grants, name)]
         found = await self._run(lambda store: store.find(query._replace(functions=functions)))
         since = query.since or min((record.at or 0.0 for record in found), default=0.0)
         now_epoch = next(iter(self._router.routers), "")
@@ -86,13 +86,13 @@ class CallHistory:
         """Return the record with this ID or unique ID prefix. None if not found or not granted."""
         if not re.fullmatch(r"[0-9a-f]{4,32}", id):
             return None
-        found = await self._run(lambda store: store.find(HistoryQuery(id=id, limit=2)))
-        return found[0] if len(found) == 1 and covers(grants, found[0].function) else None
+        matches = await self._run(lambda store: store.find(HistoryQuery(id=id, limit=2)))
+        return matches[0] if len(matches) == 1 and covers(grants, matches[0].function) else None
 
     async def tree(self, id: str, *, grants: Sequence[str]) -> list[CallRecord]:
         """Return the call tree that contains a call, limited to the granted functions."""
-        found = await self._run(lambda store: store.tree(id))
-        return [record for record in found if covers(grants, record.function)]
+        records = await self._run(lambda store: store.tree(id))
+        return [record for record in records if covers(grants, record.function)]
 
     async def contents(
         self, ids: Collection[str], *, grants: Sequence[str]
@@ -108,8 +108,8 @@ class CallHistory:
 
     async def grants(self, caller: str) -> Sequence[str]:
         """Return the patterns of the functions that a key may call."""
-        found: Sequence[str] = await self._router.query("grants", id=caller)
-        return found
+        patterns: Sequence[str] = await self._router.query("grants", id=caller)
+        return patterns
 
     async def remove_old(self, before: float) -> None:
         """Delete calls that ended before a time, and the oldest ones beyond the size limit.
@@ -124,33 +124,33 @@ class CallHistory:
         """Fetch the remaining records on shutdown, because the router may be stopping too."""
         with contextlib.suppress(CallError, TimeoutError):
             async with asyncio.timeout(CLOSE_S):
-                for what, keep in self._keepers.items():
-                    await keep(await self._router.query(what))
+                for topic, write in self._keepers.items():
+                    await write(await self._router.query(topic))
 
-    async def _store_records(self, answer: Mapping[str, Any]) -> None:
+    async def _store_records(self, reply: Mapping[str, Any]) -> None:
         """Return only after the commit, because the next poll makes the router drop the records."""
-        records = [CallRecord.from_json(row) for row in _rows(answer, "calls")]
+        records = [CallRecord.from_json(row) for row in _rows(reply, "calls")]
         router = HeardRouter(
-            answer["epoch"],
+            reply["epoch"],
             time.time(),
-            answer["dropped"],
-            answer["dropped_at"],
-            answer["complete"],
+            reply["dropped"],
+            reply["dropped_at"],
+            reply["complete"],
         )
         await keep_trying(lambda: self._run(lambda store: store.add(records, router)))
 
-    async def _store_minutes(self, answer: Mapping[str, Any]) -> None:
-        minutes = [CallMinute.from_json(row) for row in _rows(answer)]
-        epoch = answer["epoch"]
+    async def _store_minutes(self, reply: Mapping[str, Any]) -> None:
+        minutes = [CallMinute.from_json(row) for row in _rows(reply)]
+        epoch = reply["epoch"]
         await keep_trying(lambda: self._run(lambda _: self._minutes.add(minutes, epoch)))
 
-    async def _store_contents(self, answer: Mapping[str, Any]) -> None:
-        contents = [CallContents.from_json(row) for row in _rows(answer)]
+    async def _store_contents(self, reply: Mapping[str, Any]) -> None:
+        contents = [CallContents.from_json(row) for row in _rows(reply)]
         await keep_trying(lambda: self._run(lambda store: store.add_contents(contents)))
 
     async def _run(self, work: Callable[[CallHistoryStore], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, self._store)
 
 
-def _rows(answer: Mapping[str, Any], name: str = "rows") -> Iterator[dict[str, Any]]:
-    return (dict(zip(answer["fields"], values, strict=True)) for values in answer[name])
+def _rows(reply: Mapping[str, Any], name: str = "rows") -> Iterator[dict[str, Any]]:
+    return (dict(zip(reply["fields"], values, strict=True)) for values in reply[name])

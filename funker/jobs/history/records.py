@@ -21,11 +21,15 @@ from funker.jobs.db.schema import metadata, milliseconds_in
 from funker.protocol.call_record import CallRecord
 from funker.telemetry.payload_samples import CallContents
 
-#: Maximum bytes of all records, and of all contents.
-MAX_BYTES, MAX_CONTENTS = 256 << 20, 64 << 20
-#: Most calls in one tree, and most calls above a call.
-MAX_TREE, MAX_DEPTH = 1000, 100
-#: Rows to remove at a time. Jobs can't be written meanwhile.
+#: Storage limit for call records.
+MAX_BYTES = 256 << 20
+#: Storage limit for payload samples.
+MAX_CONTENTS = 64 << 20
+#: Maximum number of calls returned for one call tree.
+MAX_TREE = 1000
+#: Maximum number of ancestors to follow when searching for a tree's root.
+MAX_DEPTH = 100
+#: Rows to delete per transaction. Job writes are blocked while it runs.
 REMOVE_BATCH = 500
 #: Estimated size of a row in addition to its JSON.
 ROW_OVERHEAD = 200
@@ -146,9 +150,9 @@ class CallHistoryStore:
             self._database.upsert(_records, rows)
             self._database.upsert(_routers, [router._asdict()])
 
-    def add_contents(self, contents: Sequence[CallContents]) -> None:
+    def add_contents(self, samples: Sequence[CallContents]) -> None:
         rows = []
-        for each in sorted(contents):
+        for each in sorted(samples):
             text = json.dumps(each._asdict())
             row = {"id": each.id, "ended_at": each.at, "size": ROW_OVERHEAD + len(text)}
             rows.append({**row, "contents": text})
@@ -158,8 +162,10 @@ class CallHistoryStore:
         """Return the stored payload samples of these calls, by call ID."""
         query = sa.select(_contents.c.contents).where(_contents.c.id.in_(ids))
         with self._database.reading() as connection:
-            found = [CallContents.from_json(json.loads(text)) for text in connection.scalars(query)]
-        return {each.id: each for each in found}
+            samples = [
+                CallContents.from_json(json.loads(text)) for text in connection.scalars(query)
+            ]
+        return {sample.id: sample for sample in samples}
 
     def find(self, search: HistoryQuery) -> list[CallRecord]:
         function: sa.ColumnElement[str] = _c.function
@@ -167,8 +173,8 @@ class CallHistoryStore:
         if search.id:  # wrap the columns in no-op expressions to force use of the primary key index
             function = function.concat("")
             ended_at = ended_at + 0
-        first = _c.took_ms if search.slowest else ended_at
-        query = sa.select(_c.record).order_by(first.desc(), _c.id.desc()).limit(search.limit)
+        sort_column = _c.took_ms if search.slowest else ended_at
+        query = sa.select(_c.record).order_by(sort_column.desc(), _c.id.desc()).limit(search.limit)
         if search.functions is not None:
             query = query.where(function.in_(search.functions))
         if search.id:
@@ -181,10 +187,12 @@ class CallHistoryStore:
             query = query.where(_c.failed)
         with self._database.reading() as connection:
             if search.after:
-                last = sa.select(first, _c.id).where(_c.id == search.after)
+                last = sa.select(sort_column, _c.id).where(_c.id == search.after)
                 if (row := connection.execute(last).first()) is None:
                     return []
-                query = query.where(sa.tuple_(first, _c.id) < sa.tuple_(*map(sa.literal, row)))
+                query = query.where(
+                    sa.tuple_(sort_column, _c.id) < sa.tuple_(*map(sa.literal, row))
+                )
             return [CallRecord.from_json(json.loads(text)) for text in connection.scalars(query)]
 
     def tree(self, id: str) -> list[CallRecord]:
@@ -197,15 +205,15 @@ class CallHistoryStore:
                     CallRecord.from_json(json.loads(text)) for text in connection.scalars(query)
                 ]
 
-            first = level = records(_c.id == id, limit=1)
+            root = level = records(_c.id == id, limit=1)
             for _ in range(MAX_DEPTH):
                 if not (level and level[0].parent):
                     break
                 if not (level := records(_c.id == level[0].parent, limit=1)):
                     break
-                first = level
-            found = {record.id: record for record in first}
-            level = first
+                root = level
+            found = {record.id: record for record in root}
+            level = root
             while level and len(found) < MAX_TREE:
                 parents = [record.id for record in level]
                 below = records(_HAS_PARENT, _c.parent.in_(parents), limit=MAX_TREE - len(found))
@@ -220,14 +228,14 @@ class CallHistoryStore:
     def gaps(self, since: float, now_epoch: str) -> list[Gap]:
         """Return the gaps in the history since a time. `current_epoch` is the live router's."""
         query = sa.select(_routers).where(_routers.c.heard_at >= since)
-        found = []
+        gaps = []
         with self._database.reading() as connection:
             for router in (HeardRouter(*row) for row in connection.execute(query)):
                 if router.dropped and router.dropped_at >= since:
-                    found.append(Gap(router.dropped_at, router.dropped))
+                    gaps.append(Gap(router.dropped_at, router.dropped))
                 if not router.complete and router.epoch != now_epoch:
-                    found.append(Gap(router.heard_at, 0))
-        return sorted(found)
+                    gaps.append(Gap(router.heard_at, 0))
+        return sorted(gaps)
 
     def remove_old(self, before: float) -> int:
         """Delete one batch of rows that are older than `before` or exceed the size limits.
@@ -237,8 +245,8 @@ class CallHistoryStore:
         with self._database.transaction() as connection:
             connection.execute(_routers.delete().where(_routers.c.heard_at < before))
         removed = 0
-        for table, most in ((_records, MAX_BYTES), (_contents, MAX_CONTENTS)):
-            since = max(before, self._size_cutoff(table, most))
+        for table, max_bytes in ((_records, MAX_BYTES), (_contents, MAX_CONTENTS)):
+            since = max(before, self._size_cutoff(table, max_bytes))
             oldest = (
                 sa.select(table.c.id).where(table.c.ended_at < since).order_by(table.c.ended_at)
             )
@@ -247,7 +255,7 @@ class CallHistoryStore:
                 removed += connection.execute(old).rowcount
         return removed
 
-    def _size_cutoff(self, table: sa.Table, most: int) -> float:
+    def _size_cutoff(self, table: sa.Table, max_bytes: int) -> float:
         """Return the time before which rows must be deleted to fit the table into `max_bytes`.
 
         Assumes that all rows have the same size.
@@ -255,7 +263,7 @@ class CallHistoryStore:
         with self._database.reading() as connection:
             query = sa.select(sa.func.sum(table.c.size), sa.func.count()).select_from(table)
             total, count = connection.execute(query).one()
-            if (total or 0) <= most:
+            if (total or 0) <= max_bytes:
                 return 0.0
             kept = sa.select(table.c.ended_at).order_by(table.c.ended_at.desc()).limit(1)
-            return connection.scalar(kept.offset(max(int(count * most / total) - 1, 0))) or 0.0
+            return connection.scalar(kept.offset(max(int(count * max_bytes / total) - 1, 0))) or 0.0

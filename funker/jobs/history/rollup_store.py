@@ -42,11 +42,11 @@ class MinutesStore:
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    def add(self, minutes: Sequence[CallMinute], epoch: str) -> None:
+    def add(self, rollups: Sequence[CallMinute], epoch: str) -> None:
         """Store rollups from the router with this epoch."""
         rows = []
-        for each in sorted(minutes, key=lambda each: each[:3]):
-            fields = each._asdict()
+        for rollup in sorted(rollups, key=lambda rollup: rollup[:3]):
+            fields = rollup._asdict()
             key = {name: fields.pop(name) for name in _KEYS}
             text = json.dumps(fields, separators=(",", ":"))
             rows.append({**key, "router": epoch[:_EPOCH], "counts": text})
@@ -61,8 +61,8 @@ class MinutesStore:
         """Return the start time and row count of the newest minute, or (0, 0) if there is none."""
         query = sa.select(_c.at, sa.func.count()).group_by(_c.at).order_by(_c.at.desc()).limit(1)
         with self._database.reading() as connection:
-            found = connection.execute(query).one_or_none()
-        return (0, 0) if found is None else (found[0], found[1])
+            row = connection.execute(query).one_or_none()
+        return (0, 0) if row is None else (row[0], row[1])
 
     def last(self, function: str, since: float) -> int:
         """Return the start time of a function's newest rollup, or 0 if it has none."""
@@ -73,15 +73,15 @@ class MinutesStore:
     def version_before(self, function: str, version: int, since: float, at: float) -> int | None:
         """Return the last other version with calls between `since` and `at`, or None."""
         with self._database.reading() as connection:
-            mine = (_c.function == function, _c.at >= since, _c.at <= at)
-            query = sa.select(_c.version).where(*mine, _c.version != version)
+            filters = (_c.function == function, _c.at >= since, _c.at <= at)
+            query = sa.select(_c.version).where(*filters, _c.version != version)
             query = query.order_by(_c.at.desc()).limit(1)
             return connection.scalar(query)
 
     def sample(self, function: str, version: int, since: float, at: float) -> list[CallMinute]:
         """Return about `SAMPLE_SIZE` rollups of a version, evenly spaced from `since` to `at`."""
-        mine = (_c.function == function, _c.version == version, _c.at >= since, _c.at < at)
-        query = sa.select(_minutes).where(*mine).order_by(_c.at)
+        filters = (_c.function == function, _c.version == version, _c.at >= since, _c.at < at)
+        query = sa.select(_minutes).where(*filters).order_by(_c.at)
         found = self._read(query.limit(SAMPLE))
         if len(found) < SAMPLE:
             return found
