@@ -1,1 +1,16 @@
-"""The job queue, with retries, durable steps and callbacks."""
+"""The job queue, with retries, durable steps and callbacks.
+
+store               the SQL queries for jobs, and the leases of processes that share a store
+store_thread        runs queries in one thread, with group commit
+runner              sends the calls of due jobs, and stores their outcomes
+retries             decides after each call whether a job is done, retried, dead or lost
+steps               durable workflows: steps, sleeps, and waits for signals
+concurrency_keys    limits how many jobs with the same concurrency key run at a time
+anonymous_keys      idempotency keys of unauthenticated requests
+owners              finds the jobs of a key, and transfers them to another
+search              text search over jobs
+serialize           converts jobs and their outcomes to JSON
+callbacks           creates the job that delivers another job's outcome
+callback_allowlist  SSRF protection: which URLs a callback may call
+callback_sender     delivers webhooks
+"""

@@ -1,11 +1,12 @@
-"""Idempotency keys of requests without a token.
+"""Idempotency keys of unauthenticated requests.
 
-All anonymous clients are one caller, and a job's id is the only credential for its result. A key
-such as `order-17` can be guessed, so it deduplicates requests but proves nothing:
+All anonymous clients count as one caller, and a job's ID is the only credential for its result. A
+key such as `order-17` can be guessed, so it deduplicates requests but doesn't authenticate them:
 
 - The same key and body never create a second job.
-- Only the client that submitted a job gets its id again, or a client that knows its random key.
-- A job from another address with another body is unrelated. It can't block the key.
+- A repeated request returns the job's ID only to the original client, unless the key is random
+  enough to be unguessable.
+- A job with a different body from a different address is unrelated, and can't squat on the key.
 """
 
 from __future__ import annotations
@@ -17,11 +18,11 @@ import re
 from funker.jobs.queue.store import Job, NewJob, Store
 from funker.protocol.key_permissions import ANYBODY
 
-#: Between a contested key and the digest of the body. No HTTP header can contain it.
+#: Separates a contested key from the body's digest. It can't occur in an HTTP header.
 _SEPARATOR = "\n"
-#: The header in which the gateway names the client's address. Clients can't set it.
+#: The header in which the gateway passes the client's IP address. Clients can't spoof it.
 _ADDRESS = "x-real-ip"
-#: Headers by which a public function may tell its users apart. Jobs never get `Authorization`.
+#: Headers that a public function may use to identify users. Jobs never receive `Authorization`.
 _CREDENTIALS = ("cookie", "x-api-key")
 
 #: Finds a UUID or 32 hexadecimal digits.
@@ -29,7 +30,7 @@ _has_random_part = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re
 
 
 def with_own_key(store: Store, job: NewJob) -> NewJob:
-    """Return the job, with a key for its body alone if an unrelated job has taken the key."""
+    """Return the job, with its body's digest appended to the key if an unrelated job holds it."""
     if job.caller != ANYBODY or not job.idempotency_key or _has_random_part(job.idempotency_key):
         return job
     digest = hashlib.sha256(job.body).hexdigest()
@@ -42,14 +43,14 @@ def with_own_key(store: Store, job: NewJob) -> NewJob:
 
 
 def may_learn_id(known: Job, repeated: NewJob) -> bool:
-    """Whether the client that repeats a job's key and body gets the job's id."""
+    """Whether a client that repeats an existing job's key and body may learn the job's ID."""
     if known.caller != ANYBODY or _has_random_part(given_key(known)):
         return True
     return _client(known) == _client(repeated)
 
 
 def given_key(job: Job) -> str:
-    """Return a job's idempotency key as its client has sent it."""
+    """Return a job's idempotency key as the client sent it, without any appended digest."""
     key = job.idempotency_key or ""
     return key.partition(_SEPARATOR)[0] if job.caller == ANYBODY else key
 
@@ -59,7 +60,7 @@ def _address(job: Job | NewJob) -> str:
 
 
 def _client(job: Job | NewJob) -> tuple[object, ...]:
-    """Return the parts of a request that a retry repeats and that may identify its sender."""
+    """Return the request fields that stay the same in a retry and may identify the client."""
     http = json.loads(job.http)
     credentials = [header for header in http["headers"] if header[0] in _CREDENTIALS]
     return _address(job), credentials, http["path"], http["query"]

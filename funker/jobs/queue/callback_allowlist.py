@@ -1,4 +1,4 @@
-"""Decides which URLs a job's callback may call."""
+"""SSRF protection: decides which URLs a job's callback may call."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from urllib.parse import urlsplit
 
 from funker.spec.parse.values import SpecError
 
-#: Longest URL, in characters.
+#: In characters.
 MAX_URL = 2048
 SETTING = "FUNKER_CALLBACK_HOSTS"
-#: The gateway in the network `funker`, which checks tokens itself.
+#: The gateway's address in the `funker` network. Allowed by default, because it checks tokens.
 GATEWAY = ("funker-gateway", 8080)
 
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
 
-#: Addresses with a machine's cloud credentials, and other special addresses. Never called.
+#: SSRF denylist: cloud metadata endpoints, and link-local, multicast and reserved ranges.
 _FORBIDDEN = tuple(
     map(
         ip_network,
@@ -33,13 +33,13 @@ _FORBIDDEN = tuple(
         ),
     )
 )
-#: IPv6 addresses with an IPv4 address in the last 32 bits.
+#: IPv4-mapped and NAT64 ranges, whose last 32 bits are an IPv4 address.
 _EMBEDDED_IPV4 = (IPv6Network("::ffff:0:0/96"), IPv6Network("64:ff9b::/96"))
 _is_url = re.compile(rf"https?://[!-~]{{1,{MAX_URL}}}", re.IGNORECASE).fullmatch
 
 
 class Url(NamedTuple):
-    """The parts of a callback's URL."""
+    """A parsed callback URL."""
 
     is_secure: bool
     host: str
@@ -71,7 +71,7 @@ class Url(NamedTuple):
 
     @property
     def authority(self) -> str:
-        """The value of the header `Host`."""
+        """The value of the `Host` header."""
         host = f"[{self.host}]" if ":" in self.host else self.host
         return host if self.port == (443 if self.is_secure else 80) else f"{host}:{self.port}"
 
@@ -79,19 +79,19 @@ class Url(NamedTuple):
 class AllowedHosts(NamedTuple):
     """The hosts that callbacks may call.
 
-    Without a setting, callbacks may call all hosts except those with secrets of a machine or of the
-    controller. Jobs without a token may only call public addresses.
+    Without an allowlist, every host is allowed except denylisted addresses and the controller's
+    networks, which could expose secrets. Anonymous jobs may call only public addresses.
     """
 
-    #: Patterns of names, and networks. None: no setting.
+    #: The allowlist: host name patterns, and networks. `names` is None if none is configured.
     names: Sequence[str] | None = None
     networks: Sequence[Network] = ()
-    #: The controller's own networks.
+    #: The networks that the controller is attached to.
     controller_networks: Sequence[Network] = ()
 
     @classmethod
     def read(cls, text: str, controller_networks: Sequence[Network] = ()) -> Self:
-        """Parse names, addresses and networks, separated by commas."""
+        """Parse a comma-separated list of host name patterns, IP addresses and networks."""
         names = []
         networks = []
         for word in filter(None, map(str.strip, text.split(","))):
@@ -102,10 +102,10 @@ class AllowedHosts(NamedTuple):
         return cls(names if text.strip() else None, networks, controller_networks)
 
     def refusal(self, url: Url, address: Address | None, *, is_anonymous: bool) -> str:
-        """Return why a URL is not allowed, or "".
+        """Return the reason why a URL is not allowed, or "" if it is allowed.
 
-        `address` is the host's address, or None before the name is resolved. `is_anonymous` is for
-        jobs without a key or token.
+        `address` is the host's IP address, or None before DNS resolution. `is_anonymous` is True
+        for jobs submitted without a key or token.
         """
         if address is None:
             with contextlib.suppress(ValueError):
@@ -136,7 +136,7 @@ def _is_in(address: Address, networks: Sequence[Network]) -> bool:
 
 
 def connected_networks(routes: str = "") -> list[IPv4Network]:
-    """Return the networks of this machine or container."""
+    """Return the networks that this machine or container is directly attached to."""
     found = []
     for line in (routes or Path("/proc/net/route").read_text()).splitlines()[1:]:
         _, address, gateway, _, _, _, _, mask, *_ = line.split()

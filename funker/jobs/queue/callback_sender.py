@@ -1,8 +1,8 @@
-"""Answers `funker.callback`: sends a job's answer to a URL.
+"""Serves `funker.callback`, which delivers a job's outcome to a webhook URL.
 
-Anyone who may submit a job chooses the URL, so the URL isn't trusted. `AllowedHosts` checks the
-addresses after name resolution, and only those are used. Redirects are not followed, and
-nothing but the response's status is read.
+Any caller that may submit a job chooses the URL, so it is untrusted. To prevent SSRF and DNS
+rebinding, `AllowedHosts` checks the resolved addresses, and only those addresses are used.
+Redirects are not followed, and only the response's status is read.
 """
 
 from __future__ import annotations
@@ -33,18 +33,18 @@ CONNECT_S = 4.0
 
 
 class CallbackSender:
-    """Sends callbacks. Not thread-safe."""
+    """The handler of `funker.callback`. Not thread-safe."""
 
     def __init__(self, hosts: AllowedHosts) -> None:
         self._hosts = hosts
-        # The system's resolver blocks, perhaps for long after the request has timed out.
+        # `getaddrinfo` blocks its thread, possibly long after the request has timed out.
         self._resolvers = ThreadPoolExecutor(SLOTS, thread_name_prefix="funker-jobs-resolver")
         self._slots: dict[str, asyncio.Semaphore] = {}
         self._users: Counter[str] = Counter()
 
     @functools.cached_property
     def _tls(self) -> ssl.SSLContext:
-        """Made for the first callback over HTTPS: reading the authorities delays a start."""
+        """Created on first use, because loading the CA certificates would slow down startup."""
         return ssl.create_default_context()
 
     async def __call__(self, call: Call) -> None:
@@ -66,7 +66,7 @@ class CallbackSender:
 
     @contextlib.asynccontextmanager
     async def _slot(self, host: str) -> AsyncIterator[None]:
-        """Wait for a free slot. A slow host delays only requests to itself."""
+        """Acquire one of the host's slots, so that a slow host delays only its own requests."""
         slots = self._slots.setdefault(host, asyncio.Semaphore(MAX_PER_HOST))
         self._users[host] += 1
         try:
@@ -87,7 +87,7 @@ class CallbackSender:
                 del self._users[host], self._slots[host]
 
     async def _post(self, url: Url, call: Call, *, is_anonymous: bool) -> int:
-        """Return the status of the response."""
+        """Send the request, and return the response's status code."""
         reader, writer = await self._connect(url, is_anonymous=is_anonymous)
         try:
             assert call.http is not None
@@ -116,7 +116,7 @@ class CallbackSender:
     async def _connect(
         self, url: Url, *, is_anonymous: bool
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """Connect to the first allowed address that accepts. Raises the last address's error."""
+        """Try the allowed addresses in order until one connects. Raises the last one's error."""
         connect = functools.partial(
             asyncio.open_connection,
             port=url.port,

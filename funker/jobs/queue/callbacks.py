@@ -1,7 +1,7 @@
-"""Creates the job that reports the end of another job. Pure.
+"""Creates the callback that delivers a finished job's outcome. Pure.
 
-A callback is a job itself, with retries and a result. The job calls the function that the callback
-names, or `funker.callback` for a URL (see `callback_requests`).
+A callback is itself a job, with retries and a result. It calls the named function, or, for a
+webhook URL, `funker.callback` (see `callback_sender`).
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from funker.protocol.key_permissions import ANYBODY, CALLBACK, is_reserved
 from funker.protocol.messages import JSON, MAX_BODY, Error, Result
 from funker.spec.parse.values import SpecError
 
-#: Retries for a URL, which take about seven minutes.
+#: With exponential backoff, this many retries take about seven minutes.
 RETRIES = 20
-#: Longest name of a function, in characters.
+#: In characters.
 MAX_NAME = 255
-#: Maximum bytes of the answer's own headers as JSON. A call's header has at most 16 KiB.
+#: Size limit for the response headers to forward, as JSON. A call's header is limited to 16 KiB.
 MAX_HEADERS = 10 * 1024
-#: Headers of a single connection, headers set by the callback's request, and headers that would
-#: control the next call if the callback's URL is a gateway's.
+#: Response headers that aren't forwarded: hop-by-hop headers, those that the webhook request sets
+#: itself, and those that would control the next call if the URL points to a gateway.
 _DROPPED_HEADERS = frozenset(
     (
         *("connection", "content-length", "content-type", "expect", "host", "keep-alive", "te"),
@@ -40,13 +40,13 @@ _FUNCTION_URL = re.compile(r"(http://funker-gateway:8080/(?:async-)?function/)([
 def with_full_name(callback: str, full_name: Callable[[str], str]) -> str:
     """Replace a function's name in a gateway URL with its full name.
 
-    The callback's request has no token, so the gateway couldn't tell whose function is meant.
+    The webhook request carries no token, so the gateway couldn't resolve a short name itself.
     """
     return _FUNCTION_URL.sub(lambda found: found[1] + full_name(found[2]), callback, count=1)
 
 
 def check(callback: str, hosts: AllowedHosts, *, caller: str) -> None:
-    """Raise `SpecError` if a job of this caller can't have this callback."""
+    """Raise `SpecError` if this caller may not use this callback."""
     if "://" not in callback:
         if is_reserved(callback):
             raise SpecError("callback", f"{callback} can't be called by jobs")
@@ -58,9 +58,10 @@ def check(callback: str, hosts: AllowedHosts, *, caller: str) -> None:
 
 
 def create(job: Job, ended: Ended, now: float, *, max_body: int = MAX_BODY) -> list[NewJob]:
-    """Return the callback's job, if the job has ended and has a callback.
+    """Return a list with the callback's job, or [] if the job is unfinished or has no callback.
 
-    Functions receive only the size of an answer that doesn't fit into `max_body` bytes.
+    If the result doesn't fit into `max_body` bytes, a callback function receives only its size and
+    content type.
     """
     if not job.callback or ended.state not in FINAL:
         return []

@@ -1,7 +1,7 @@
-"""Lets only a few jobs of a share be due or run at a time, so that no share delays another.
+"""Limits concurrent jobs per concurrency key, so that one tenant can't starve the others.
 
-A job with a share is held when its time comes. Whenever a share gets a held job, or one of its jobs
-leaves, the next ones are admitted. They join the end of their function's queue.
+When a job with a concurrency key becomes due, it is first held. Held jobs are admitted whenever
+their key gains a held job or frees a slot. They then join the back of their function's queue.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ _c = jobs.c
 
 
 def admit(database: Database, function: str, share: str, now: float) -> None:
+    """Mark held jobs with this key as due, up to the limit of the first job in line."""
     if not share:
         return
     its = (_c.function == function, _c.share == share)

@@ -1,4 +1,4 @@
-"""Queries about the jobs of a key. A job holds its key's name, and runs with that key's rights."""
+"""Queries on job ownership. A job stores its key's name, and runs with that key's permissions."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ _c = jobs.c
 
 
 def ids_of(store: Store, key: str) -> list[str]:
-    """Return the ids of all jobs of a key."""
+    """Return the IDs of all jobs that a key owns."""
     with store.transaction() as connection:
         return [*connection.scalars(sa.select(_c.id).where(_c.caller == key))]
 
 
 def dependents(store: Store, key: str, *, refused_since: float) -> list[str]:
-    """Return the ids of a key's unfinished jobs and of those just refused, the oldest first."""
+    """Return the IDs of a key's unfinished and recently unauthorized jobs, oldest first."""
     is_refused = sa.and_(_c.state == State.DEAD, _c.ended_at >= refused_since, IS_UNAUTHORIZED)
     needs_key = sa.or_(_c.state.in_([State.WAITING, State.RUNNING]), is_refused)
     query = sa.select(_c.id).where(_c.caller == key, needs_key).order_by(_c.created_at)
@@ -28,16 +28,16 @@ def dependents(store: Store, key: str, *, refused_since: float) -> list[str]:
 
 
 def functions_to_call(store: Store, ids: Sequence[str]) -> set[str]:
-    """Return the functions of those jobs that are unfinished or have failed."""
+    """Return the functions that these jobs may still call: those of unfinished or failed jobs."""
     may_run = _c.state.not_in([State.DONE, State.CANCELLED])
     with store.transaction() as connection:
         return {*connection.scalars(sa.select(_c.function).where(_c.id.in_(ids), may_run))}
 
 
 def transfer(store: Store, ids: Sequence[str], key: str) -> int:
-    """Give jobs to another key, and return how many have changed.
+    """Transfer jobs to another key, and return how many changed owner.
 
-    A job loses its idempotency key if the new owner has used it for the same function.
+    A job loses its idempotency key if the new owner has already used it for the same function.
     """
     other = jobs.alias()
     is_taken = sa.exists().where(

@@ -11,24 +11,24 @@ from funker.jobs.queue.store import Ended, Job, State
 from funker.protocol.messages import BYTES, Error, Result
 from funker.protocol.retry_policy import LOST_TRIES, CallPolicy, delay
 
-#: Seconds before the first retry, roughly. Doubles with each retry.
+#: Approximate delay before the first retry. It doubles with each retry (exponential backoff).
 BACKOFF_S = 1.0
-#: Errors that don't count as failures of the job, if the function has certainly not started.
+#: Transient errors. They don't use up a retry if the handler is known not to have started.
 TEMPORARY = frozenset({"router_unavailable", "queue_full", "deadline_exceeded"})
-#: Ends of a process after which a job with steps goes on by itself.
+#: Errors after which a job with durable steps resumes automatically, even without `retries`.
 CRASHES = frozenset({"replica_lost", "function_crashed"})
 
 
 class Progress(NamedTuple):
-    """What a job's steps say after a call."""
+    """The state of a job's durable steps after a call."""
 
-    #: When a job goes on whose handler has paused, and which answer it waits for.
+    #: If the handler suspended the job: when to resume it, and the signal that it waits for.
     paused_until: float | None = None
     awaits: str = ""
     has_steps: bool = False
-    #: Whether a step has ended in this call.
+    #: Whether a step finished during this call.
     has_advanced: bool = False
-    #: A step that has begun, and has no answer.
+    #: The name of a step that started but has no result, or empty.
     open_step: str = ""
 
 
@@ -36,7 +36,7 @@ NO_STEPS = Progress()
 
 
 def call_id(job: Job) -> str:
-    """Return the id of the job's current call. Repeating the call uses the same id."""
+    """Return the ID of the job's current call. It is deterministic, so a resend reuses it."""
     return blake2b(f"{job.id}:{job.attempt}".encode(), digest_size=16).hexdigest()
 
 
@@ -48,7 +48,7 @@ def last_calls(job: Job, limit: int = 20) -> list[dict[str, object]]:
 
 
 def may_run_twice(job: Job) -> bool:
-    """Whether the job allows a second run. The function may allow it, too."""
+    """Whether the job's options allow running it twice. The function's policy may allow it too."""
     return job.idempotent or bool(job.retries)
 
 
@@ -62,8 +62,8 @@ def after_call(
 ) -> Ended:
     """Return the job's new state after a call. A cancelled job isn't retried.
 
-    The router has already retried according to the function's policy. These are the job's own
-    retries.
+    These retries are the job's own. They come on top of those that the router has already made
+    under the function's policy.
     """
     if progress.paused_until is not None:
         return Ended(State.CANCELLED) if cancel_requested else _paused(job, progress, now)
@@ -87,7 +87,7 @@ def after_call(
             "has. If so, record its result with `funker jobs signal`. Then run `funker jobs retry`."
         )
         return Ended(State.LOST, failures=failures + 1, error=error)
-    if progress.has_advanced:  # only failures at the same place count
+    if progress.has_advanced:  # count only consecutive failures without progress
         failures = 0
     if outcome.retry_safe and outcome.code in TEMPORARY:
         wait: float | None = delay(job.id, job.attempt, BACKOFF_S)

@@ -1,11 +1,11 @@
-"""Makes the calls of due jobs, and stores their outcomes.
+"""Sends the calls of due jobs, and stores their outcomes.
 
-- A job is marked as running before its call is sent. Router and replica keep the outcome until it
-  is stored.
-- So the next process finds all jobs with running calls, and repeats each call with the same id.
-  This returns the outcome without a second run.
-- Processes that share a store each hold a lease on their running jobs. If a lease can't be renewed,
-  its process abandons the calls before others may take over, so that a call never has two callers.
+- A job is marked as running before its call is sent. The router and the replica retain the outcome
+  until it has been stored.
+- After a restart, the next process therefore finds every job with a call in flight, and resends
+  the call with the same ID. This retrieves the outcome without running the handler again.
+- Processes that share a store each hold a lease on their running jobs. A process that can't renew
+  its lease abandons its calls before others may take over, so a call never has two callers.
 """
 
 from __future__ import annotations
@@ -37,29 +37,29 @@ T = TypeVar("T")
 MAX_CALLS, MAX_PER_FUNCTION = 512, 64
 #: Maximum bytes of the bodies of these calls. A single larger body is accepted.
 MAX_BYTES = 128 * 1024 * 1024
-#: Seconds that routers and replicas keep calls and outcomes without this process.
+#: How long routers and replicas retain calls and outcomes while this process is disconnected.
 KEEP_S = 600.0
-#: Maximum seconds for a call to wait and run, unless the job has a deadline.
+#: Deadline of a call, covering queueing and execution, if its job has no deadline.
 MAX_DURATION_S = 7 * 86400.0
-#: Seconds between checks of the clock and of the current router.
+#: Maximum interval between polls for due jobs, clock jumps and router changes.
 CHECK_S = 1.0
 #: Seconds between renewals of the lease, and until the lease counts as expired in this process.
 RENEW_S, HELD_S = LEASE_S / 4, LEASE_S * 0.8
 
 
 class Runner:
-    """Runs the jobs of a store. Not thread-safe."""
+    """Runs the jobs in a store. Not thread-safe."""
 
     def __init__(self, store_thread: StoreThread, router: LoopTransport) -> None:
         self._store_thread = store_thread
         self._router = router
-        #: Functions without replicas until somebody scales them up. Each gets one job: the call
-        #: then waits at the router, and the other jobs hold up no other function.
+        #: Stopped functions, which have no replicas until a user scales them up. Each is limited to
+        #: one call, which waits at the router, so that its backlog can't block other functions.
         self.stopped: Container[str] = ()
         self._running: dict[str, Job] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._wake = asyncio.Event()
-        # The futures of `end_of`, by job.
+        # The futures of `watch_completion`, by job ID.
         self._waiting: dict[str, set[asyncio.Future[None]]] = {}
         self._routers: Mapping[str, int] = {}
         # When to renew the lease, when it expires, and the timer that then abandons all calls.
@@ -72,12 +72,12 @@ class Runner:
 
     @property
     def running(self) -> int:
-        """How many jobs run here, or wait at the router."""
+        """The number of this process's jobs that are running or queued at the router."""
         return len(self._running)
 
     @property
     def busy(self) -> list[str]:
-        """The functions that get no further job before one of theirs ends."""
+        """The functions that have reached their limit of calls in flight."""
         counts = self._counts().items()
         return [name for name, count in counts if count >= most(name, self.stopped)]
 
@@ -86,7 +86,7 @@ class Runner:
 
     async def run(self) -> None:
         """Run jobs until the connection to the router is closed."""
-        # How far the system's clock is ahead of the monotonic clock.
+        # Offset of the wall clock from the monotonic clock. A drop means that it was set back.
         clock = math.inf
         while not self._router.is_closed:
             self._wake.clear()
@@ -103,7 +103,7 @@ class Runner:
                         await self._wake.wait()
 
     async def listen(self) -> None:
-        """Follow what other processes do with the jobs of a shared store."""
+        """Handle notifications from the other processes that share the store."""
         last_error = ""
         while True:
             try:
@@ -122,12 +122,13 @@ class Runner:
                 self.notify_ended(id)
             case ["unwanted", id] if id in self._running:
                 self.cancel(id)
-            case []:  # messages were lost, so any job may have ended
+            case []:  # notifications may have been missed, so any job may have finished
                 for id in list(self._waiting):
                     self.notify_ended(id)
 
     @contextlib.contextmanager
     def end_of(self, id: str) -> Iterator[asyncio.Future[None]]:
+        """Yield a future that resolves when the job may have finished."""
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.setdefault(id, set()).add(future)
         try:
@@ -144,12 +145,12 @@ class Runner:
                 future.set_result(None)
 
     def cancel(self, id: str) -> None:
-        """Stop a job that runs here. `_renew` finds a job that is just starting."""
+        """Cancel a job that this process is running. `_renew` catches one that is just starting."""
         if (job := self._running.get(id)) is not None:
             self._router.cancel(retries.call_id(job))
 
     async def _renew(self) -> None:
-        """Renew the lease, and compare the running calls with this process's jobs in the store."""
+        """Renew the lease, and reconcile the calls in flight with the jobs that this process owns."""
         asked_at, held = await self._query(lambda store: (time.monotonic(), store.renew_lease()))
         self._renew_at = asked_at + RENEW_S
         if self._store_thread.store.is_shared:
@@ -163,7 +164,7 @@ class Runner:
         else:
             self._held_until = math.inf
         self._abandon([id for id in self._running if id not in held])
-        # Jobs may have ended since the query.
+        # Query again, because jobs may have finished since the renewal.
         unknown = [id for id in held if id not in self._running]
         if unknown and (found := await self._query(lambda store: store.running(unknown))):
             log.info("asking what became of %d jobs that ran", len(found))
@@ -175,7 +176,7 @@ class Runner:
                 self.cancel(id)
 
     def _abandon(self, ids: Iterable[str]) -> None:
-        """Abandon the calls of jobs that another process runs, or may run soon."""
+        """Detach from the calls of jobs that another process has taken over, or soon may."""
         for id in list(ids):
             if self._router.leave(retries.call_id(self._running[id])):
                 del self._running[id]
@@ -185,7 +186,7 @@ class Runner:
         if not (routers := self._router.routers):
             return CHECK_S / 10
         if not self._routers:
-            # A process killed right after storing an outcome has not acknowledged it.
+            # The previous process may have died between storing an outcome and acknowledging it.
             for job in await self._query(lambda store: store.last_ended(MAX_CALLS)):
                 self._router.settle(retries.call_id(job))
         if self._running and routers.keys() != self._routers.keys():
@@ -204,7 +205,7 @@ class Runner:
             return bool(ids), store.begin(ids, now, routers) if ids else []
 
         if len(self._running) >= MAX_CALLS:
-            return CHECK_S  # the next job to end wakes the loop
+            return CHECK_S  # the next job to finish wakes the loop
         found_any, started = await self._query(begin)
         for job in started:
             self._start(job)
@@ -221,13 +222,13 @@ class Runner:
 
     async def _run(self, job: Job, *, again: bool) -> None:
         if again:
-            # After this time, no router still hands out a call of the previous process.
+            # After this delay, no router can still dispatch a call from the previous process.
             await asyncio.sleep(ELSEWHERE_S)
             if not await self._query(lambda store: store.running([job.id])):
                 del self._running[job.id]  # another process has taken over
                 return
         if time.monotonic() >= self._held_until:
-            del self._running[job.id]  # `_renew` decides who runs the job
+            del self._running[job.id]  # the lease has expired; `_renew` decides who runs the job
             return
         call = _call(job, time.time(), again=again)
         outcome: Result | Error
@@ -236,7 +237,7 @@ class Runner:
         except CallError as error:
             outcome = Error(**error.fields())
         if self._router.is_closed:
-            return  # the next process repeats the call
+            return  # the next process resends the call
         now = time.time()
 
         def end(store: Store) -> tuple[State, bool]:
@@ -261,14 +262,14 @@ class Runner:
 
 
 def most(function: str, stopped: Container[str]) -> int:
-    """Return how many jobs of a function may run or wait at the router."""
+    """Return the maximum number of a function's jobs that may be in flight."""
     return 1 if function in stopped else MAX_PER_FUNCTION
 
 
 def choose(
     due: Iterable[Due], counts: Mapping[str, int], held: int, stopped: Container[str] = ()
 ) -> list[str]:
-    """Choose the due jobs to start, given the running calls per function and their bytes."""
+    """Choose the due jobs to start, given the in-flight calls per function and their total size."""
     counts = Counter(counts)
     ids = []
     for id, function, size in due:
@@ -282,7 +283,7 @@ def choose(
 
 
 def _call(job: Job, now: float, *, again: bool) -> Call:
-    """Return the job's call. `again` marks a call that may have been sent before."""
+    """Build the job's call. `resend` marks a call that may have been sent before."""
     patience = MAX_DURATION_S if job.expires_at is None else max(job.expires_at - now, 0.001)
     return Call(
         id=retries.call_id(job),

@@ -1,4 +1,4 @@
-"""Finds jobs by words in their input, error, key or id."""
+"""Text search over the input, error, idempotency key, ID and function name of jobs."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from itertools import islice
 
 from funker.jobs.queue.store import Job, State, Store
 
-#: Jobs of each state to search, the latest first. The store does nothing else meanwhile.
+#: How many of the newest jobs in each state are searched. Other queries wait during a search.
 SEARCHED = 10_000
-#: Bytes at the beginning of an input that count.
+#: Only this many leading bytes of each input are searched.
 BEGINNING = 2000
 
 
 def find(
     store: Store, text: str, *, function: str, state: str, caller: str | None, limit: int
 ) -> list[Job]:
-    """Return the latest jobs with all words of the text, and the beginnings of their bodies."""
-    # Inputs and errors are JSON, which may have "ü" as "\u00fc".
+    """Return the newest jobs that contain every word of `text`, with their bodies truncated."""
+    # Inputs and errors are JSON, which may escape "ü" as "\u00fc", so search for both forms.
     words = [
         (word.lower(), json.dumps(word)[1:-1].lower())
         for each in text.split()

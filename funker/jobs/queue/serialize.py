@@ -1,4 +1,4 @@
-"""Jobs and their results in JSON, for answers and callbacks. Pure."""
+"""Converts jobs and their outcomes to JSON, for API results and callbacks. Pure."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from funker.jobs.queue.store import FINAL, Ended, Job, State
 from funker.protocol.messages import JSON, Error, Result, media_type
 from funker.spec.parse.values import date_and_time, rfc3339
 
-#: Characters of an input in a list of jobs.
+#: Inputs are truncated to this many characters in job lists.
 BRIEF = 200
 _NUMBER = re.compile(r"\d+")
 
 
 def describe(job: Job, stopped: Container[str] = ()) -> dict[str, Any]:
-    """Return a job without its input and its result. `stopped` functions have no replicas."""
+    """Return a job's status, without input or result. `stopped` lists the stopped functions."""
     error = json.loads(job.error) if job.error else {}
     return {
         "id": job.id,
@@ -48,7 +48,7 @@ def why_not(function: str, stopped: Container[str]) -> str:
 
 
 def brief(job: Job) -> str:
-    """Return the beginning of a job's input, if the input is text."""
+    """Return a preview of a job's input, or "" if the input is binary."""
     text = job.body.decode(errors="replace")[:BRIEF]
     return "" if "\0" in text or "\ufffd" in text else text
 
@@ -65,9 +65,9 @@ def _says(job: Job) -> str:
 
 
 def failures(jobs: Iterable[Job]) -> list[dict[str, Any]]:
-    """Group failed jobs by their function and error, the latest first.
+    """Group failed jobs by function and error, newest first.
 
-    Numbers in the errors don't count, since they differ between jobs.
+    Numbers in error messages are ignored when grouping, because they vary between jobs.
     """
     groups: dict[tuple[str, str], dict[str, Any]] = {}
     for job in sorted(jobs, key=lambda job: -(job.ended_at or 0.0)):
@@ -106,7 +106,7 @@ def outcome(job: Job, ended: Job | Ended) -> Result | Error:
 
 
 def call_label(job: Job) -> str:
-    """Return the caller's own name for the request, or else the job's id."""
+    """Return the `X-Call-Id` that the client sent, or else the job's ID."""
     headers = json.loads(job.http)["headers"] if job.http else ()
     return next((value for name, value in headers if name == "x-call-id"), job.id)
 

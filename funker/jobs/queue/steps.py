@@ -1,17 +1,22 @@
-"""The steps of jobs. A step is a name with an answer, kept with its job. The first answer counts.
+"""Durable workflow steps. A step is a named result stored with its job. The first result wins.
 
-    a step      the handler answers, after it has run the step's function
-    a sleep     the clock answers
-    a wait      anybody who may
+    step     completed by the handler, once it has run the step's function
+    sleep    completed when its time has passed
+    wait     completed by a signal from any authorized caller
+
+The main sequence is the steps that a handler runs one after another, outside of parallel branches.
 
 Invariants:
-- A step's function runs only after `begin` has stored that it does. Only a job's present call can
-  begin a step.
-- Another run of the handler gets a begun step without an answer only if the job is idempotent.
-- In the handler's main line, no new step overtakes one that has ended.
-- A function can answer with any content type, so only the stored steps make an answer a pause.
+- A step's function runs only after `begin` has recorded that it is running. Only the job's current
+  call can begin a step.
+- A step that started but has no result is run again by another execution of the handler only if the
+  job is idempotent.
+- In the main sequence, a new step is never inserted before a finished one.
+- A handler can return any content type, so a result suspends the job only if the stored steps
+  confirm it.
 
-All times are the store's. Callers hold the job's row (`Store.locked`) in one transaction.
+All times are by the job service's clock. Callers lock the job's row (`Store.locked`) and stay
+within one transaction.
 """
 
 from __future__ import annotations
@@ -34,21 +39,21 @@ from funker.protocol.retry_policy import delay
 from funker.spec.parse.values import MAX_WAIT_S, SpecError, parse_duration
 from funker.spec.policies.schedule import Schedule
 
-#: Bytes of all answers of a job. Each call loads them in one message.
+#: Limit on the total size of a job's step results, because each call loads them in one message.
 MAX_BYTES = 8 * 1024 * 1024
 ENDED = (State.DONE, State.DEAD)
 
 
 class StepRefused(FunkerError):
-    """Raised if a step must not run. Its job can't go on without a person."""
+    """Raised when a step must not run. The job then needs manual intervention."""
 
 
 class Step(NamedTuple):
-    """The fields are the columns of the table."""
+    """A row of the `steps` table. `answer` is the step's result, or the signal's value."""
 
     job: str
     name: str
-    #: `step`, `sleep` or `wait`. Empty: the answer has come before the handler.
+    #: `step`, `sleep` or `wait`. Empty if a signal arrived before the handler reached this step.
     kind: str = ""
     state: str = State.WAITING
     position: int = 0
@@ -99,10 +104,11 @@ def begin(
     until: float | str = 0,
     passed: int | None = None,
 ) -> Step:
-    """Return a step: `running` if this `run` of the handler has to run it now, `waiting`, or ended.
+    """Begin or replay a step, and return it.
 
-    `passed` is the highest position that the main line has passed; None for other branches. Raises
-    `StepRefused`, `SpecError`.
+    The step is `running` if this `run` (execution) of the handler must run it now. Otherwise it is
+    `waiting` or finished. `passed` is the highest position that the main sequence has replayed, or
+    None in a parallel branch. Raises `StepRefused` or `SpecError`.
     """
     known = _find(store, job.id, name)
     step = known or Step(job.id, name, begun_at=now)
@@ -120,13 +126,13 @@ def begin(
     elif is_due:
         late = json.dumps({"message": f"nobody has answered {name!r} in time"})
         step = step._replace(state=State.DEAD, error=late, ended_at=now)
-    elif step.state == State.WAITING:  # entitles this call to pause
+    elif step.state == State.WAITING:  # recording the attempt allows this call to suspend the job
         step = step._replace(attempt=job.attempt)
     return _put(store, known, step)
 
 
 def _position(store: Store, step: Step, passed: int | None) -> int:
-    """Return the place of a new step in the main line, or 0 in a branch. Raises `StepRefused`."""
+    """Return a new step's position in the main sequence, or 0 in a branch. Raises `StepRefused`."""
     if passed is None:
         return 0
     later = sorted(_rows(store, _last, of_job=step.job, after=passed), key=lambda row: row.position)
@@ -142,7 +148,7 @@ def _position(store: Store, step: Step, passed: int | None) -> int:
 
 
 def _time(until: float | str, now: float) -> float:
-    """Return the end of a duration, a time, or a schedule's next tick. Raises `SpecError`."""
+    """Resolve a duration, timestamp or cron expression to a Unix time. Raises `SpecError`."""
     with contextlib.suppress(SpecError):
         return now + parse_duration(until, most=MAX_WAIT_S)
     with contextlib.suppress(ValueError, OverflowError):
@@ -156,7 +162,10 @@ def _time(until: float | str, now: float) -> float:
 def answer(
     store: Store, job: Job, now: float, *, name: str, content_type: str, body: bytes
 ) -> tuple[Step, bool]:
-    """Return a step with its first answer, and whether that is this one. Raises `SpecError`."""
+    """Store a step's result, unless the step has already finished.
+
+    Returns the step, and whether this call finished it. Raises `SpecError`.
+    """
     known = _find(store, job.id, name)
     if known is not None and known.state in ENDED:
         return known, False
@@ -176,7 +185,7 @@ def answer(
 def fail(
     store: Store, job: Job, now: float, *, name: str, run: str, failure: Mapping[str, Any]
 ) -> Step:
-    """Note the error of a running step, which then waits for its next try, or is dead."""
+    """Record a running step's error. The step is retried after a backoff, or marked dead."""
     if (known := _find(store, job.id, name)) is None:
         raise SpecError("name", f"the step {name!r} hasn't begun")
     if known.state != State.RUNNING or known.run != run:  # the question is a repetition
@@ -189,7 +198,7 @@ def fail(
 
 
 def after_call(store: Store, job: Job, outcome: Result | Error, now: float) -> Ended:
-    """Return a job's new state. A job that has simply answered costs no query."""
+    """Return a job's new state after a call. An ordinary result needs no query."""
     if isinstance(outcome, Result) and outcome.content_type != PAUSE:
         return retries.after_call(job, outcome, now)
     is_unwanted = store.is_cancel_requested(job.id)  # holds the job's row
@@ -207,21 +216,22 @@ def _progress(store: Store, job: Job, outcome: Result | Error, now: float) -> Pr
         )
     if not (waiting := _reasons_to_pause(job, known, outcome.body or b"")):
         return NO_STEPS
-    # An answer may have come since the handler has asked.
+    # A signal may have arrived since the handler suspended the job.
     ends = [each.until or now if each.state == State.WAITING else now for each in waiting]
     awaited = [each.name for each in waiting if (each.kind, each.state) == ("wait", State.WAITING)]
     return Progress(paused_until=min(ends), awaits="".join(awaited[:1]))
 
 
 def _reasons_to_pause(job: Job, known: list[Step], body: bytes) -> list[Step]:
-    """Return the steps for which a call with the content type of a pause can have paused.
+    """Return the steps that can justify a result with the suspension content type.
 
-    These are the steps that the body names, or else all steps of this call, because a handler also
-    pauses to get a new call with a full timeout. Empty: the content type is the function's own.
+    These are the steps named in the body, or else all steps of this call, because a handler also
+    suspends the job to continue in a new call with a fresh timeout. Returns [] if the job isn't
+    suspended and the handler merely returned that content type.
     """
 
     def is_of_call(step: Step) -> bool:
-        # Until 0.3: earlier releases didn't note the attempt of a step that waits.
+        # Needed until 0.3: earlier releases didn't record the attempt of a waiting step.
         has_ended_since = step.ended_at is not None and step.ended_at >= (job.started_at or 0.0)
         return step.attempt == job.attempt or has_ended_since
 

@@ -1,10 +1,10 @@
-"""All queries about jobs.
+"""The SQL queries for jobs.
 
-Methods raise errors like `Database.transaction`. Times are Unix times in seconds.
+Methods raise the same errors as `Database.transaction`. Times are Unix times in seconds.
 
-A running job belongs to the process that started it. Processes with a shared database each hold a
-lease, and renew it regularly. When a lease expires, another process takes over its jobs. With
-SQLite, the next process takes over all jobs at once.
+A running job is owned by the process that started it. Processes that share a database each hold a
+lease and renew it periodically. When a lease expires, another process takes over its jobs. With
+SQLite, the next process takes over all jobs immediately.
 """
 
 from __future__ import annotations
@@ -43,41 +43,42 @@ from funker.protocol.errors import Unauthorized
 from funker.protocol.messages import JSON
 from funker.protocol.retry_policy import BACKOFF_MAX_S
 
-#: Seconds from the last renewal of a lease to its end.
+#: A process's lease on its running jobs expires this long after the last renewal.
 LEASE_S = 10.0
-#: Jobs to mark as due at a time.
+#: Maximum number of jobs to mark as due per query.
 DUE_BATCH = 1000
 #: Jobs to remove at a time, and to measure at a time.
 REMOVE_BATCH, SIZE_BATCH = 500, 10_000
 #: Approximate bytes of a job besides its body and answer.
 ROW_OVERHEAD = 1024
-#: Due jobs to read per function.
+#: Maximum number of due jobs to read from the head of each function's queue.
 HEAD_PER_FUNCTION = 64
 
 
 class State(StrEnum):
-    WAITING = "waiting"  # for its time, for a replica, or for its next retry
-    RUNNING = "running"  # a router has the call
+    WAITING = "waiting"  # for its start time, a replica, or its next retry
+    RUNNING = "running"  # its call has been sent to a router
     DONE = "done"
     CANCELLED = "cancelled"
-    DEAD = "dead"  # failed, and only retried by hand
-    LOST = "lost"  # may have run, and may not run twice
+    DEAD = "dead"  # failed; only retried manually
+    LOST = "lost"  # may have run, and must not run twice
 
 
-#: States that only a user can change.
+#: Terminal states. A job leaves them only through a manual retry.
 FINAL = frozenset(map(State, FINAL_STATES))
 
 
 class NewJob(NamedTuple):
-    """A job to store.
+    """A job to store. The fields are columns of the `jobs` table.
 
-    A function has only one job per `source` (except `call`), and per caller and `idempotency_key`.
+    Jobs are unique per function and `source` (unless it is `call`), and per function, caller and
+    `idempotency_key`.
     """
 
     function: str
     body: bytes = b"{}"
     content_type: str = JSON
-    #: The earliest start; 0 for now.
+    #: The earliest start time, or 0 to start now.
     due_at: float = 0.0
     #: Jobs with a higher priority start first.
     priority: int = 0
@@ -86,31 +87,31 @@ class NewJob(NamedTuple):
     idempotency_key: str = ""
     #: The name of the caller's key, or empty.
     caller: str = ""
-    #: A function or URL to notify of the result.
+    #: A function or webhook URL that receives the job's outcome.
     callback: str = ""
-    #: The job's own retries. The function may then run twice.
+    #: How often to retry the job. Any retries allow the handler to run more than once.
     retries: int | None = None
-    #: Seconds for the handler; None for the function's own limit.
+    #: The handler's timeout in seconds, or None for the function's default.
     timeout: float | None = None
-    #: Whether the function may run twice.
+    #: Whether the handler may safely run more than once.
     idempotent: bool = False
-    #: When the job becomes pointless.
+    #: The job's deadline, or None.
     expires_at: float | None = None
-    #: 32 hexadecimal digits, or empty for a new id. The same id is never added twice.
+    #: 32 hexadecimal digits, or empty to generate an ID. A job with an existing ID is skipped.
     id: str = ""
     #: The call's `http` as JSON, or empty.
     http: str = ""
-    #: The id of the call whose function submitted the job, or empty.
+    #: The ID of the call whose handler submitted the job, or empty.
     parent: str = ""
-    #: Whose job this is, and how many of the function's jobs with this share may run at once.
+    #: The concurrency key and limit: at most `at_once` of a function's jobs run per key.
     share: str = ""
     at_once: int = 0
-    #: The job replaces the caller's jobs with the same text, unless they have begun.
+    #: The debounce key. The job cancels the caller's jobs with the same key that haven't started.
     debounce: str = ""
 
 
 class Job(NamedTuple):
-    """A stored job. The fields are columns of the table."""
+    """A stored job. The fields are columns of the `jobs` table."""
 
     id: str
     function: str
@@ -127,15 +128,17 @@ class Job(NamedTuple):
     idempotent: bool
     expires_at: float | None
     state: str
-    #: The number of the current call, which determines the call's id.
+    #: The number of the current attempt, from which its call ID is derived.
     attempt: int
     #: Failed calls since the job was submitted or restarted.
     failures: int
-    #: JSON for the call's `routers`: the routers that may have the call.
+    #: `Call.routers` as JSON: the routers that may have received the call.
     routers: str
+    #: The result's body.
     answer: bytes | None
+    #: The result's content type.
     answer_type: str
-    #: The answer's `http` as JSON, or empty.
+    #: The result's `http` as JSON, or empty.
     answer_http: str
     #: The fields of the last error, as JSON.
     error: str
@@ -144,6 +147,7 @@ class Job(NamedTuple):
     ended_at: float | None
     http: str
     parent: str = ""
+    #: The concurrency key.
     share: str = ""
     is_held: bool = False
     is_paused: bool = False
@@ -152,7 +156,7 @@ class Job(NamedTuple):
 
 
 class Due(NamedTuple):
-    """A job that may start, and the bytes of its body."""
+    """A job that is ready to start. `size` is the size of its body in bytes."""
 
     id: str
     function: str
@@ -160,23 +164,23 @@ class Due(NamedTuple):
 
 
 class Ended(NamedTuple):
-    """The state of a job after a call."""
+    """A job's new state after a call. The `answer` fields hold the result, as in `Job`."""
 
     state: State
-    #: When a waiting job is retried.
+    #: When a waiting job is retried or resumed.
     due_at: float = 0.0
     failures: int = 0
     answer: bytes | None = None
     answer_type: str = ""
     answer_http: str = ""
     error: Mapping[str, Any] | None = None
-    #: Whether the handler has asked for the pause, and for which answer, if any.
+    #: Whether the handler suspended the job, and the signal that it waits for, if any.
     is_paused: bool = False
     awaits: str = ""
 
 
 _c = jobs.c
-#: The job's key wasn't allowed to call the function.
+#: Matches jobs that failed because their key wasn't allowed to call the function.
 IS_UNAUTHORIZED = _c.error.contains(f'"code": "{Unauthorized.code}"', autoescape=True)
 _of_job = [_c[name] for name in Job._fields]
 _without_bodies = [
@@ -205,7 +209,10 @@ class Store(Database):
     def add(
         self, new: Sequence[NewJob], now: float, notes: Mapping[str, str] | None = None
     ) -> list[str]:
-        """Add jobs and notes in one transaction, and return the ids. Skips existing jobs."""
+        """Atomically add jobs and write the key-value pairs in `notes`, and return the job IDs.
+
+        A duplicate is skipped, and yields the ID of the existing job.
+        """
         with self.transaction():
             for name, value in (notes or {}).items():
                 self.write_note(name, value)
@@ -223,7 +230,7 @@ class Store(Database):
     # Running
 
     def due(self, now: float, *, limit: int, busy: Collection[str]) -> list[Due]:
-        """Return due jobs in order, except those of `busy` functions."""
+        """Return the due jobs in queue order, except those of the `saturated` functions."""
         now_due = (
             sa.select(_c.id)
             .where(IS_LATER, _c.due_at <= now)
@@ -258,7 +265,7 @@ class Store(Database):
             return found
 
     def begin(self, ids: Sequence[str], now: float, routers: Mapping[str, int]) -> list[Job]:
-        """Mark waiting jobs as running, and return them. `routers` may have their calls."""
+        """Mark waiting jobs as running and return them. `routers` may receive their calls."""
         free = sa.select(_c.id).where(_c.id.in_(ids), _c.state == State.WAITING)
         changed = {
             "state": State.RUNNING, "started_at": now, "routers": json.dumps(routers),
@@ -275,18 +282,19 @@ class Store(Database):
         return [found[id] for id in ids if id in found]
 
     def limit_retry_delays(self, now: float) -> None:
-        """Retry jobs now if they would wait longer than the maximum backoff.
+        """Retry jobs immediately if their delay exceeds the maximum backoff.
 
-        This happens after the clock was set back. Jobs with a time of their own keep their time.
+        That happens after the clock is set back. Delayed and suspended jobs aren't affected.
         """
         tried = (_c.attempt > 1, ~_c.is_paused, _c.due_at > now + BACKOFF_MAX_S)
         with self.transaction() as connection:
             connection.execute(jobs.update().where(IS_LATER, *tried).values(due_at=now))
 
     def renew_lease(self) -> dict[str, bool]:
-        """Renew this process's lease, and take over jobs of expired leases.
+        """Renew this process's lease, and take over the jobs of expired leases.
 
-        Returns the ids of this process's running jobs, each with whether to cancel the job.
+        Returns a mapping from the IDs of this process's running jobs to whether their cancellation
+        was requested.
         """
         with self.transaction() as connection:
             if self.is_shared:
@@ -317,21 +325,21 @@ class Store(Database):
         connection.execute(jobs.update().where(IS_RUNNING, without_lease).values(owner=self._me))
 
     def release_lease(self) -> None:
-        """Let other processes take over this process's jobs at once."""
+        """Expire this process's lease, so that others can take over its jobs immediately."""
         with self.transaction() as connection:
             mine = runners.update().where(runners.c.name == self._me)
             connection.execute(mine.values(leased_until=0.0))
 
     def running(self, ids: Collection[str]) -> list[Job]:
-        """Return the jobs with these ids that this process runs."""
+        """Return those of the given jobs that this process is running."""
         with self.transaction():
             mine = (IS_RUNNING, _c.owner == self._me, _c.id.in_(ids))
             return self._select(sa.select(*_of_job).where(*mine))
 
     def last_ended(self, number: int) -> list[Job]:
-        """Return the last `number` successful or cancelled jobs, and as many failed ones.
+        """Return the latest `number` successful or cancelled jobs, and as many failed ones.
 
-        Bodies and answers are left out.
+        Bodies and results are omitted.
         """
         ended = sa.select(*_without_bodies).where(ANY_END_TIME)
         latest = ended.order_by(_c.ended_at.desc()).limit(number)
@@ -341,7 +349,7 @@ class Store(Database):
             ]
 
     def add_routers(self, ids: Sequence[str], routers: Mapping[str, int]) -> None:
-        """Record further routers that may have the calls."""
+        """Record additional routers that may have received the calls of these jobs."""
         with self.transaction() as connection:
             for id in ids:
                 known = connection.execute(sa.select(_c.routers).where(_c.id == id)).scalar()
@@ -350,7 +358,7 @@ class Store(Database):
                 connection.execute(jobs.update().where(*mine).values(routers=json.dumps(both)))
 
     def end(self, job: Job, ended: Ended, now: float, then: Sequence[NewJob] = ()) -> bool:
-        """Store the outcome of a job's call, and add the jobs in `then`.
+        """Store the outcome of a job's call, and atomically add the jobs in `follow_ups`.
 
         Returns False if another process has taken over the job and needs the outcome.
         """
@@ -373,7 +381,7 @@ class Store(Database):
         run = {"run_id": job.id, "run_attempt": job.attempt}
         with self.transaction() as connection:
             if not connection.execute(_end_mine, values | run | {"me": self._me}).rowcount:
-                # A job that nobody runs was stored before, but the answer to the commit was lost.
+                # If the attempt is no longer running, an earlier try committed but lost its reply.
                 return connection.execute(sa.select(_c.id).where(*_runs), run).first() is None
             self.add(then, now)
             concurrency_keys.admit(self, job.function, job.share, now)
@@ -399,13 +407,13 @@ class Store(Database):
             return False
 
     def is_cancel_requested(self, id: str) -> bool:
-        """Return whether to cancel a running job. The answer stays valid during the transaction."""
+        """Whether cancellation of a running job was requested. Locks the job's row."""
         with self.transaction() as connection:
             query = sa.select(_c.unwanted).where(_c.id == id).with_for_update()
             return bool(connection.execute(query).scalar())
 
     def locked(self, id: str) -> Job | None:
-        """Return a job without body and answer. No other process changes it before the commit."""
+        """Lock a job's row until the commit, and return the job without its body and result."""
         with self.transaction() as connection:
             return next((Job(*row) for row in connection.execute(_locked, {"id": id})), None)
 
@@ -419,9 +427,9 @@ class Store(Database):
             connection.execute(jobs.update().where(_c.id == id).values(progress=progress))
 
     def restart(self, ids: Sequence[str], now: float) -> int:
-        """Run finished jobs again, and return how many.
+        """Requeue finished jobs, and return how many.
 
-        Steps with an answer stay, and so do failures after which the handler has gone on.
+        Completed steps are kept, as are failed steps that the handler has moved past.
         """
         values = {
             "state": State.WAITING, "due_at": now, "is_due": ~HAS_SHARE, "attempt": _c.attempt + 1,
@@ -441,27 +449,28 @@ class Store(Database):
             return connection.execute(jobs.delete().where(*ended)).rowcount
 
     def remove_old(self, before: float, *, is_dead: bool = False) -> int:
-        """Remove up to `REMOVE_BATCH` jobs that ended before a time, and return how many.
+        """Delete up to `REMOVE_BATCH_SIZE` jobs that ended before a time, and return how many.
 
-        These are successful and cancelled jobs, or failed ones if `is_dead`.
+        Deletes dead and lost jobs if `is_dead`, and successful and cancelled jobs otherwise.
         """
         old = sa.select(_c.id).where(IS_DEAD if is_dead else IS_DONE, _c.ended_at < before)
         with self.transaction() as connection:
-            # Read once: in PostgreSQL, each statement of `remove` could select other jobs.
+            # Fetch the IDs first: in PostgreSQL, a subquery could select different jobs in each
+            # statement of `remove`.
             ids = connection.scalars(old.order_by(_c.ended_at).limit(REMOVE_BATCH)).all()
             return self.remove(ids)
 
     def done_sizes(self, before: float) -> list[tuple[float, int]]:
-        """Return when the last `SIZE_BATCH` successful or cancelled jobs ended, and their bytes."""
+        """Return (end time, bytes) for the latest batch of successful or cancelled jobs."""
         query = sa.select(_c.ended_at, ROW_OVERHEAD + _c.size).where(IS_DONE, _c.ended_at < before)
         with self.transaction() as connection:
             found = connection.execute(query.order_by(_c.ended_at.desc()).limit(SIZE_BATCH))
             return [(row[0], row[1]) for row in found]
 
     def trim(self, caller: str, most: int) -> int:
-        """Remove a caller's oldest finished jobs until the caller's jobs fit into `most` bytes.
+        """Delete a caller's oldest finished jobs until all its jobs fit into `max_bytes`.
 
-        Removes up to `REMOVE_BATCH` jobs, and returns the bytes left.
+        Deletes at most `REMOVE_BATCH_SIZE` jobs, and returns the bytes still in use.
         """
         size = ROW_OVERHEAD + _c.size
         with self.transaction() as connection:
@@ -495,22 +504,22 @@ class Store(Database):
         )
 
     def duplicate_of(self, job: NewJob) -> Job | None:
-        """Return the stored job because of which `add` would skip this one."""
+        """Return the stored job that this one duplicates, or None."""
         found = self._select(_same(job).with_only_columns(*_of_job))
         return found[0] if found else None
 
     def replaced_by(self, job: NewJob) -> list[str]:
-        """Return the ids of the jobs that adding a job with `debounce` cancels."""
+        """Return the IDs of the jobs that this job's debounce key would cancel."""
         if not job.debounce:
             return []
         same = (_c.debounce == job.debounce, *_of(job.function, job.caller), _c.id != job.id)
         with self.transaction() as connection:
-            self.lock()  # or two jobs at the same moment wouldn't see each other
+            self.lock()  # otherwise, two concurrent submissions wouldn't see each other
             query = sa.select(_c.id).where(IS_DEBOUNCED, *same, _c.started_at.is_(None))
             return [*connection.scalars(query.with_for_update())]
 
     def awaiting(self) -> dict[str, int]:
-        """Return how many jobs of each function wait for somebody's answer."""
+        """Return the number of jobs that are waiting for a signal, by function."""
         query = sa.select(_c.function, sa.func.count()).where(AWAITS).group_by(_c.function)
         with self.transaction() as connection:
             return {row[0]: int(row[1]) for row in connection.execute(query)}
@@ -524,9 +533,9 @@ class Store(Database):
         limit: int = 100,
         beginning: int = 0,
     ) -> list[Job]:
-        """Return the latest jobs without answers. None: of all callers.
+        """Return the newest jobs, without results. A `caller` of None matches all callers.
 
-        The jobs have the first `beginning` bytes of their bodies.
+        Bodies are truncated to `body_prefix_bytes`, or omitted if that is 0.
         """
         body = sa.func.coalesce(sa.func.substr(_c.body, 1, beginning), b"", type_=sa.LargeBinary)
         columns = (body if beginning and each.name == "body" else each for each in _without_bodies)
@@ -540,25 +549,26 @@ class Store(Database):
         return sorted(found, key=lambda job: -job.created_at)[:limit]
 
     def ids(self, function: str, state: str, *, caller: str | None = None) -> list[str]:
-        """Return the ids of all of a function's jobs in a state. None: of all callers."""
+        """Return the IDs of a function's jobs in a state. A `caller` of None matches all."""
         mine = (_c.function == function, _c.state == state, *_of("", caller))
         query = sa.select(_c.id).where(*mine)
         with self.transaction() as connection:
             return [*connection.scalars(query)]
 
     def count(self, *, function: str = "", caller: str | None = None) -> dict[str, int]:
-        """Return how many jobs there are in each state. None: of all callers."""
+        """Return the number of jobs in each state. A `caller` of None matches all callers."""
         query = sa.select(_c.state, sa.func.count()).where(*_of(function, caller))
         with self.transaction() as connection:
             found = {row[0]: int(row[1]) for row in connection.execute(query.group_by(_c.state))}
         return {state: found.get(state, 0) for state in State}
 
     def failed_by_function(self, created: Mapping[str, float]) -> Counter[str]:
-        """Return how many of the last `SIZE_BATCH` failed jobs each function has.
+        """Count the latest `SCAN_BATCH_SIZE` failed jobs by function.
 
-        `created` has the time since when the function exists. Earlier jobs are of another one.
+        `created` maps functions to their creation times. Older jobs belong to a removed function
+        with the same name, and are ignored.
         """
-        # A job without the right to call the function says nothing about the function.
+        # Unauthorized jobs don't reflect the function's health.
         last = sa.select(_c.function, _c.ended_at).where(IS_DEAD, ANY_END_TIME, ~IS_UNAUTHORIZED)
         last = last.order_by(_c.ended_at.desc())
         with self.transaction() as connection:
@@ -580,7 +590,7 @@ class Store(Database):
         }  # fmt: skip
         with self.transaction() as connection:
             id: str | None = None
-            while id is None:  # the existing job may have been removed just now
+            while id is None:  # retry if the conflicting job was deleted in the meantime
                 id = connection.execute(self._insert, values).scalar()
                 if id and job.debounce:
                     for replaced in self.replaced_by(job._replace(id=id)):
@@ -594,7 +604,7 @@ def _of_jobs(*which: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:
 
 
 def _of(function: str, caller: str | None) -> list[sa.ColumnElement[bool]]:
-    """Return the conditions for jobs of a function (empty: of all) and a caller (None: of all)."""
+    """Return filters for a function's and a caller's jobs. "" and None respectively match all."""
     of_function = [_c.function == function] if function else []
     return of_function if caller is None else [*of_function, _c.caller == caller]
 

@@ -1,4 +1,4 @@
-"""Runs queries in a single thread. Queries that arrive meanwhile share the next transaction."""
+"""Runs queries in one thread, with group commit: queued queries share the next transaction."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from funker.protocol.errors import FunkerError
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
-#: Seconds before a failed query is repeated.
+#: Delay before retrying after a store error.
 STORE_S = 1.0
-#: Maximum queries in a transaction.
+#: Maximum number of queries in one transaction.
 MAX_BATCH = 512
-#: Retries of a query whose transaction ends in a deadlock with another process.
+#: How often to retry a query whose transaction deadlocks with another process.
 DEADLOCK_RETRIES = 3
 
 
 class StoreThread:
-    """The thread of a store. Belongs to one event loop."""
+    """Runs a store's queries in a dedicated thread. Bound to one event loop."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
@@ -35,7 +35,7 @@ class StoreThread:
     async def run(self, work: Callable[[Store], T]) -> T:
         """Run `work` in a transaction, and return the result after the commit.
 
-        Raises errors of `work` and of the store.
+        Propagates exceptions from `work` and from the store.
         """
         done: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         self._waiting.append((work, done))
@@ -69,15 +69,15 @@ class StoreThread:
         except Deadlock as error:
             if len(batch) == 1:
                 return self._commit(batch, retries - 1) if retries else [error]
-        except Exception as error:  # noqa: BLE001 - it is raised where it belongs
+        except Exception as error:  # noqa: BLE001 - re-raised in the query's caller
             if len(batch) == 1:
                 return [error]
-        # One query failed and nothing was committed, so run each by itself.
+        # One query failed and rolled back the batch, so run each in its own transaction.
         return [outcome for work in batch for outcome in self._commit([work])]
 
 
 async def keep_trying(attempt: Callable[[], Awaitable[T]]) -> T:
-    """Retry until the store is available again. Logs each new reason once."""
+    """Retry until the store is available again. Repeats of the same error aren't logged."""
     last_error = ""
     while True:
         try:

@@ -1,4 +1,4 @@
-"""Decides which runs of schedules are due, and what happens to missed runs."""
+"""Decides which cron runs are due, and applies the policy for missed runs."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from funker.protocol.status import Fact
 from funker.spec import Triggers
 from funker.spec.policies.schedule import Schedule
 
-#: Seconds after which a run counts as missed.
+#: A run that is overdue by more than this counts as missed, and `missed: none` skips it.
 MISSED_S = 60
-#: Seconds after which a run that hasn't been submitted is late.
+#: A run that hasn't been submitted this long after its scheduled time is reported as late.
 LATE_S = 10
-#: Missed runs to start at a time. The others follow later.
+#: Maximum number of missed runs to catch up on per check. The rest follow in later checks.
 MAX_MISSED = 100
 
 
 def due_runs(triggers: Triggers, *, last: int, now: float, is_running: bool) -> list[int]:
-    """Return the times of the runs to start now.
+    """Return the scheduled times of the runs to start now.
 
-    `last` is the time of the previous run, or when the schedule was first seen. `is_running` says
-    whether the previous run is still running.
+    `last` is the time of the previous run, or when the schedule was first seen. `is_running` is
+    True if the previous run hasn't finished.
     """
     schedule = Schedule(triggers.schedule)
     latest = schedule.latest(now)
@@ -45,7 +45,7 @@ def due_runs(triggers: Triggers, *, last: int, now: float, is_running: bool) -> 
 
 
 class NextCheck(NamedTuple):
-    """When to check schedules again, and the runs that block others."""
+    """When to check the schedules again, and the IDs of unfinished jobs that block a due run."""
 
     next_at: float
     blocking: list[str]
@@ -80,9 +80,9 @@ def add_runs(store: Store, functions: Mapping[str, Triggers], now: float) -> Nex
 def missed_runs(
     store: Store, functions: Mapping[str, Triggers], stopped: Container[str], now: float
 ) -> Iterator[Fact]:
-    """Yield the schedules whose last run waits for a stopped function, or whose next one is late.
+    """Yield a report for each schedule that is late, or is blocked by a stopped function.
 
-    A run that waits for the end of the run before isn't late.
+    A run that is only waiting for the previous run to finish isn't late.
     """
     for name, triggers in functions.items():
         if not triggers.schedule:
@@ -121,7 +121,7 @@ def describe_schedules(
 
 
 def _last_run(store: Store, name: str) -> tuple[str, int]:
-    """Return a function's last known schedule, and the time of its last run."""
+    """Return a function's stored schedule, and the time of its last run."""
     schedule, last = json.loads(store.read_note(note_name(name)) or '["", 0]')
     return schedule, last
 
@@ -131,5 +131,5 @@ def note_name(name: str) -> str:
 
 
 def _run(name: str, tick: int) -> NewJob:
-    """Return the job of a tick. Its id is random, because callers choose the ids of their jobs."""
+    """Build the job for a tick. Its ID is random, because a caller could claim a predictable ID."""
     return NewJob(name, source=f"schedule:{name}@{tick}")

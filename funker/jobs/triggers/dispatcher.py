@@ -1,8 +1,8 @@
-"""Creates jobs for schedules and events: one for each run, one for each subscriber.
+"""Creates a job for each scheduled run, and for each subscriber of an event.
 
-The router lists the functions with schedules and subscriptions. The last run of a schedule is
-stored in the same transaction as its job. A function has only one job per source, so that a
-repetition after a crash creates no second job.
+The router provides the functions' schedules and subscriptions. A schedule's last run is stored in
+the same transaction as its job. Jobs are unique per function and source, so a retry after a crash
+creates no duplicate.
 """
 
 from __future__ import annotations
@@ -52,9 +52,9 @@ class TriggeredJobs:
         self._runner = runner
         self._router = router
         self._functions: dict[str, Triggers] = {}
-        #: Environments give their functions names of their own.
+        #: The environments, which give their functions environment-specific names.
         self.environments = Environments()
-        # When the router was asked last, and the task for its answer.
+        # When the last status query to the router started, and the task that runs it.
         self._asked_at = -math.inf
         self._answer: asyncio.Task[None]
         self._has_functions = asyncio.Event()
@@ -86,10 +86,10 @@ class TriggeredJobs:
         following_router.result()  # raises the task's error
 
     async def full_name(self, name: str, service: str) -> str:
-        """Return the full name of a function.
+        """Resolve a function name to its full name.
 
-        `service` is the caller's own service, if any. An unknown name is returned unchanged: the
-        job then fails with the reason.
+        `service` is the caller's service, or empty. An unknown name is returned unchanged, so that
+        the job later fails with the router's error.
         """
         try:
             answer = await self._router.query("function", function=name, id=service)
@@ -100,9 +100,9 @@ class TriggeredJobs:
     async def publish(
         self, events: Sequence[Mapping[str, Any]], call: Call, *, environment: str = ""
     ) -> list[dict[str, Any]]:
-        """Store a job for each subscriber of each event, all or none, and return their ids.
+        """Atomically store a job for each subscriber of each event, and return the job IDs.
 
-        `call` is the publisher's. The default `environment` is the publisher's own. Raises
+        `call` is the publisher's call. `environment` defaults to the publisher's. Raises
         `SpecError` for an invalid event or an unknown environment.
         """
         now = time.time()
@@ -143,12 +143,12 @@ class TriggeredJobs:
         ]
 
     def _reached(self, environment: str, call: Call) -> list[Environment]:
-        """Return the environments that get a publisher's events. Raises `SpecError`."""
+        """Return the environments that receive a publisher's events. Raises `SpecError`."""
         named = self.environments.named(environment)
         if environment and not named:
             hint = "Leave it out for production. An environment exists only with functions."
             raise SpecError("environment", f"there is no environment {environment}", hint=hint)
-        # Only the key is certain. A caller may claim any service.
+        # Trust only the key, which is authenticated. A caller can claim any service.
         if (own := self.environments.of(call.caller)) and own.is_preview:
             if named and own not in named:
                 raise SpecError("environment", f"the events of {own.name} stay there")
@@ -159,7 +159,7 @@ class TriggeredJobs:
         return named or self.environments.reached_from(call.service, call.caller)
 
     async def _refresh(self) -> None:
-        """Ask the router for new functions, since its own updates are rare."""
+        """Query the router for new functions, because the long poll's updates are rate-limited."""
         if time.monotonic() >= self._asked_at + FRESH_S:
             self._asked_at = time.monotonic()
             self._answer = asyncio.create_task(self._ask())
@@ -167,7 +167,7 @@ class TriggeredJobs:
         await self._has_functions.wait()
 
     async def _ask(self) -> None:
-        with contextlib.suppress(CallError):  # without a router, the last answer stays valid
+        with contextlib.suppress(CallError):  # without a router, keep using the last status
             await self._update(RouterStatus.from_json(await self._router.query("status")))
 
     async def schedules(self) -> list[dict[str, Any]]:
@@ -178,7 +178,7 @@ class TriggeredJobs:
         )
 
     def missed(self, store: Store, now: float) -> list[Fact]:
-        """Return the schedules that have missed their time."""
+        """Return a health report for each schedule that is late or blocked."""
         return [*missed_runs(store, self._functions, self._runner.stopped, now)]
 
     async def _follow_router(self) -> None:
@@ -201,7 +201,7 @@ class TriggeredJobs:
                 for name, triggers in self._functions.items()
                 if triggers.schedule and not functions.get(name, Triggers()).schedule
             ]
-            # A schedule that is removed and added again has missed no runs.
+            # Forget the last run, so that a schedule that is added back has no missed runs.
             with contextlib.suppress(FunkerError):
                 await self._store_thread.run(
                     lambda store: store.add([], 0, dict.fromkeys(removed, ""))
@@ -214,6 +214,6 @@ class TriggeredJobs:
 def _triggers(name: str, fields: Mapping[str, Any]) -> Triggers:
     try:
         return Triggers(**fields)
-    except SpecError as error:  # written by another version
+    except SpecError as error:  # written by another release
         log.warning("%s: %s", name, error)
         return Triggers()

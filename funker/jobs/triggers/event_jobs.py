@@ -1,7 +1,7 @@
 """Stores the jobs of events, one per event and subscriber.
 
-Publishers choose an event's `source` and `id`, so a stored job with the same key isn't always a
-duplicate.
+Publishers choose an event's `source` and `id`, so a stored job with the same key isn't necessarily
+a duplicate.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from funker.protocol.errors import Unauthorized
 
 
 def add(store: Store, jobs: Sequence[NewJob], now: float) -> list[str]:
-    """Add the jobs that are no duplicates, all or none. Returns an id for each job."""
+    """Atomically add the jobs, skipping duplicates. Returns the new or existing ID of each."""
     new = [job._replace(id=secrets.token_hex(16)) for job in jobs]
     with store.transaction():
         ids = store.add(new, now)
@@ -31,7 +31,8 @@ def _resolve_conflict(store: Store, job: NewJob, known_id: str, now: float) -> s
     if known is None:  # removed just now
         return known_id
     if _identity(known) != _identity(job):
-        # Source `a#b` with id `c` has the key of source `a` with id `b#c`. No key lacks a `#`.
+        # A key collision: source `a#b` with ID `c`, and source `a` with ID `b#c`. The digest can't
+        # collide with an ordinary key, because those all contain `#`.
         digest = hashlib.sha256(json.dumps(_identity(job)).encode()).hexdigest()
         job = job._replace(source=f"event:{digest}")
     elif known.caller != job.caller and _is_unauthorized(known):
@@ -48,6 +49,6 @@ def _identity(job: Job | NewJob) -> tuple[str, str]:
 
 
 def _is_unauthorized(job: Job) -> bool:
-    """Whether the router has refused the job's first call, so that nothing has run."""
+    """Whether the router rejected the job's first call as unauthorized, so nothing has run."""
     is_dead_at_once = job.state == State.DEAD and job.attempt == 1
     return is_dead_at_once and json.loads(job.error)["code"] == Unauthorized.code

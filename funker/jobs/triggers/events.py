@@ -1,7 +1,7 @@
-"""Reads events, and finds their subscribers. Pure.
+"""Parses events, and matches them with subscribers. Pure.
 
-Events have the attributes of CloudEvents 1.0, and arrive in its JSON format. A function receives an
-event like an HTTP request: the data is the body, and the attributes are headers like `ce-type`.
+Events arrive in the JSON format of CloudEvents 1.0. A function receives an event as an HTTP request
+in binary content mode: the data is the body, and the attributes are headers such as `ce-type`.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from funker.protocol.messages import BYTES, JSON
 from funker.spec import SpecError, Triggers
 from funker.spec.parse.values import rfc3339
 
-#: Maximum characters of all attributes, which become part of a call's header.
+#: Limit on the total length of attribute values, which are sent in the call's header.
 MAX_ATTRIBUTES = 4096
-#: Maximum bytes of an event's key, which is indexed.
+#: Size limit for an event's key, because the key is stored in a database index.
 MAX_KEY = 2048
 
 _is_name = re.compile(r"[a-z0-9]+").fullmatch
@@ -31,14 +31,14 @@ _SAFE = "".join(chr(code) for code in range(0x21, 0x7F) if chr(code) not in '"%'
 
 
 class Event(NamedTuple):
-    #: `id`, `source`, `type`, `specversion`, `time`, and the sender's own attributes.
+    #: `id`, `source`, `type`, `specversion`, `time`, and the publisher's extension attributes.
     attributes: Mapping[str, str]
     content_type: str
     data: bytes
 
     @property
     def key(self) -> str:
-        """Unique for each event."""
+        """The deduplication key: the event's source and ID."""
         return f"{self.attributes['source']}#{self.attributes['id']}"
 
     def headers(self) -> list[tuple[str, str]]:
@@ -46,7 +46,7 @@ class Event(NamedTuple):
 
 
 def read_event(fields: Mapping[str, Any], *, id: str, source: str, now: float) -> Event:
-    """Read an event from JSON. `id`, `source` and `now` are defaults for missing attributes.
+    """Parse an event from JSON. `id`, `source` and `now` are defaults for missing attributes.
 
     Raises `SpecError`.
     """
@@ -81,7 +81,7 @@ def read_event(fields: Mapping[str, Any], *, id: str, source: str, now: float) -
 
 
 def _data(fields: dict[str, Any]) -> tuple[str, bytes]:
-    """Remove the data from an event's fields, and return content type and bytes."""
+    """Pop the data fields from an event, and return the content type and the encoded data."""
     content_type = fields.pop("datacontenttype", "")
     if not isinstance(content_type, str):
         raise SpecError("datacontenttype", f"{content_type!r} is not a string")
@@ -94,7 +94,7 @@ def _data(fields: dict[str, Any]) -> tuple[str, bytes]:
     if "data" not in fields:
         return content_type or JSON, b""
     data = fields.pop("data")
-    # A string is the data itself, unless the data is JSON.
+    # A string is used verbatim, unless the content type is JSON.
     is_json = not content_type or content_type.partition(";")[0].strip().lower().endswith(
         ("/json", "+json")
     )
@@ -104,7 +104,7 @@ def _data(fields: dict[str, Any]) -> tuple[str, bytes]:
 
 
 def subscribers(type: str, functions: Mapping[str, Triggers]) -> list[str]:
-    """Return the functions that subscribe to a type of event, sorted."""
+    """Return the sorted names of the functions that subscribe to an event type."""
     return sorted(
         name
         for name, triggers in functions.items()
