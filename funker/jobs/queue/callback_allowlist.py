@@ -127,7 +127,7 @@ class AllowedHosts(NamedTuple):
         if _is_in(address, _FORBIDDEN) or _is_in(address, self.controller_networks):
             return f"callbacks can't call {address}"
         if is_anonymous and not address.is_global:
-            return f"{address} is not public, and takes a token"
+            return f"{address} is not a public address, so calling it requires a token"
         return ""
 
 

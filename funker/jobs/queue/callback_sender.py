@@ -56,13 +56,13 @@ class CallbackSender:
                 async with asyncio.timeout(ANSWER_S):
                     status = await self._post(url, call, is_anonymous=is_anonymous)
             except TimeoutError:
-                raise FunctionError(f"{url.host} didn't answer within {ANSWER_S:g} s") from None
+                raise FunctionError(f"{url.host} didn't respond within {ANSWER_S:g} s") from None
             except (OSError, ssl.CertificateError) as error:
                 raise FunctionError(f"{url.host} can't be reached: {error}") from None
             except h11.ProtocolError as error:
                 raise FunctionError(f"{url.host} doesn't speak HTTP: {error}") from None
         if not 200 <= status < 300:
-            raise FunctionError(f"{url.host} answered with status {status}")
+            raise FunctionError(f"{url.host} responded with status {status}")
 
     @contextlib.asynccontextmanager
     async def _slot(self, host: str) -> AsyncIterator[None]:
@@ -75,7 +75,7 @@ class CallbackSender:
                     await slots.acquire()
             except TimeoutError:
                 raise FunctionError(
-                    f"{MAX_PER_HOST} requests are already waiting for an answer"
+                    f"{MAX_PER_HOST} requests are already waiting for a response"
                 ) from None
             try:
                 yield

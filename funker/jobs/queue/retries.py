@@ -83,8 +83,8 @@ def after_call(
         return Ended(State.CANCELLED, failures=failures, error=error)
     if progress.open_step and not job.idempotent:
         error["message"] = (
-            f"the step {progress.open_step!r} may have run: {outcome.message}\nLook whether it "
-            "has. If so, record its result with `funker jobs signal`. Then run `funker jobs retry`."
+            f"the step {progress.open_step!r} may have run: {outcome.message}\nCheck whether it "
+            "did. If so, record its result with `funker jobs signal`. Then run `funker jobs retry`."
         )
         return Ended(State.LOST, failures=failures + 1, error=error)
     if progress.has_advanced:  # count only consecutive failures without progress
@@ -115,7 +115,7 @@ def _paused(job: Job, progress: Progress, now: float) -> Ended:
     assert progress.paused_until is not None
     if job.expires_at is not None and now >= job.expires_at:
         return Ended(
-            State.DEAD, error={"code": "deadline_exceeded", "message": "the job's time is over"}
+            State.DEAD, error={"code": "deadline_exceeded", "message": "the job's deadline passed"}
         )
     due_at = min(progress.paused_until, job.expires_at or math.inf)
     return Ended(State.WAITING, due_at=due_at, is_paused=True, awaits=progress.awaits)

@@ -117,7 +117,7 @@ def begin(
         if step.state == State.WAITING:
             step = step._replace(until=now if kind == "step" else _time(until, now))
     if step.state == State.RUNNING and step.run != run and not job.idempotent:
-        raise StepRefused("its replica has ended")
+        raise StepRefused("the replica that ran the step has exited")
     is_due = step.state == State.WAITING and (step.until or 0.0) <= now
     if step.state == State.RUNNING or (is_due and kind == "step"):
         step = step._replace(state=State.RUNNING, attempt=job.attempt, run=run, until=None)
@@ -156,7 +156,7 @@ def _time(until: float | str, now: float) -> float:
     with contextlib.suppress(SpecError):
         return Schedule(str(until)).after(now) or now
     hint = 'Write "2d", a time, or "CRON_TZ=Europe/Berlin 0 9 * * 1-5".'
-    raise SpecError("until", f"{until!r} is no duration, time or schedule", hint=hint)
+    raise SpecError("until", f"{until!r} is not a duration, time or schedule", hint=hint)
 
 
 def answer(
