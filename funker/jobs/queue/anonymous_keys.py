@@ -34,19 +34,19 @@ def with_own_key(store: Store, job: NewJob) -> NewJob:
     if job.caller != ANYBODY or not job.idempotency_key or _has_random_part(job.idempotency_key):
         return job
     digest = hashlib.sha256(job.body).hexdigest()
-    separate = job._replace(idempotency_key=f"{job.idempotency_key}{_SEPARATOR}{digest}")
-    if store.duplicate_of(separate) is not None:
-        return separate
+    scoped = job._replace(idempotency_key=f"{job.idempotency_key}{_SEPARATOR}{digest}")
+    if store.duplicate_of(scoped) is not None:
+        return scoped
     known = store.duplicate_of(job)
     is_unrelated = known and known.body != job.body and _address(known) != _address(job)
-    return separate if is_unrelated else job
+    return scoped if is_unrelated else job
 
 
-def may_learn_id(known: Job, repeated: NewJob) -> bool:
+def may_learn_id(existing: Job, repeated: NewJob) -> bool:
     """Whether a client that repeats an existing job's key and body may learn the job's ID."""
-    if known.caller != ANYBODY or _has_random_part(given_key(known)):
+    if existing.caller != ANYBODY or _has_random_part(given_key(existing)):
         return True
-    return _client(known) == _client(repeated)
+    return _client(existing) == _client(repeated)
 
 
 def given_key(job: Job) -> str:

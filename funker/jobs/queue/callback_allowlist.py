@@ -28,8 +28,16 @@ _FORBIDDEN = tuple(
     map(
         ip_network,
         (
-            *("169.254.0.0/16", "100.100.100.200/32", "168.63.129.16/32", "192.0.0.0/24"),
-            *("0.0.0.0/8", "224.0.0.0/3", "fe80::/10", "fd00:ec2::/32", "ff00::/8", "::/128"),
+            "169.254.0.0/16",
+            "100.100.100.200/32",
+            "168.63.129.16/32",
+            "192.0.0.0/24",
+            "0.0.0.0/8",
+            "224.0.0.0/3",
+            "fe80::/10",
+            "fd00:ec2::/32",
+            "ff00::/8",
+            "::/128",
         ),
     )
 )
@@ -94,11 +102,11 @@ class AllowedHosts(NamedTuple):
         """Parse a comma-separated list of host name patterns, IP addresses and networks."""
         names = []
         networks = []
-        for word in filter(None, map(str.strip, text.split(","))):
+        for entry in filter(None, map(str.strip, text.split(","))):
             try:
-                networks.append(ip_network(word, strict=False))
+                networks.append(ip_network(entry, strict=False))
             except ValueError:
-                names.append(word.lower())
+                names.append(entry.lower())
         return cls(names if text.strip() else None, networks, controller_networks)
 
     def refusal(self, url: Url, address: Address | None, *, is_anonymous: bool) -> str:
@@ -110,12 +118,18 @@ class AllowedHosts(NamedTuple):
         if address is None:
             with contextlib.suppress(ValueError):
                 address = ip_address(url.host)
-        if isinstance(address, IPv6Address) and any(address in each for each in _EMBEDDED_IPV4):
+        if isinstance(address, IPv6Address) and any(
+            address in network for network in _EMBEDDED_IPV4
+        ):
             address = IPv4Address(int(address) & 0xFFFFFFFF)
         if self.names is not None:
             is_named = any(fnmatchcase(url.host, pattern) for pattern in self.names)
-            may_come = address is None and bool(self.networks)
-            if is_named or may_come or (address is not None and _is_in(address, self.networks)):
+            may_match_once_resolved = address is None and bool(self.networks)
+            if (
+                is_named
+                or may_match_once_resolved
+                or (address is not None and _is_in(address, self.networks))
+            ):
                 return ""
             return f"{url.host} isn't one of the hosts in {SETTING}"
         if (url.host, url.port) == GATEWAY:
@@ -137,11 +151,12 @@ def _is_in(address: Address, networks: Sequence[Network]) -> bool:
 
 def connected_networks(routes: str = "") -> list[IPv4Network]:
     """Return the networks that this machine or container is directly attached to."""
-    found = []
+    networks = []
     for line in (routes or Path("/proc/net/route").read_text()).splitlines()[1:]:
         _, address, gateway, _, _, _, _, mask, *_ = line.split()
         if int(gateway, 16) == 0 and int(mask, 16) != 0:
-            # The kernel prints the address's four bytes in memory as one number.
-            parts = [int(each, 16).to_bytes(4, sys.byteorder) for each in (address, mask)]
-            found.append(IPv4Network((parts[0], ".".join(map(str, parts[1])))))
-    return found
+            # The kernel prints each address as a hexadecimal number in host byte order.
+            address_bytes = int(address, 16).to_bytes(4, sys.byteorder)
+            mask_bytes = int(mask, 16).to_bytes(4, sys.byteorder)
+            networks.append(IPv4Network((address_bytes, ".".join(map(str, mask_bytes)))))
+    return networks

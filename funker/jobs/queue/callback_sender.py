@@ -24,11 +24,15 @@ from funker.jobs.queue.callback_allowlist import SETTING, AllowedHosts, Url
 from funker.protocol.errors import FunctionError, Unauthorized
 from funker.protocol.messages import Call
 
-#: Concurrent requests, in total and per host. All requests without a token count as one host.
-SLOTS, MAX_PER_HOST = 64, 8
-#: Seconds to wait for a free slot, and seconds for the request including name resolution.
-SLOT_WAIT_S, ANSWER_S = 2.0, 20.0
-#: Seconds to connect to an address while the host has further addresses.
+#: Maximum number of concurrent requests in total.
+SLOTS = 64
+#: Maximum number of concurrent requests per host. All anonymous requests count as one host.
+MAX_PER_HOST = 8
+#: How long a request waits for one of its host's slots.
+SLOT_WAIT_S = 2.0
+#: Timeout of a request, including DNS resolution.
+ANSWER_S = 20.0
+#: Connect timeout for each of a host's addresses except the last.
 CONNECT_S = 4.0
 
 
@@ -102,8 +106,8 @@ class CallbackSender:
             ]
             client = h11.Connection(h11.CLIENT)
             request = h11.Request(method="POST", target=url.target, headers=headers)
-            for part in (request, h11.Data(body), h11.EndOfMessage()):
-                writer.write(client.send(part) or b"")
+            for request_event in (request, h11.Data(body), h11.EndOfMessage()):
+                writer.write(client.send(request_event) or b"")
             while not isinstance(event := client.next_event(), h11.Response):
                 if event is h11.NEED_DATA:
                     if not (data := await reader.read(4096)):
@@ -133,12 +137,12 @@ class CallbackSender:
     async def _resolve(self, url: Url, *, is_anonymous: bool) -> list[str]:
         """Resolve the host to its allowed addresses. Raises `Unauthorized` or `OSError`."""
         loop = asyncio.get_running_loop()
-        found = await loop.run_in_executor(
+        address_infos = await loop.run_in_executor(
             self._resolvers, lambda: socket.getaddrinfo(url.host, url.port, type=socket.SOCK_STREAM)
         )
         allowed = []
         why = ""
-        for *_, (address, *_rest) in found:
+        for *_, (address, *_rest) in address_infos:
             text = str(address)
             why = self._hosts.refusal(
                 url, ip_address(text.partition("%")[0]), is_anonymous=is_anonymous
@@ -146,5 +150,5 @@ class CallbackSender:
             if not why:
                 allowed.append(text)
         if not allowed:
-            raise Unauthorized(why, hint=f"{SETTING} says which hosts may be called.")
+            raise Unauthorized(reason, hint=f"Set {SETTING} to change which hosts are allowed.")
         return allowed

@@ -28,10 +28,22 @@ MAX_HEADERS = 10 * 1024
 #: itself, and those that would control the next call if the URL points to a gateway.
 _DROPPED_HEADERS = frozenset(
     (
-        *("connection", "content-length", "content-type", "expect", "host", "keep-alive", "te"),
-        *("proxy-authenticate", "proxy-authorization", "proxy-connection", "trailer"),
-        *("transfer-encoding", "upgrade", "user-agent"),
-        *("x-callback-url", "x-parent-call-id"),
+        "connection",
+        "content-length",
+        "content-type",
+        "expect",
+        "host",
+        "keep-alive",
+        "te",
+        "proxy-authenticate",
+        "proxy-authorization",
+        "proxy-connection",
+        "trailer",
+        "transfer-encoding",
+        "upgrade",
+        "user-agent",
+        "x-callback-url",
+        "x-parent-call-id",
     )
 )
 _FUNCTION_URL = re.compile(r"(http://funker-gateway:8080/(?:async-)?function/)([^/?#]+)")
@@ -42,7 +54,7 @@ def with_full_name(callback: str, full_name: Callable[[str], str]) -> str:
 
     The webhook request carries no token, so the gateway couldn't resolve a short name itself.
     """
-    return _FUNCTION_URL.sub(lambda found: found[1] + full_name(found[2]), callback, count=1)
+    return _FUNCTION_URL.sub(lambda match: match[1] + full_name(match[2]), callback, count=1)
 
 
 def check(callback: str, hosts: AllowedHosts, *, caller: str) -> None:
@@ -53,8 +65,10 @@ def check(callback: str, hosts: AllowedHosts, *, caller: str) -> None:
         if len(callback) > MAX_NAME:
             raise SpecError("callback", f"no function has a name of {len(callback)} characters")
         return
-    if why := hosts.refusal(Url.read(callback), None, is_anonymous=caller == ANYBODY):
-        raise SpecError("callback", why, hint=f"{SETTING} says which hosts may be called.")
+    if reason := hosts.refusal(Url.read(callback), None, is_anonymous=caller == ANYBODY):
+        raise SpecError(
+            "callback", reason, hint=f"Set {SETTING} to change which hosts are allowed."
+        )
 
 
 def create(job: Job, ended: Ended, now: float, *, max_body: int = MAX_BODY) -> list[NewJob]:
@@ -72,8 +86,8 @@ def create(job: Job, ended: Ended, now: float, *, max_body: int = MAX_BODY) -> l
         if len(body) > max_body:
             size = len(ended.answer or b"")
             body = json.dumps(summary | {"content_type": ended.answer_type, "size": size}).encode()
-        job_call = retries.call_id(job)
-        return [NewJob(job.callback, body, source=source, caller=job.caller, parent=job_call)]
+        parent_call_id = retries.call_id(job)
+        return [NewJob(job.callback, body, source=source, caller=job.caller, parent=parent_call_id)]
     outcome = serialize.outcome(job, ended)
     if isinstance(outcome, Error):
         status = CODES.get(outcome.code, CallError).status
@@ -108,10 +122,10 @@ def create(job: Job, ended: Ended, now: float, *, max_body: int = MAX_BODY) -> l
 def _answer_headers(outcome: Result | Error, *, without: set[str]) -> list[tuple[str, str]]:
     if isinstance(outcome, Error) or not outcome.http:
         return []
-    left = MAX_HEADERS
+    remaining_bytes = MAX_HEADERS
     found = []
     for name, value in outcome.http["headers"]:
-        left -= len(json.dumps([name, value])) + 2
-        if left >= 0 and name.lower() not in without | _DROPPED_HEADERS:
+        remaining_bytes -= len(json.dumps([name, value])) + 2
+        if remaining_bytes >= 0 and name.lower() not in without | _DROPPED_HEADERS:
             found.append((name, value))
     return found

@@ -11,17 +11,19 @@ import sqlalchemy as sa
 from funker.jobs.db.database import Database
 from funker.jobs.db.schema import HAS_TURN, IS_HELD, jobs
 
-#: Jobs of a share at a time, by default and at most.
-AT_ONCE, MOST_AT_ONCE = 2, 64
+#: How many jobs per concurrency key may be due or running, unless the job sets a limit.
+AT_ONCE = 2
+#: The highest limit that a job may set.
+MOST_AT_ONCE = 64
 
 _c = jobs.c
 
 
-def admit(database: Database, function: str, share: str, now: float) -> None:
+def admit(database: Database, function: str, concurrency_key: str, now: float) -> None:
     """Mark held jobs with this key as due, up to the limit of the first job in line."""
-    if not share:
+    if not concurrency_key:
         return
-    its = (_c.function == function, _c.share == share)
+    its = (_c.function == function, _c.share == concurrency_key)
     held = sa.select(_c.id, _c.at_once).where(IS_HELD, *its).order_by(_c.priority.desc(), _c.due_at)
     with database.transaction() as connection:
         database.lock()

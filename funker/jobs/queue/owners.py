@@ -48,7 +48,7 @@ def transfer(store: Store, ids: Sequence[str], key: str) -> int:
     changed = 0
     with store.transaction() as connection:
         for id in ids:  # one by one, because two of them may have the same idempotency key
-            one = jobs.update().where(_c.id == id, _c.caller != key)
-            connection.execute(one.where(HAS_KEY, is_taken).values(idempotency_key=None))
-            changed += connection.execute(one.values(caller=key)).rowcount
+            update = jobs.update().where(_c.id == id, _c.caller != key)
+            connection.execute(update.where(HAS_KEY, is_taken).values(idempotency_key=None))
+            changed += connection.execute(update.values(caller=key)).rowcount
     return changed

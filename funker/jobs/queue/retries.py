@@ -41,10 +41,14 @@ def call_id(job: Job) -> str:
 
 
 def last_calls(job: Job, limit: int = 20) -> list[dict[str, object]]:
-    """Return the attempts that have begun, each with the id of its call."""
-    last = job.attempt - (job.state == State.WAITING or job.started_at is None)
+    """Return the latest attempts that have started, each with its call ID."""
+    last = job.attempt
+    if job.state == State.WAITING or job.started_at is None:
+        last -= 1
     attempts = range(max(1, last - limit + 1), last + 1)
-    return [{"attempt": each, "id": call_id(job._replace(attempt=each))} for each in attempts]
+    return [
+        {"attempt": attempt, "id": call_id(job._replace(attempt=attempt))} for attempt in attempts
+    ]
 
 
 def may_run_twice(job: Job) -> bool:
@@ -90,23 +94,25 @@ def after_call(
     if progress.has_advanced:  # count only consecutive failures without progress
         failures = 0
     if outcome.retry_safe and outcome.code in TEMPORARY:
-        wait: float | None = delay(job.id, job.attempt, BACKOFF_S)
+        retry_delay_s: float | None = delay(job.id, job.attempt, BACKOFF_S)
     else:
         failures += 1
-        wait = CallPolicy(retries=job.retries or 0, backoff=BACKOFF_S).next_try(
+        retry_delay_s = CallPolicy(retries=job.retries or 0, backoff=BACKOFF_S).next_try(
             outcome, id=job.id, attempt=failures, idempotent=may_run_twice(job)
         )
         if (
-            wait is None
+            retry_delay_s is None
             and progress.has_steps
             and outcome.code in CRASHES
             and failures < LOST_TRIES
         ):
-            wait = delay(job.id, failures, BACKOFF_S)
-    if wait is not None and cancel_requested:
+            retry_delay_s = delay(job.id, failures, BACKOFF_S)
+    if retry_delay_s is not None and cancel_requested:
         return Ended(State.CANCELLED, failures=failures)
-    if wait is not None and (job.expires_at is None or now + wait < job.expires_at):
-        return Ended(State.WAITING, due_at=now + wait, failures=failures, error=error)
+    if retry_delay_s is not None and (
+        job.expires_at is None or now + retry_delay_s < job.expires_at
+    ):
+        return Ended(State.WAITING, due_at=now + retry_delay_s, failures=failures, error=error)
     is_lost = outcome.code == "replica_lost" and not outcome.retry_safe
     return Ended(State.LOST if is_lost else State.DEAD, failures=failures, error=error)
 

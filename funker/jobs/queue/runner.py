@@ -33,9 +33,11 @@ from funker.protocol.messages import Call, Error, Result
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
-#: Concurrent calls, in total and per function. Other jobs wait here, not at the router.
-MAX_CALLS, MAX_PER_FUNCTION = 512, 64
-#: Maximum bytes of the bodies of these calls. A single larger body is accepted.
+#: Maximum number of calls in flight. Further jobs wait in the store, not in the router's queue.
+MAX_CALLS = 512
+#: Maximum number of calls in flight per function.
+MAX_PER_FUNCTION = 64
+#: Limit on the total body size of the calls in flight. A single larger body is still accepted.
 MAX_BYTES = 128 * 1024 * 1024
 #: How long routers and replicas retain calls and outcomes while this process is disconnected.
 KEEP_S = 600.0
@@ -43,8 +45,10 @@ KEEP_S = 600.0
 MAX_DURATION_S = 7 * 86400.0
 #: Maximum interval between polls for due jobs, clock jumps and router changes.
 CHECK_S = 1.0
-#: Seconds between renewals of the lease, and until the lease counts as expired in this process.
-RENEW_S, HELD_S = LEASE_S / 4, LEASE_S * 0.8
+#: Interval between renewals of this process's lease.
+RENEW_S = LEASE_S / 4
+#: This process treats its lease as expired after this time, safely before the store does.
+HELD_S = LEASE_S * 0.8
 
 
 class Runner:
@@ -87,14 +91,14 @@ class Runner:
     async def run(self) -> None:
         """Run jobs until the connection to the router is closed."""
         # Offset of the wall clock from the monotonic clock. A drop means that it was set back.
-        clock = math.inf
+        clock_offset = math.inf
         while not self._router.is_closed:
             self._wake.clear()
             if time.monotonic() >= self._renew_at:
                 await self._renew()
-            previous = clock
-            clock = time.time() - time.monotonic()
-            if clock < previous - CHECK_S:  # also at the start
+            previous = clock_offset
+            clock_offset = time.time() - time.monotonic()
+            if clock_offset < previous_offset - CHECK_S:  # also true in the first iteration
                 await self._query(lambda store: store.limit_retry_delays(time.time()))
             wait = await self._start_due_jobs()
             if wait:
@@ -107,17 +111,17 @@ class Runner:
         last_error = ""
         while True:
             try:
-                async for news in self._store_thread.store.notifications():
+                async for payload in self._store_thread.store.notifications():
                     last_error = ""
-                    self._on_notification(news)
+                    self._on_notification(payload)
             except FunkerError as error:
                 if error.message != last_error:
                     log.warning(error)
                 last_error = error.message
                 await asyncio.sleep(STORE_S)
 
-    def _on_notification(self, news: str) -> None:
-        match news.split():
+    def _on_notification(self, payload: str) -> None:
+        match payload.split():
             case ["ended", id]:
                 self.notify_ended(id)
             case ["unwanted", id] if id in self._running:
@@ -151,10 +155,10 @@ class Runner:
 
     async def _renew(self) -> None:
         """Renew the lease, and reconcile the calls in flight with the jobs that this process owns."""
-        asked_at, held = await self._query(lambda store: (time.monotonic(), store.renew_lease()))
-        self._renew_at = asked_at + RENEW_S
+        renewed_at, owned = await self._query(lambda store: (time.monotonic(), store.renew_lease()))
+        self._renew_at = renewed_at + RENEW_S
         if self._store_thread.store.is_shared:
-            self._held_until = asked_at + HELD_S
+            self._held_until = renewed_at + HELD_S
             if self._end_of_lease is not None:
                 self._end_of_lease.cancel()
             loop = asyncio.get_running_loop()
@@ -163,15 +167,15 @@ class Runner:
             )
         else:
             self._held_until = math.inf
-        self._abandon([id for id in self._running if id not in held])
+        self._abandon([id for id in self._running if id not in owned])
         # Query again, because jobs may have finished since the renewal.
-        unknown = [id for id in held if id not in self._running]
+        unknown = [id for id in owned if id not in self._running]
         if unknown and (found := await self._query(lambda store: store.running(unknown))):
-            log.info("asking what became of %d jobs that ran", len(found))
+            log.info("recovering the outcomes of %d jobs that were running", len(inherited_jobs))
             for job in found:
                 self._start(job, again=True)
             self._routers = {}  # the next check records the current router for these calls
-        for id, cancel_requested in held.items():
+        for id, cancel_requested in owned.items():
             if cancel_requested:
                 self.cancel(id)
 
@@ -196,12 +200,12 @@ class Runner:
         self._router.noted(routers)
         counts = self._counts()
         busy = self.busy
-        held = sum(len(job.body) for job in self._running.values())
+        in_flight_bytes = sum(len(job.body) for job in self._running.values())
 
         def begin(store: Store) -> tuple[bool, list[Job]]:
             now = time.time()
             due = store.due(now, limit=MAX_CALLS - len(self._running), busy=busy)
-            ids = choose(due, counts, held, self.stopped)
+            ids = choose(due, counts, in_flight_bytes, self.stopped)
             return bool(ids), store.begin(ids, now, routers) if ids else []
 
         if len(self._running) >= MAX_CALLS:
@@ -211,8 +215,8 @@ class Runner:
             self._start(job)
         if found_any:  # another process may have taken the jobs
             return 0.0 if started else CHECK_S / 100
-        due = await self._query(Store.next_due)
-        return CHECK_S if due is None else min(max(due - time.time(), 0.0), CHECK_S)
+        next_due_at = await self._query(Store.next_due)
+        return CHECK_S if next_due_at is None else min(max(next_due_at - time.time(), 0.0), CHECK_S)
 
     def _start(self, job: Job, *, again: bool = False) -> None:
         self._running[job.id] = job
@@ -267,29 +271,32 @@ def most(function: str, stopped: Container[str]) -> int:
 
 
 def choose(
-    due: Iterable[Due], counts: Mapping[str, int], held: int, stopped: Container[str] = ()
+    due: Iterable[Due],
+    counts: Mapping[str, int],
+    in_flight_bytes: int,
+    stopped: Container[str] = (),
 ) -> list[str]:
     """Choose the due jobs to start, given the in-flight calls per function and their total size."""
     counts = Counter(counts)
     ids = []
     for id, function, size in due:
-        if held and held + size > MAX_BYTES:
+        if in_flight_bytes and in_flight_bytes + size > MAX_BYTES:
             break
         if counts[function] < most(function, stopped):
             counts[function] += 1
-            held += size
+            in_flight_bytes += size
             ids.append(id)
     return ids
 
 
 def _call(job: Job, now: float, *, again: bool) -> Call:
     """Build the job's call. `resend` marks a call that may have been sent before."""
-    patience = MAX_DURATION_S if job.expires_at is None else max(job.expires_at - now, 0.001)
+    remaining_s = MAX_DURATION_S if job.expires_at is None else max(job.expires_at - now, 0.001)
     return Call(
         id=retries.call_id(job),
         function=job.function,
         timeout_ms=None if job.timeout is None else milliseconds(job.timeout),
-        deadline_ms=max(1, milliseconds(patience)),
+        deadline_ms=max(1, milliseconds(remaining_s)),
         idempotent=retries.may_run_twice(job),
         content_type=job.content_type,
         http=json.loads(job.http) if job.http else None,

@@ -21,19 +21,19 @@ def find(
     # Inputs and errors are JSON, which may escape "ü" as "\u00fc", so search for both forms.
     words = [
         (word.lower(), json.dumps(word)[1:-1].lower())
-        for each in text.split()
-        if (word := each.strip(".,:;\"'"))
+        for token in text.split()
+        if (word := token.strip(".,:;\"'"))
     ]
     latest = partial(store.ls, function=function, caller=caller, beginning=BEGINNING)
     if not words:
         return latest(state=state, limit=limit)
 
-    def fits(job: Job) -> bool:
-        parts = (job.body.decode(errors="replace"), job.error, job.idempotency_key or "", job.id)
-        whole = " ".join((*parts, job.function)).lower()
+    def is_match(job: Job) -> bool:
+        fields = (job.body.decode(errors="replace"), job.error, job.idempotency_key or "", job.id)
+        whole = " ".join((*fields, job.function)).lower()
         return all(plain in whole or escaped in whole for plain, escaped in words)
 
-    found: list[Job] = []
+    matches: list[Job] = []
     for each in [state] if state else State:
-        found += islice(filter(fits, latest(state=each, limit=SEARCHED)), limit)
-    return sorted(found, key=lambda job: -job.created_at)[:limit]
+        matches += islice(filter(is_match, latest(state=each, limit=SEARCHED)), limit)
+    return sorted(matches, key=lambda job: -job.created_at)[:limit]

@@ -54,14 +54,17 @@ def brief(job: Job) -> str:
 
 
 def _says(job: Job) -> str:
-    """Return what an unfinished job is doing, for people."""
+    """Return a human-readable description of what an unfinished job is doing, or ""."""
     if job.state == State.WAITING:
-        pause = f"waits for {job.awaits}" if job.awaits else "sleeps" * job.is_paused
-        return f"waits for its turn in {job.share}" if job.is_held else pause
+        if job.is_held:
+            return f"waits for its turn in {job.share}"
+        if job.awaits:
+            return f"waits for {job.awaits}"
+        return "sleeps" if job.is_paused else ""
     if job.state != State.RUNNING or not job.progress:
         return ""
-    told = json.loads(job.progress)
-    return f"{100 * told['fraction']:.0f} % {told['text']}".strip()
+    progress = json.loads(job.progress)
+    return f"{100 * progress['fraction']:.0f} % {progress['text']}".strip()
 
 
 def failures(jobs: Iterable[Job]) -> list[dict[str, Any]]:
@@ -99,8 +102,8 @@ def outcome(job: Job, ended: Job | Ended) -> Result | Error:
     if ended.state == State.DONE:
         http = json.loads(ended.answer_http) if ended.answer_http else None
         body = ended.answer or b""
-        kind = ended.answer_type
-        return Result(id=job.id, content_type=kind, http=http, body=body)
+        content_type = ended.answer_type
+        return Result(id=job.id, content_type=content_type, http=http, body=body)
     cancelled = {"code": "cancelled", "message": f"the job {job.id} was cancelled"}
     return Error(**cancelled | result(ended).get("failure", {}) | {"function": job.function})
 
@@ -111,13 +114,13 @@ def call_label(job: Job) -> str:
     return next((value for name, value in headers if name == "x-call-id"), job.id)
 
 
-def content(body: bytes, kind: str) -> dict[str, Any]:
-    if media_type(kind) == JSON:
+def content(body: bytes, content_type: str) -> dict[str, Any]:
+    if media_type(content_type) == JSON:
         try:
             return {"value": json.loads(body)}
         except (ValueError, RecursionError):
             pass
-    return {"body": b64encode(body).decode(), "content_type": kind}
+    return {"body": b64encode(body).decode(), "content_type": content_type}
 
 
 def time_text(at: float | None) -> str | None:

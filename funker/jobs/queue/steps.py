@@ -68,10 +68,10 @@ class Step(NamedTuple):
     ended_at: float | None = None
 
     def to_json(self) -> dict[str, Any]:
-        found = {name: getattr(self, name) for name in ("name", "kind", "state", "position")}
+        fields = {name: getattr(self, name) for name in ("name", "kind", "state", "position")}
         if self.state == State.DONE:
-            return found | serialize.content(self.answer or b"", self.answer_type)
-        return found | ({"failure": json.loads(self.error)} if self.error else {})
+            return fields | serialize.content(self.answer or b"", self.answer_type)
+        return fields | ({"failure": json.loads(self.error)} if self.error else {})
 
 
 # Built only once, because building a statement takes as long as running it.
@@ -110,8 +110,8 @@ def begin(
     `waiting` or finished. `passed` is the highest position that the main sequence has replayed, or
     None in a parallel branch. Raises `StepRefused` or `SpecError`.
     """
-    known = _find(store, job.id, name)
-    step = known or Step(job.id, name, begun_at=now)
+    stored = _find(store, job.id, name)
+    step = stored or Step(job.id, name, begun_at=now)
     if not step.kind:
         step = step._replace(kind=kind, position=_position(store, step, passed))
         if step.state == State.WAITING:
@@ -124,11 +124,11 @@ def begin(
     elif is_due and kind == "sleep":
         step = step._replace(state=State.DONE, answer=b"null", answer_type=JSON, ended_at=now)
     elif is_due:
-        late = json.dumps({"message": f"nobody has answered {name!r} in time"})
+        timeout_error = json.dumps({"message": f"timed out waiting for the signal {name!r}"})
         step = step._replace(state=State.DEAD, error=late, ended_at=now)
     elif step.state == State.WAITING:  # recording the attempt allows this call to suspend the job
         step = step._replace(attempt=job.attempt)
-    return _put(store, known, step)
+    return _put(store, stored, step)
 
 
 def _position(store: Store, step: Step, passed: int | None) -> int:
@@ -166,63 +166,65 @@ def answer(
 
     Returns the step, and whether this call finished it. Raises `SpecError`.
     """
-    known = _find(store, job.id, name)
-    if known is not None and known.state in ENDED:
-        return known, False
-    step = known or Step(job.id, name, begun_at=now)
+    stored = _find(store, job.id, name)
+    if stored is not None and stored.state in ENDED:
+        return stored, False
+    step = stored or Step(job.id, name, begun_at=now)
     if (size := (_rows(store, _size, of_job=job.id)[0][0] or 0) + len(body)) > MAX_BYTES:
-        why = f"the job's answers would have {size} bytes, the limit is {MAX_BYTES}"
+        message = f"the job's step results would total {size} bytes, the limit is {MAX_BYTES}"
         if step.state != State.RUNNING:
-            raise SpecError("value", why, hint="Answer with a reference to the data.")
+            raise SpecError("value", message, hint="Send a reference to the data instead.")
         failure = {"message": f"{why}. Return a reference to the data", "permanent": True}
         return fail(store, job, now, name=name, run=step.run, failure=failure), True
     if step.state == State.WAITING:
         store.wake_paused(job.id, now)
     done = step._replace(answer=body, answer_type=content_type, error="", ended_at=now)
-    return _put(store, known, done._replace(state=State.DONE)), True
+    return _put(store, stored, done._replace(state=State.DONE)), True
 
 
 def fail(
     store: Store, job: Job, now: float, *, name: str, run: str, failure: Mapping[str, Any]
 ) -> Step:
     """Record a running step's error. The step is retried after a backoff, or marked dead."""
-    if (known := _find(store, job.id, name)) is None:
+    if (stored := _find(store, job.id, name)) is None:
         raise SpecError("name", f"the step {name!r} hasn't begun")
-    if known.state != State.RUNNING or known.run != run:  # the question is a repetition
-        return known
-    step = known._replace(failures=known.failures + 1, error=json.dumps(failure))
+    if stored.state != State.RUNNING or stored.run != run:  # a duplicate request
+        return stored
+    step = stored._replace(failures=stored.failures + 1, error=json.dumps(failure))
     if failure.get("permanent") or step.failures > (job.retries or 0):
-        return _put(store, known, step._replace(state=State.DEAD, ended_at=now))
+        return _put(store, stored, step._replace(state=State.DEAD, ended_at=now))
     until = now + delay(f"{job.id}:{name}", step.failures, BACKOFF_S)
-    return _put(store, known, step._replace(state=State.WAITING, until=until))
+    return _put(store, stored, step._replace(state=State.WAITING, until=until))
 
 
 def after_call(store: Store, job: Job, outcome: Result | Error, now: float) -> Ended:
     """Return a job's new state after a call. An ordinary result needs no query."""
     if isinstance(outcome, Result) and outcome.content_type != PAUSE:
         return retries.after_call(job, outcome, now)
-    is_unwanted = store.is_cancel_requested(job.id)  # holds the job's row
+    is_cancelled = store.is_cancel_requested(job.id)  # locks the job's row
     progress = _progress(store, job, outcome, now)
-    return retries.after_call(job, outcome, now, cancel_requested=is_unwanted, progress=progress)
+    return retries.after_call(job, outcome, now, cancel_requested=is_cancelled, progress=progress)
 
 
 def _progress(store: Store, job: Job, outcome: Result | Error, now: float) -> Progress:
-    known = of_job(store, job.id)
+    job_steps = of_job(store, job.id)
     if isinstance(outcome, Error):
         return Progress(
-            has_steps=bool(known),
-            has_advanced=any(each.attempt == job.attempt and each.state in ENDED for each in known),
-            open_step=next((each.name for each in known if each.state == State.RUNNING), ""),
+            has_steps=bool(job_steps),
+            has_advanced=any(
+                step.attempt == job.attempt and step.state in ENDED for step in job_steps
+            ),
+            open_step=next((step.name for step in job_steps if step.state == State.RUNNING), ""),
         )
-    if not (waiting := _reasons_to_pause(job, known, outcome.body or b"")):
+    if not (waiting := _reasons_to_pause(job, job_steps, outcome.body or b"")):
         return NO_STEPS
     # A signal may have arrived since the handler suspended the job.
-    ends = [each.until or now if each.state == State.WAITING else now for each in waiting]
-    awaited = [each.name for each in waiting if (each.kind, each.state) == ("wait", State.WAITING)]
+    ends = [step.until or now if step.state == State.WAITING else now for step in waiting]
+    awaited = [step.name for step in waiting if (step.kind, step.state) == ("wait", State.WAITING)]
     return Progress(paused_until=min(ends), awaits="".join(awaited[:1]))
 
 
-def _reasons_to_pause(job: Job, known: list[Step], body: bytes) -> list[Step]:
+def _reasons_to_pause(job: Job, job_steps: list[Step], body: bytes) -> list[Step]:
     """Return the steps that can justify a result with the suspension content type.
 
     These are the steps named in the body, or else all steps of this call, because a handler also
@@ -236,7 +238,7 @@ def _reasons_to_pause(job: Job, known: list[Step], body: bytes) -> list[Step]:
         return step.attempt == job.attempt or has_ended_since
 
     names = body.decode(errors="replace").split("\n")
-    begun = [step for step in known if step.kind]
+    begun = [step for step in job_steps if step.kind]
     waiting = [step for step in begun if step.state == State.WAITING or is_of_call(step)]
     return [step for step in waiting if step.name in names] or [*filter(is_of_call, begun)]
 
@@ -245,11 +247,11 @@ def _find(store: Store, id: str, name: str) -> Step | None:
     return next((Step(*row) for row in _rows(store, _one, of_job=id, of_name=name)), None)
 
 
-def _put(store: Store, known: Step | None, step: Step) -> Step:
+def _put(store: Store, stored: Step | None, step: Step) -> Step:
     with store.transaction() as connection:
-        if known is None:
+        if stored is None:
             connection.execute(_insert, step._asdict())
-        elif step != known:
+        elif step != stored:
             connection.execute(
                 _update, {**step._asdict(), "of_job": step.job, "of_name": step.name}
             )

@@ -47,9 +47,11 @@ from funker.protocol.retry_policy import BACKOFF_MAX_S
 LEASE_S = 10.0
 #: Maximum number of jobs to mark as due per query.
 DUE_BATCH = 1000
-#: Jobs to remove at a time, and to measure at a time.
-REMOVE_BATCH, SIZE_BATCH = 500, 10_000
-#: Approximate bytes of a job besides its body and answer.
+#: Maximum number of jobs to delete per query.
+REMOVE_BATCH = 500
+#: Maximum number of finished jobs to read per query when summing sizes or counting failures.
+SIZE_BATCH = 10_000
+#: Estimated size of a job's row in addition to its body and result.
 ROW_OVERHEAD = 1024
 #: Maximum number of due jobs to read from the head of each function's queue.
 HEAD_PER_FUNCTION = 64
@@ -231,7 +233,7 @@ class Store(Database):
 
     def due(self, now: float, *, limit: int, busy: Collection[str]) -> list[Due]:
         """Return the due jobs in queue order, except those of the `saturated` functions."""
-        now_due = (
+        newly_due = (
             sa.select(_c.id)
             .where(IS_LATER, _c.due_at <= now)
             .order_by(_c.due_at)
@@ -240,7 +242,9 @@ class Store(Database):
         )
         with self.transaction() as connection:
             come = (
-                jobs.update().where(_c.id.in_(now_due)).values(is_due=~HAS_SHARE, is_held=HAS_SHARE)
+                jobs.update()
+                .where(_c.id.in_(newly_due))
+                .values(is_due=~HAS_SHARE, is_held=HAS_SHARE)
             )
             for function, share in {*connection.execute(come.returning(_c.function, _c.share))}:
                 concurrency_keys.admit(self, function, share, now)
@@ -261,12 +265,12 @@ class Store(Database):
         """Return when the next waiting job is due, or None."""
         with self.transaction() as connection:
             query = sa.select(_c.due_at).where(IS_LATER, ANY_DUE_TIME).order_by(_c.due_at).limit(1)
-            found: float | None = connection.execute(query).scalar()
-            return found
+            due_at: float | None = connection.execute(query).scalar()
+            return due_at
 
     def begin(self, ids: Sequence[str], now: float, routers: Mapping[str, int]) -> list[Job]:
         """Mark waiting jobs as running and return them. `routers` may receive their calls."""
-        free = sa.select(_c.id).where(_c.id.in_(ids), _c.state == State.WAITING)
+        waiting = sa.select(_c.id).where(_c.id.in_(ids), _c.state == State.WAITING)
         changed = {
             "state": State.RUNNING, "started_at": now, "routers": json.dumps(routers),
             "is_due": False, "owner": self._me,
@@ -274,7 +278,7 @@ class Store(Database):
         with self.transaction() as connection:
             rows = connection.execute(
                 jobs.update()
-                .where(_c.id.in_(free.with_for_update(skip_locked=True)))
+                .where(_c.id.in_(waiting.with_for_update(skip_locked=True)))
                 .values(**changed)
                 .returning(*_of_job)
             )
@@ -286,9 +290,9 @@ class Store(Database):
 
         That happens after the clock is set back. Delayed and suspended jobs aren't affected.
         """
-        tried = (_c.attempt > 1, ~_c.is_paused, _c.due_at > now + BACKOFF_MAX_S)
+        overlong_backoff = (_c.attempt > 1, ~_c.is_paused, _c.due_at > now + BACKOFF_MAX_S)
         with self.transaction() as connection:
-            connection.execute(jobs.update().where(IS_LATER, *tried).values(due_at=now))
+            connection.execute(jobs.update().where(IS_LATER, *overlong_backoff).values(due_at=now))
 
     def renew_lease(self) -> dict[str, bool]:
         """Renew this process's lease, and take over the jobs of expired leases.
@@ -306,20 +310,20 @@ class Store(Database):
         clock = sa.cast(sa.extract("epoch", sa.func.clock_timestamp()), sa.Double)
         name = runners.c.name
         until = runners.c.leased_until
-        latest = clock + LEASE_S
-        insert = self.insert(runners).values(name=self._me, leased_until=latest)
+        expires_at = clock + LEASE_S
+        insert = self.insert(runners).values(name=self._me, leased_until=expires_at)
         connection.execute(
-            insert.on_conflict_do_update(index_elements=["name"], set_={"leased_until": latest})
+            insert.on_conflict_do_update(index_elements=["name"], set_={"leased_until": expires_at})
         )
 
-        def unlocked(which: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:
+        def unlocked(condition: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:
             # Skip locked rows: their processes are renewing their leases.
-            return name.in_(sa.select(name).where(which).with_for_update(skip_locked=True))
+            return name.in_(sa.select(name).where(condition).with_for_update(skip_locked=True))
 
         connection.execute(runners.delete().where(unlocked(until < clock)))
         # If the database's clock was set back, leases would last too long.
         connection.execute(
-            runners.update().where(unlocked(until > latest)).values(leased_until=latest)
+            runners.update().where(unlocked(until > expires_at)).values(leased_until=expires_at)
         )
         without_lease = _c.owner.not_in(sa.select(runners.c.name))
         connection.execute(jobs.update().where(IS_RUNNING, without_lease).values(owner=self._me))
@@ -327,14 +331,14 @@ class Store(Database):
     def release_lease(self) -> None:
         """Expire this process's lease, so that others can take over its jobs immediately."""
         with self.transaction() as connection:
-            mine = runners.update().where(runners.c.name == self._me)
-            connection.execute(mine.values(leased_until=0.0))
+            update_lease = runners.update().where(runners.c.name == self._me)
+            connection.execute(update_lease.values(leased_until=0.0))
 
     def running(self, ids: Collection[str]) -> list[Job]:
         """Return those of the given jobs that this process is running."""
         with self.transaction():
-            mine = (IS_RUNNING, _c.owner == self._me, _c.id.in_(ids))
-            return self._select(sa.select(*_of_job).where(*mine))
+            filters = (IS_RUNNING, _c.owner == self._me, _c.id.in_(ids))
+            return self._select(sa.select(*_of_job).where(*filters))
 
     def last_ended(self, number: int) -> list[Job]:
         """Return the latest `number` successful or cancelled jobs, and as many failed ones.
@@ -345,15 +349,17 @@ class Store(Database):
         latest = ended.order_by(_c.ended_at.desc()).limit(number)
         with self.transaction():
             return [
-                job for which in (IS_DONE, IS_DEAD) for job in self._select(latest.where(which))
+                job
+                for condition in (IS_DONE, IS_DEAD)
+                for job in self._select(latest.where(condition))
             ]
 
     def add_routers(self, ids: Sequence[str], routers: Mapping[str, int]) -> None:
         """Record additional routers that may have received the calls of these jobs."""
         with self.transaction() as connection:
             for id in ids:
-                known = connection.execute(sa.select(_c.routers).where(_c.id == id)).scalar()
-                both = {**routers, **json.loads(known or "{}")}
+                stored = connection.execute(sa.select(_c.routers).where(_c.id == id)).scalar()
+                both = {**routers, **json.loads(stored or "{}")}
                 mine = (_c.id == id, _c.owner == self._me)
                 connection.execute(jobs.update().where(*mine).values(routers=json.dumps(both)))
 
@@ -394,15 +400,15 @@ class Store(Database):
 
         Returns whether the job was waiting.
         """
-        one = jobs.update().where(_c.id == id)
+        update = jobs.update().where(_c.id == id)
         cancelled = {"state": State.CANCELLED, "ended_at": now, "is_due": False, "is_held": False}
         with self.transaction() as connection:
-            waits = one.where(_c.state == State.WAITING).values(**cancelled)
+            waits = update.where(_c.state == State.WAITING).values(**cancelled)
             if was := connection.execute(waits.returning(_c.function, _c.share)).first():
                 concurrency_keys.admit(self, was.function, was.share, now)
                 self.notify(f"ended {id}")
                 return True
-            if connection.execute(one.where(IS_RUNNING).values(unwanted=True)).rowcount:
+            if connection.execute(update.where(IS_RUNNING).values(unwanted=True)).rowcount:
                 self.notify(f"unwanted {id}")
             return False
 
@@ -464,10 +470,10 @@ class Store(Database):
         """Return (end time, bytes) for the latest batch of successful or cancelled jobs."""
         query = sa.select(_c.ended_at, ROW_OVERHEAD + _c.size).where(IS_DONE, _c.ended_at < before)
         with self.transaction() as connection:
-            found = connection.execute(query.order_by(_c.ended_at.desc()).limit(SIZE_BATCH))
-            return [(row[0], row[1]) for row in found]
+            rows = connection.execute(query.order_by(_c.ended_at.desc()).limit(SIZE_BATCH))
+            return [(row[0], row[1]) for row in rows]
 
-    def trim(self, caller: str, most: int) -> int:
+    def trim(self, caller: str, max_bytes: int) -> int:
         """Delete a caller's oldest finished jobs until all its jobs fit into `max_bytes`.
 
         Deletes at most `REMOVE_BATCH_SIZE` jobs, and returns the bytes still in use.
@@ -477,13 +483,13 @@ class Store(Database):
             used = sa.select(sa.func.sum(size)).where(_c.caller == caller)
             total = int(connection.execute(used).scalar() or 0)
             old: list[Any] = []
-            for state in FINAL if total > most else ():
+            for state in FINAL if total > max_bytes else ():
                 query = sa.select(_c.created_at, _c.id, size.label("bytes"))
                 query = query.where(_c.caller == caller, _c.state == state)
                 old += connection.execute(query.order_by(_c.created_at).limit(REMOVE_BATCH)).all()
             ids = []
             for row in sorted(old)[:REMOVE_BATCH]:
-                if total <= most:
+                if total <= max_bytes:
                     break
                 ids.append(row.id)
                 total -= row.bytes
@@ -494,8 +500,8 @@ class Store(Database):
 
     def get(self, id: str) -> Job | None:
         with self.transaction():
-            found = self._select(sa.select(*_of_job).where(_c.id == id))
-            return found[0] if found else None
+            matches = self._select(sa.select(*_of_job).where(_c.id == id))
+            return matches[0] if matches else None
 
     def with_key(self, key: str) -> list[Job]:
         """Return the jobs with this idempotency key, of any caller and function."""
@@ -505,8 +511,8 @@ class Store(Database):
 
     def duplicate_of(self, job: NewJob) -> Job | None:
         """Return the stored job that this one duplicates, or None."""
-        found = self._select(_same(job).with_only_columns(*_of_job))
-        return found[0] if found else None
+        matches = self._select(_same(job).with_only_columns(*_of_job))
+        return matches[0] if matches else None
 
     def replaced_by(self, job: NewJob) -> list[str]:
         """Return the IDs of the jobs that this job's debounce key would cancel."""
@@ -538,20 +544,22 @@ class Store(Database):
         Bodies are truncated to `body_prefix_bytes`, or omitted if that is 0.
         """
         body = sa.func.coalesce(sa.func.substr(_c.body, 1, beginning), b"", type_=sa.LargeBinary)
-        columns = (body if beginning and each.name == "body" else each for each in _without_bodies)
+        columns = (
+            body if beginning and column.name == "body" else column for column in _without_bodies
+        )
         query = sa.select(*columns).where(*_of(function, caller))
         query = query.order_by(_c.created_at.desc()).limit(limit)
-        found = []
+        matches = []
         with self.transaction():
             # One query per state, because all indexes begin with the state.
             for each in [state] if state else State:
-                found += self._select(query.where(_c.state == each))
-        return sorted(found, key=lambda job: -job.created_at)[:limit]
+                matches += self._select(query.where(_c.state == each))
+        return sorted(matches, key=lambda job: -job.created_at)[:limit]
 
     def ids(self, function: str, state: str, *, caller: str | None = None) -> list[str]:
         """Return the IDs of a function's jobs in a state. A `caller` of None matches all."""
-        mine = (_c.function == function, _c.state == state, *_of("", caller))
-        query = sa.select(_c.id).where(*mine)
+        filters = (_c.function == function, _c.state == state, *_of("", caller))
+        query = sa.select(_c.id).where(*filters)
         with self.transaction() as connection:
             return [*connection.scalars(query)]
 
@@ -559,8 +567,8 @@ class Store(Database):
         """Return the number of jobs in each state. A `caller` of None matches all callers."""
         query = sa.select(_c.state, sa.func.count()).where(*_of(function, caller))
         with self.transaction() as connection:
-            found = {row[0]: int(row[1]) for row in connection.execute(query.group_by(_c.state))}
-        return {state: found.get(state, 0) for state in State}
+            counts = {row[0]: int(row[1]) for row in connection.execute(query.group_by(_c.state))}
+        return {state: counts.get(state, 0) for state in State}
 
     def failed_by_function(self, created: Mapping[str, float]) -> Counter[str]:
         """Count the latest `SCAN_BATCH_SIZE` failed jobs by function.
@@ -569,11 +577,13 @@ class Store(Database):
         with the same name, and are ignored.
         """
         # Unauthorized jobs don't reflect the function's health.
-        last = sa.select(_c.function, _c.ended_at).where(IS_DEAD, ANY_END_TIME, ~IS_UNAUTHORIZED)
-        last = last.order_by(_c.ended_at.desc())
+        latest_failed = sa.select(_c.function, _c.ended_at).where(
+            IS_DEAD, ANY_END_TIME, ~IS_UNAUTHORIZED
+        )
+        latest_failed = latest_failed.order_by(_c.ended_at.desc())
         with self.transaction() as connection:
-            rows = connection.execute(last.limit(SIZE_BATCH))
-            return Counter(name for name, at in rows if at >= created.get(name, 0.0))
+            rows = connection.execute(latest_failed.limit(SIZE_BATCH))
+            return Counter(name for name, ended_at in rows if ended_at >= created.get(name, 0.0))
 
     def _select(self, query: sa.Select[Any]) -> list[Job]:
         with self.transaction() as connection:
@@ -599,8 +609,8 @@ class Store(Database):
             return id
 
 
-def _of_jobs(*which: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:
-    return steps.c.job.in_(sa.select(_c.id).where(*which))
+def _of_jobs(*conditions: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:
+    return steps.c.job.in_(sa.select(_c.id).where(*conditions))
 
 
 def _of(function: str, caller: str | None) -> list[sa.ColumnElement[bool]]:
@@ -624,6 +634,6 @@ _functions_due = distinct_values(_c.function, IS_DUE)
 _size_of_body = sa.func.length(_c.body)
 _other = steps.alias()
 _has_gone_on = sa.exists().where(
-    *(_other.c.job == steps.c.job, steps.c.position > 0, _other.c.position > steps.c.position)
+    _other.c.job == steps.c.job, steps.c.position > 0, _other.c.position > steps.c.position
 )
 _is_to_repeat = (steps.c.state == State.RUNNING) | ((steps.c.state == State.DEAD) & ~_has_gone_on)

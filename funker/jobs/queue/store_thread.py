@@ -37,25 +37,27 @@ class StoreThread:
 
         Propagates exceptions from `work` and from the store.
         """
-        done: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        self._waiting.append((work, done))
+        future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+        self._waiting.append((work, future))
         if self._working is None:
             self._working = asyncio.create_task(self._work())
-        return await done
+        return await future
 
     async def _work(self) -> None:
         loop = asyncio.get_running_loop()
         while self._waiting:
             batch = self._waiting[:MAX_BATCH]
             self._waiting = self._waiting[MAX_BATCH:]
-            outcomes = await loop.run_in_executor(self._thread, self._commit, [w for w, _ in batch])
-            for (_, done), outcome in zip(batch, outcomes, strict=True):
-                if done.done():
+            outcomes = await loop.run_in_executor(
+                self._thread, self._commit, [work for work, _ in batch]
+            )
+            for (_, future), outcome in zip(batch, outcomes, strict=True):
+                if future.done():
                     continue  # the caller has been cancelled
                 if isinstance(outcome, Exception):
-                    done.set_exception(outcome)
+                    future.set_exception(outcome)
                 else:
-                    done.set_result(outcome)
+                    future.set_result(outcome)
         self._working = None
 
     def _commit(

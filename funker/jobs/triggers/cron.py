@@ -59,8 +59,8 @@ def add_runs(store: Store, functions: Mapping[str, Triggers], now: float) -> Nex
     for name, triggers in functions.items():
         if not triggers.schedule:
             continue
-        known_schedule, last = _last_run(store, name)
-        if known_schedule != triggers.schedule:  # a new schedule starts now
+        stored_schedule, last = _last_run(store, name)
+        if stored_schedule != triggers.schedule:  # a new schedule starts now
             last = math.floor(now)
             store.write_note(note_name(name), json.dumps([triggers.schedule, last]))
         before = store.duplicate_of(_run(name, last))
@@ -87,8 +87,8 @@ def missed_runs(
     for name, triggers in functions.items():
         if not triggers.schedule:
             continue
-        known_schedule, last = _last_run(store, name)
-        if known_schedule != triggers.schedule:
+        stored_schedule, last = _last_run(store, name)
+        if stored_schedule != triggers.schedule:
             continue  # `add_runs` will see the new schedule first
         before = store.duplicate_of(_run(name, last))
         is_running = before is not None and before.state not in FINAL
@@ -102,12 +102,12 @@ def missed_runs(
 def describe_schedules(
     store: Store, functions: Mapping[str, Triggers], now: float
 ) -> list[dict[str, Any]]:
-    found = []
+    schedules = []
     for name, triggers in sorted(functions.items()):
         if triggers.schedule:
             _, last = _last_run(store, name)
             job = store.duplicate_of(_run(name, last))
-            found.append(
+            schedules.append(
                 {
                     "function": name,
                     "schedule": triggers.schedule,
@@ -117,7 +117,7 @@ def describe_schedules(
                     "next_at": time_text(Schedule(triggers.schedule).after(now)),
                 }
             )
-    return found
+    return schedules
 
 
 def _last_run(store: Store, name: str) -> tuple[str, int]:

@@ -38,9 +38,11 @@ from funker.telemetry.function_conditions import is_stopped
 
 log = logging.getLogger(__name__)
 
-#: Maximum and minimum seconds between checks of the schedules.
-MAX_CHECK_S, MIN_CHECK_S = 60.0, 1.0
-#: Seconds for which publishers may use the router's last answer.
+#: Maximum interval between checks of the schedules.
+MAX_CHECK_S = 60.0
+#: Minimum timer delay between checks of the schedules.
+MIN_CHECK_S = 1.0
+#: How long requests may reuse the router's last list of schedules and subscriptions.
 FRESH_S = 0.1
 
 
@@ -62,8 +64,8 @@ class TriggeredJobs:
 
     async def run(self) -> None:
         """Start scheduled runs until the connection to the router is closed."""
-        following_router = asyncio.create_task(self._follow_router())
-        while not following_router.done():
+        watch_task = asyncio.create_task(self._follow_router())
+        while not watch_task.done():
             self._changed.clear()
             try:
                 check = await self._store_thread.run(
@@ -76,14 +78,14 @@ class TriggeredJobs:
             with contextlib.ExitStack() as stack:
                 ends = [stack.enter_context(self._runner.end_of(id)) for id in check.blocking]
                 changed = asyncio.create_task(self._changed.wait())
-                events: list[asyncio.Future[Any]] = [changed, following_router, *ends]
+                events: list[asyncio.Future[Any]] = [changed, watch_task, *ends]
                 await asyncio.wait(
                     events,
                     timeout=min(max(check.next_at - time.time(), MIN_CHECK_S), MAX_CHECK_S),
                     return_when=asyncio.FIRST_COMPLETED,
                 )
                 changed.cancel()
-        following_router.result()  # raises the task's error
+        watch_task.result()  # raises the task's error
 
     async def full_name(self, name: str, service: str) -> str:
         """Resolve a function name to its full name.
@@ -92,10 +94,10 @@ class TriggeredJobs:
         the job later fails with the router's error.
         """
         try:
-            answer = await self._router.query("function", function=name, id=service)
+            reply = await self._router.query("function", function=name, id=service)
         except CallError:
             return name
-        return str(answer.get("function", name))
+        return str(reply.get("function", name))
 
     async def publish(
         self, events: Sequence[Mapping[str, Any]], call: Call, *, environment: str = ""
@@ -106,7 +108,7 @@ class TriggeredJobs:
         `SpecError` for an invalid event or an unknown environment.
         """
         now = time.time()
-        read = [
+        parsed_events = [
             read_event(fields, id=f"{call.id}-{number}", source=call.caller or "funker", now=now)
             for number, fields in enumerate(events)
         ]
@@ -129,7 +131,7 @@ class TriggeredJobs:
                     {"method": "POST", "path": "/", "query": "", "headers": event.headers()}
                 ),
             )
-            for event in read
+            for event in parsed_events
             for function in subscribers(event.attributes["type"], hearing)
         ]
         ids = await self._store_thread.run(lambda store: event_jobs.add(store, jobs, now))
@@ -139,7 +141,7 @@ class TriggeredJobs:
             ids_by_source.setdefault(job.source, {})[job.function] = id
         return [
             {"id": event.attributes["id"], "jobs": ids_by_source.get(f"event:{event.key}", {})}
-            for event in read
+            for event in parsed_events
         ]
 
     def _reached(self, environment: str, call: Call) -> list[Environment]:
@@ -149,10 +151,15 @@ class TriggeredJobs:
             hint = "Leave it out for production. An environment exists only with functions."
             raise SpecError("environment", f"there is no environment {environment}", hint=hint)
         # Trust only the key, which is authenticated. A caller can claim any service.
-        if (own := self.environments.of(call.caller)) and own.is_preview:
-            if named and own not in named:
-                raise SpecError("environment", f"the events of {own.name} stay there")
-            return [own]
+        if (
+            caller_environment := self.environments.of(call.caller)
+        ) and caller_environment.is_preview:
+            if named and caller_environment not in named:
+                raise SpecError(
+                    "environment",
+                    f"the events of {caller_environment.name} can't leave that preview",
+                )
+            return [caller_environment]
         if len(named) > 1 and named[0].is_preview:
             hint = f"Name the project, too: {named[0].whole_name}."
             raise SpecError("environment", f"several projects have {environment}", hint=hint)

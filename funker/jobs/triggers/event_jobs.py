@@ -26,10 +26,10 @@ def add(store: Store, jobs: Sequence[NewJob], now: float) -> list[str]:
         ]
 
 
-def _resolve_conflict(store: Store, job: NewJob, known_id: str, now: float) -> str:
-    known = store.locked(known_id)
-    if known is None:  # removed just now
-        return known_id
+def _resolve_conflict(store: Store, job: NewJob, existing_id: str, now: float) -> str:
+    known = store.locked(existing_id)
+    if existing is None:  # deleted in the meantime
+        return existing_id
     if _identity(known) != _identity(job):
         # A key collision: source `a#b` with ID `c`, and source `a` with ID `b#c`. The digest can't
         # collide with an ordinary key, because those all contain `#`.
@@ -37,9 +37,9 @@ def _resolve_conflict(store: Store, job: NewJob, known_id: str, now: float) -> s
         job = job._replace(source=f"event:{digest}")
     elif known.caller != job.caller and _is_unauthorized(known):
         # A publisher that may not call the subscriber must not suppress the events of others.
-        store.remove([known_id])
+        store.remove([existing_id])
     else:
-        return known_id
+        return existing_id
     return add(store, [job], now)[0]
 
 
@@ -50,5 +50,5 @@ def _identity(job: Job | NewJob) -> tuple[str, str]:
 
 def _is_unauthorized(job: Job) -> bool:
     """Whether the router rejected the job's first call as unauthorized, so nothing has run."""
-    is_dead_at_once = job.state == State.DEAD and job.attempt == 1
-    return is_dead_at_once and json.loads(job.error)["code"] == Unauthorized.code
+    failed_first_attempt = job.state == State.DEAD and job.attempt == 1
+    return failed_first_attempt and json.loads(job.error)["code"] == Unauthorized.code

@@ -50,11 +50,11 @@ def read_event(fields: Mapping[str, Any], *, id: str, source: str, now: float) -
 
     Raises `SpecError`.
     """
-    given = {name: value for name, value in fields.items() if value is not None}
-    content_type, data = _data(given)
+    remaining_fields = {name: value for name, value in fields.items() if value is not None}
+    content_type, data = _data(remaining_fields)
     time = rfc3339(datetime.fromtimestamp(now, UTC))
     attributes = {"specversion": "1.0", "id": id, "source": source, "time": time}
-    for name, value in given.items():
+    for name, value in remaining_fields.items():
         if not _is_name(name):
             hint = "Use lower-case letters and digits."
             raise SpecError(name, "invalid name for an attribute", hint=hint)
