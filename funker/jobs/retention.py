@@ -59,7 +59,7 @@ async def sweep(store_thread: StoreThread, retention: Retention, now: float) -> 
     """Delete the jobs that exceed the age or size limits. Raises store errors."""
     size_cutoff = await _size_cutoff(store_thread, retention.done_bytes)
     done_cutoff = max(now - retention.done_s, size_cutoff)
-    for is_dead, before in ((False, done), (True, now - retention.dead_s)):
+    for is_dead, before in ((False, done_cutoff), (True, now - retention.dead_s)):
 
         def remove_batch(store: Store, before: float = before, is_dead: bool = is_dead) -> int:
             return store.remove_old(before, is_dead=is_dead)

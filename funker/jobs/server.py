@@ -115,8 +115,8 @@ async def serve(environ: Mapping[str, str]) -> None:
         (JOBS, partial(jobs_function.handle, jobs), SLOTS, in_json(limit)),
         (ASYNC, AsyncFunctions(jobs), SLOTS, limit),
         (CALLBACK, callback_sender.CallbackSender(hosts), callback_sender.SLOTS, limit),
-        (PAGE, partial(dashboard_function.handle, page), PAGE_SLOTS, limit),
-        (SIGN_IN, partial(handle_sign_in, page), PAGE_SLOTS, limit),
+        (PAGE, partial(dashboard_function.handle, dashboard), PAGE_SLOTS, limit),
+        (SIGN_IN, partial(handle_sign_in, dashboard), PAGE_SLOTS, limit),
     ]
     services = [
         PlatformFunction(name, handler, router=address, keys=keys, slots=slots, max_body=body_limit)

@@ -73,11 +73,11 @@ class DueJobs:
         heads = {job.function: job.id for job in reversed([*due])}
         previous = self._next
         self._next = {
-            name: known[name] if name in known and known[name][0] == id else (id, now)
+            name: previous[name] if name in previous and previous[name][0] == id else (id, now)
             for name, id in heads.items()
         }
-        why = f"{running} others run or wait" if running else ""
-        return [Fact("due", name, why, now - since) for name, (_, since) in self._next.items()]
+        reason = f"{running} others run or wait" if running else ""
+        return [Fact("due", name, reason, now - since) for name, (_, since) in self._next.items()]
 
 
 class StoppedWork:

@@ -100,8 +100,12 @@ class Jobs:
 
         async def visible(query: Callable[[Store], list[Job]]) -> list[Job]:
             candidates = await self.store_thread.run(query)
-            own = [job for job in candidates if caller == job.caller or job.function == or_of]
-            return candidates if len(own) < len(candidates) and await self.sees_all(caller) else own
+            owned = [job for job in candidates if caller == job.caller or job.function == or_of]
+            return (
+                candidates
+                if len(owned) < len(candidates) and await self.sees_all(caller)
+                else owned
+            )
 
         matches = await visible(lambda store: [job] if (job := store.get(id)) else [])
         if not matches and caller != ANYBODY:

@@ -178,7 +178,7 @@ class Inspect(OneJob):
         http = {"http": json.loads(job.http)} if job.http else {}
         status = serialize.describe(job, jobs.runner.stopped)
         calls = job_retries.last_calls(job)
-        return {**about, "input": job_input, **http, **serialize.result(job), "calls": calls}
+        return {**status, "input": job_input, **http, **serialize.result(job), "calls": calls}
 
 
 class Result(OneJob):

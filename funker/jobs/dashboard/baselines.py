@@ -87,37 +87,41 @@ class Paces:
         }
         self.is_whole = True
         deadline = math.inf if compares_all else time.monotonic() + BUDGET_S
-        has_begun = False
+        has_loaded_one = False
         since = _minutes_ago(RECENT_MIN, now)
         for name, rollups in by_function.items():
-            present = functions.get(name, Present())
-            if not present.version:
-                present = present._replace(version=rollups[-1].version)
+            current = functions.get(name, Present())
+            if not current.version:
+                current = current._replace(version=rollups[-1].version)
             # A removed function may have had the same name and version number.
-            own = [rollup for rollup in rollups if rollup.at >= present.created]
-            recent = [rollup for rollup in own if rollup.version == present.version]
-            last = [rollup for rollup in recent if rollup.at >= since]
-            counts = Counts.of(last)
-            past = self._pasts.get(name)
-            said = previous_latencies.get(name)
-            if past is not None and past.present != present:
-                past = said = None
-            if counts.calls >= FEWEST and (past is None or now >= past.read_at + PAST_S):
-                if not has_begun or time.monotonic() < deadline:
-                    has_begun = True
-                    past = self._past(name, present, now)
-                    self._pasts[name] = past
+            since_created = [rollup for rollup in rollups if rollup.at >= current.created]
+            version_rollups = [
+                rollup for rollup in since_created if rollup.version == current.version
+            ]
+            recent_rollups = [rollup for rollup in version_rollups if rollup.at >= since]
+            counts = Counts.of(recent_rollups)
+            baseline = self._pasts.get(name)
+            previous = previous_latencies.get(name)
+            if baseline is not None and baseline.present != current:
+                baseline = previous = None
+            if counts.calls >= FEWEST and (baseline is None or now >= baseline.read_at + PAST_S):
+                if not has_loaded_one or time.monotonic() < deadline:
+                    has_loaded_one = True
+                    baseline = self._past(name, current, now)
+                    self._pasts[name] = baseline
                 else:
                     self.is_whole = False
-            past = past or _Past(present, now)
-            earlier = past.earlier
+            baseline = baseline or _Past(current, now)
+            earlier = baseline.earlier
             if earlier.calls < FEWEST:  # the version was new when its baseline was loaded
-                earlier = Counts.of(rollup for rollup in recent if rollup.at < since)
-            of_all = [rollup for rollup in own if rollup.at >= since]
-            mended = self._mended(name, present, of_all, previous_latencies.get(name, UNKNOWN))
+                earlier = Counts.of(rollup for rollup in version_rollups if rollup.at < since)
+            recent_all_versions = [rollup for rollup in since_created if rollup.at >= since]
+            recovery = self._mended(
+                name, current, recent_all_versions, previous_latencies.get(name, UNKNOWN)
+            )
             self.paces[name] = pace(
-                counts, past.before, earlier, version=past.since, last=said or UNKNOWN
-            )._replace(**mended)
+                counts, baseline.before, earlier, version=baseline.since, last=previous or UNKNOWN
+            )._replace(**recovery)
 
     def _mended(
         self, name: str, current: Present, recent: list[CallMinute], previous: Pace
@@ -134,12 +138,14 @@ class Paces:
         if counts.calls < FEWEST:
             return {}
         version = old_rollups[-1].version
-        new = (rollup for rollup in recent if rollup.version == current.version)
-        at = next((rollup.at for rollup in new), old_rollups[-1].at + MINUTE_S)
-        past = self._past(name, current._replace(version=version), at)
+        new_rollups = (rollup for rollup in recent if rollup.version == current.version)
+        replaced_at = next((rollup.at for rollup in new_rollups), old_rollups[-1].at + MINUTE_S)
+        baseline = self._past(name, current._replace(version=version), replaced_at)
         previous = Pace(previous.is_slower or previous.slow_version == version)
-        was = pace(counts, past.before, past.earlier, version=past.since, last=previous)
-        return {"slow_version": version, "mended_at": at} if was.is_slower else {}
+        old_latency = pace(
+            counts, baseline.before, baseline.earlier, version=baseline.since, last=previous
+        )
+        return {"slow_version": version, "mended_at": replaced_at} if old_latency.is_slower else {}
 
     def last_calls(self, now: float, functions: Mapping[str, Present]) -> dict[str, float]:
         """Return the time of each idle function's last call, or 0 if it had none within a week."""
@@ -147,29 +153,29 @@ class Paces:
         self._last_calls = {}
         for name, (_, created) in functions.items():
             if name not in self.minutes and now >= created + QUIET_S:
-                read_at, at = cached.get((name, created), (-math.inf, 0.0))
+                read_at, called_at = cached.get((name, created), (-math.inf, 0.0))
                 if now >= read_at + PAST_S:
                     read_at = now
-                    at = self._store.last(name, created)
-                self._last_calls[name, created] = read_at, at
+                    called_at = self._store.last(name, created)
+                self._last_calls[name, created] = read_at, called_at
         return {name: called_at for (name, _), (_, called_at) in self._last_calls.items()}
 
     def _past(self, function: str, current: Present, now: float) -> _Past:
-        version, born = current
+        version, created = current
         until = _minutes_ago(RECENT_MIN, now)
-        own = minutes = self._store.sample(function, version, born, now)
+        current_rollups = rollups = self._store.sample(function, version, created, now)
         before = Counts()
         since = version
         for _ in range(MAX_BACK):
-            began = minutes[0].at if minutes else now
-            last = self._store.version_before(function, since, born, began)
-            if last is None:
+            began = rollups[0].at if rollups else now
+            previous_version = self._store.version_before(function, since, created, began)
+            if previous_version is None:
                 break
-            minutes = self._store.sample(function, last, born, began + MINUTE_S)
-            if (before := Counts.of(minutes)).calls >= FEWEST:
+            rollups = self._store.sample(function, previous_version, created, began + MINUTE_S)
+            if (before := Counts.of(rollups)).calls >= FEWEST:
                 break
-            since = last
-        earlier = Counts.of(rollup for rollup in own if rollup.at < until)
+            since = previous_version
+        earlier = Counts.of(rollup for rollup in current_rollups if rollup.at < until)
         return _Past(current, now, before, since, earlier)
 
 

@@ -35,19 +35,19 @@ class Calls(PageRequest):
     limit: int = Field(default=20, ge=1, le=200)
 
     async def answer(self, context: Page, viewer: Asker) -> object:
-        wanted = self.model_dump(exclude={"function"})
-        found = await context.history.find(
-            HistoryQuery(**wanted), function=self.function, grants=viewer.grants
+        filters = self.model_dump(exclude={"function"})
+        history_page = await context.history.find(
+            HistoryQuery(**filters), function=self.function, grants=viewer.grants
         )
-        records = [CallRecord.from_json(fields) for fields in found["calls"]]
-        contents = await context.history.contents(
+        records = [CallRecord.from_json(fields) for fields in history_page["calls"]]
+        samples = await context.history.contents(
             [record.id for record in records], grants=viewer.grants
         )
-        return [_brief(record, contents.get(record.id)) for record in records]
+        return [_brief(record, samples.get(record.id)) for record in records]
 
 
 def _brief(record: CallRecord, sample: CallContents | None) -> dict[str, Any]:
-    given = (sample.input or sample.query) if sample else ""
+    input_text = (sample.input or sample.query) if sample else ""
     return {
         "id": record.id,
         "function": record.function,
@@ -58,7 +58,7 @@ def _brief(record: CallRecord, sample: CallContents | None) -> dict[str, Any]:
         "took_ms": record.took_ms,
         "queue_ms": record.queue_ms or 0,
         "cold_ms": record.cold_ms or 0,
-        "input": given[:BRIEF],
+        "input": input_text[:BRIEF],
     }
 
 
@@ -72,14 +72,14 @@ class OneCall(PageRequest):
     id: str = Field(pattern="^[0-9a-f]{4,32}$")
 
     async def answer(self, context: Page, viewer: Asker) -> object:
-        give_up = time.monotonic() + STORED_S
-        found = None
+        deadline = time.monotonic() + STORED_S
+        sample = None
         while True:
             if record := await context.history.find_one(self.id, grants=viewer.grants):
-                contents = await context.history.contents([record.id], grants=viewer.grants)
-                found = contents.get(record.id)
-            is_new = record is None or time.time() < (record.at or 0.0) + STORED_S
-            if found or not is_new or time.monotonic() > give_up:
+                samples = await context.history.contents([record.id], grants=viewer.grants)
+                sample = samples.get(record.id)
+            is_recent = record is None or time.time() < (record.at or 0.0) + STORED_S
+            if sample or not is_recent or time.monotonic() > deadline:
                 break
             await asyncio.sleep(STORED_S / 10)
         if record is None:
@@ -91,7 +91,7 @@ class OneCall(PageRequest):
         return {
             **record.to_json(),
             "took_ms": record.took_ms,
-            "contents": found and found._asdict(),
+            "contents": sample and sample._asdict(),
             "tree": [_brief(related, None) for related in tree],
         }
 

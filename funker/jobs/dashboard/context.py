@@ -73,8 +73,8 @@ class Page:
             result = request.result(await self._router.run_routed(request.call(deadline=FLEET_S)))
         except CallError:
             result = None
-        recent = {key: entry for key, entry in self._answers.items() if now < entry[0] + KNOWN_S}
-        self._answers = {**recent, key: (now, result)}
+        unexpired = {key: entry for key, entry in self._answers.items() if now < entry[0] + KNOWN_S}
+        self._answers = {**unexpired, key: (now, result)}
         return result
 
 

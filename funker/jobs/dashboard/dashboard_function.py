@@ -26,16 +26,16 @@ REQUESTS: Mapping[str, type[PageRequest]] = {
 }
 
 
-async def handle(page: Page, call: Call) -> object:
+async def handle(context: Page, call: Call) -> object:
     """Handle a call of `funker.page`. Raises `FunkerError`."""
     request_class, fields = read_request(call, REQUESTS)
-    grants = await page.history.grants(call.caller)
-    asker = Asker(call.caller, tuple(grants), accepts_gzip(call))
+    grants = await context.history.grants(call.caller)
+    viewer = Asker(call.caller, tuple(grants), accepts_gzip(call))
     try:
-        answer = await request_class(**fields).answer(page, asker)
+        result = await request_class(**fields).answer(context, viewer)
     except NoSuchCall as error:
         if call.http is None:
             raise
-        said = {"error": "not_found", "message": error.message, "hint": error.hint}
-        return json_answer(404, said)
-    return answer if isinstance(answer, Result) else as_result(answer, compress=asker.gzip)
+        error_fields = {"error": "not_found", "message": error.message, "hint": error.hint}
+        return json_answer(404, error_fields)
+    return result if isinstance(result, Result) else as_result(result, compress=viewer.gzip)

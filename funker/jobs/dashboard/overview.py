@@ -51,17 +51,19 @@ class States(NamedTuple):
     def describe(self, name: str, can_see: Sees) -> dict[str, Any]:
         """Return a function's status as JSON, hiding the functions that the viewer may not see."""
         status = self.functions[name]
-        found = self.troubles.get(name, ())
+        conditions = self.troubles.get(name, ())
         recent = status.recent
-        own = self.environments.of(name)
+        environment = self.environments.of(name)
         preview = (
-            {"preview": own.whole_name, "expires": own.expires} if own and own.is_preview else {}
+            {"preview": environment.whole_name, "expires": environment.expires}
+            if environment and environment.is_preview
+            else {}
         )
         return {
             **preview,
             "name": name,
-            "level": level(found),
-            "troubles": [self._shown(name, condition, can_see) for condition in found],
+            "level": level(conditions),
+            "troubles": [self._shown(name, condition, can_see) for condition in conditions],
             "rate": round(status.arrivals, 3),
             "calls": recent.calls,
             "errors": recent.errors,
@@ -75,10 +77,10 @@ class States(NamedTuple):
     def _shown(self, name: str, condition: Trouble, can_see: Sees) -> dict[str, Any]:
         affects = [*filter(can_see, self.affected.get((name, condition.kind), ()))]
         if condition.cause and not can_see(condition.cause):
-            says = condition.says.replace(condition.cause, "another function")
-            condition = condition._replace(cause="", says=says)
-        known = {name: value for name, value in condition.to_json().items() if value}
-        return {**known, "affects": affects}
+            message = condition.says.replace(condition.cause, "another function")
+            condition = condition._replace(cause="", says=message)
+        fields = {name: value for name, value in condition.to_json().items() if value}
+        return {**fields, "affects": affects}
 
     def callers(self, name: str) -> list[str]:
         """Return the functions that have recently called this one."""
@@ -140,21 +142,23 @@ class FunctionStates:
         if self._store_works():  # otherwise, stale metrics are better than none
             with contextlib.suppress(QueueFull, BadStore):
                 await self._read_store(now, current_versions, is_whole=is_whole)
-        paces = self._paces.paces
+        latencies = self._paces.paces
         functions = {
-            name: _with_minutes(function, paces.get(name, UNKNOWN))
+            name: _with_minutes(function, latencies.get(name, UNKNOWN))
             for name, function in functions.items()
         }
-        found = troubles(functions, paces, self._dead, status.facts, self._awaiting)
-        for name, at in self._last_calls.items():
+        conditions = troubles(functions, latencies, self._dead, status.facts, self._awaiting)
+        for name, called_at in self._last_calls.items():
             if name in functions:
-                found[name] += about_quiet(functions[name], at, now)
+                conditions[name] += about_quiet(functions[name], called_at, now)
         affected: dict[tuple[str, str], list[str]] = {}
-        for name, theirs in found.items():
-            for each in theirs:
-                affected.setdefault((each.cause, each.kind), []).append(name)
+        for name, function_conditions in conditions.items():
+            for condition in function_conditions:
+                affected.setdefault((condition.cause, condition.kind), []).append(name)
         environments = Environments(map(Environment.from_json, status.environments))
-        return States(now, functions, found, dict(paces), self._lines(now), affected, environments)
+        return States(
+            now, functions, conditions, dict(latencies), self._lines(now), affected, environments
+        )
 
     async def _read_store(
         self, now: float, current_versions: Mapping[str, Present], *, is_whole: bool
@@ -173,14 +177,14 @@ class FunctionStates:
 
     def _lines(self, now: float) -> dict[str, list[float | None]]:
         first_minute = int(now // MINUTE_S) - LINE_MIN
-        lines = {}
-        for name, minutes in self._paces.minutes.items():
-            places: list[list[CallMinute]] = [[] for _ in range(LINE_MIN)]
-            for each in minutes:
-                if 0 <= (place := each.at // MINUTE_S - first_minute) < LINE_MIN:
-                    places[place].append(each)
-            lines[name] = [quantile_ms(Counts.of(bucket).took, 0.5) for bucket in places]
-        return lines
+        sparklines = {}
+        for name, rollups in self._paces.minutes.items():
+            buckets: list[list[CallMinute]] = [[] for _ in range(LINE_MIN)]
+            for rollup in rollups:
+                if 0 <= (index := rollup.at // MINUTE_S - first_minute) < LINE_MIN:
+                    buckets[index].append(rollup)
+            sparklines[name] = [quantile_ms(Counts.of(bucket).took, 0.5) for bucket in buckets]
+        return sparklines
 
 
 def _with_minutes(status: FunctionStatus, latency: Pace) -> FunctionStatus:

@@ -48,18 +48,18 @@ class InviteToApp(PageRequest):
     async def answer(self, context: Page, viewer: Asker) -> object:
         if viewer.name not in ("", CONTROL):
             raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
-        text = FOR_APP + self.credential
+        secret = FOR_APP + self.credential
         code = await context.store_thread.run(
-            lambda store: sign_in_codes.add(store, text, self.lasts)
+            lambda store: sign_in_codes.add(store, secret, self.lasts)
         )
         return {"code": code}
 
 
 async def handle_sign_in(context: Page, call: Call) -> object:
     """Handle a call of `funker.sign-in`: `{"do": "sign_in", "code": …}`. Raises `FunkerError`."""
-    kind, fields = read_request(call, {SignIn.do: SignIn})
+    request_class, fields = read_request(call, {SignIn.do: SignIn})
     token = await context.store_thread.run(
-        lambda store: sign_in_codes.take(store, kind(**fields).code)
+        lambda store: sign_in_codes.take(store, request_class(**fields).code)
     )
     if token is not None:
         return {"token": token}

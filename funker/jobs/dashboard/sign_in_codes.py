@@ -39,11 +39,13 @@ def add(database: Database, token: str, lasts: float = LASTS_S) -> str:
     with database.transaction() as connection:
         connection.execute(_codes.delete().where(_codes.c.expires_at < now))
         is_long_lived = _codes.c.expires_at > now + LASTS_S
-        kind, most = (
+        same_lifetime, max_count = (
             (is_long_lived, MAX_INVITATIONS) if lasts > LASTS_S else (~is_long_lived, MAX_CODES)
         )
-        newest = sa.select(_codes.c.id).where(kind).order_by(_codes.c.expires_at.desc())
-        connection.execute(_codes.delete().where(kind, _codes.c.id.not_in(newest.limit(most - 1))))
+        newest = sa.select(_codes.c.id).where(same_lifetime).order_by(_codes.c.expires_at.desc())
+        connection.execute(
+            _codes.delete().where(same_lifetime, _codes.c.id.not_in(newest.limit(max_count - 1)))
+        )
         connection.execute(_codes.insert().values(**row, expires_at=now + lasts))
     return code
 

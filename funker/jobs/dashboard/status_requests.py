@@ -34,7 +34,7 @@ class Me(PageRequest):
     do = "me"
 
     async def answer(self, context: Page, viewer: Asker) -> object:
-        may_fleet = viewer.sees(FLEET)
+        is_admin = viewer.sees(FLEET)
         info = await context.fleet(fleet_api.info())
         return {
             "name": viewer.name,
@@ -42,8 +42,8 @@ class Me(PageRequest):
             "may": {
                 "all": "*" in viewer.grants,
                 "jobs": viewer.sees(JOBS),
-                "fleet": may_fleet,
-                "deploy": may_fleet and bool(info and info["remote_deploy"]),
+                "fleet": is_admin,
+                "deploy": is_admin and bool(info and info["remote_deploy"]),
             },
         }
 
@@ -56,19 +56,23 @@ class Functions(PageRequest):
     new: bool = False
 
     async def answer(self, context: Page, viewer: Asker) -> object:
-        states = await context.states.read(is_new=self.new)
-        sees = viewer.sees
-        key = (states.at, viewer.grants, viewer.gzip)
+        snapshot = await context.states.read(is_new=self.new)
+        can_see = viewer.sees
+        key = (snapshot.at, viewer.grants, viewer.gzip)
         if key not in context.lists:
-            found = [states.describe(name, sees) for name in sorted(states.functions) if sees(name)]
-            value = {"at": round(states.at, 1), "functions": found}
-            answer = as_result(value, compress=viewer.gzip, good_for_s=round(FRESH_S))
+            summaries = [
+                snapshot.describe(name, can_see)
+                for name in sorted(snapshot.functions)
+                if can_see(name)
+            ]
+            value = {"at": round(snapshot.at, 1), "functions": summaries}
+            response = as_result(value, compress=viewer.gzip, good_for_s=round(FRESH_S))
             current_lists = {
                 cache_key: cached
                 for cache_key, cached in context.lists.items()
                 if cache_key[0] == snapshot.at
             }
-            context.lists = {**recent, key: answer}
+            context.lists = {**current_lists, key: response}
         return context.lists[key]
 
 
@@ -83,48 +87,52 @@ class Function(PageRequest):
     minutes: int = Field(default=60, ge=1, le=7 * 24 * 60)
 
     async def answer(self, context: Page, viewer: Asker) -> object:
-        states = await context.states.read()
-        sees = viewer.sees
+        snapshot = await context.states.read()
+        can_see = viewer.sees
         name = self.name
-        if name not in states.functions:  # the function may be new
-            states = await context.states.read(is_new=True)
-        if name not in states.functions or not sees(name):
+        if name not in snapshot.functions:  # the function may be new
+            snapshot = await context.states.read(is_new=True)
+        if name not in snapshot.functions or not can_see(name):
             raise FunctionNotFound(f"there is no function {name}", function=name)
-        until = int(states.at // MINUTE_S) * MINUTE_S
-        kept = await context.history.read(
+        until = int(snapshot.at // MINUTE_S) * MINUTE_S
+        rollups = await context.history.read(
             lambda: context.minutes.since(until - self.minutes * MINUTE_S, name)
         )
-        now = [rollup for rollup in kept if rollup.at >= until - RECENT_MIN * MINUTE_S]
+        recent_rollups = [
+            rollup for rollup in rollups if rollup.at >= until - RECENT_MIN * MINUTE_S
+        ]
         spent = {
             component: ms
-            for component, ms in Counts.of(now).spent.items()
-            if _is_shown(component, sees)
+            for component, ms in Counts.of(recent_rollups).spent.items()
+            if _is_shown(component, can_see)
         }
-        scaling = states.functions[name].scaling or {}
-        version = states.functions[name].version
-        known = await context.fleet(fleet_api.inspect(name), version=version)
-        found = {
-            **states.describe(name, sees),
-            "minutes": _series(kept, until, self.minutes),
+        scaling = snapshot.functions[name].scaling or {}
+        version = snapshot.functions[name].version
+        info = await context.fleet(fleet_api.inspect(name), version=version)
+        details = {
+            **snapshot.describe(name, can_see),
+            "minutes": _series(rollups, until, self.minutes),
             "spent": spent,
-            "callers": [*filter(sees, states.callers(name))],
+            "callers": [*filter(can_see, snapshot.callers(name))],
             "scaling": scaling.get("reason", ""),
-            "is_stopped": is_stopped(states.functions[name]),
-            "signature": read_signature(known["labels"] if known else {}).to_json(),
+            "is_stopped": is_stopped(snapshot.functions[name]),
+            "signature": read_signature(info["labels"] if info else {}).to_json(),
             "failed": await self._first(context, viewer, failed=True),
             "slowest": await self._first(
-                context, viewer, slowest=True, since=states.at - SLOWEST_S
+                context, viewer, slowest=True, since=snapshot.at - SLOWEST_S
             ),
         }
         if viewer.sees(FLEET):
-            found["versions"] = await context.fleet(fleet_api.versions(name), version=version) or []
-            found["settings"] = _settings(known) if known else None
-        return found
+            details["versions"] = (
+                await context.fleet(fleet_api.versions(name), version=version) or []
+            )
+            details["settings"] = _settings(info) if info else None
+        return details
 
     async def _first(self, context: Page, viewer: Asker, **filters: Any) -> str | None:
         query = HistoryQuery(limit=1, **filters)
-        found = await context.history.find(query, function=self.name, grants=viewer.grants)
-        return found["calls"][0]["id"] if found["calls"] else None
+        history_page = await context.history.find(query, function=self.name, grants=viewer.grants)
+        return history_page["calls"][0]["id"] if history_page["calls"] else None
 
 
 def _is_shown(component: str, can_see: Sees) -> bool:
@@ -133,16 +141,16 @@ def _is_shown(component: str, can_see: Sees) -> bool:
 
 def _series(rollups: Sequence[CallMinute], until: int, minutes: int) -> dict[str, Any]:
     """Aggregate the rollups of the `minutes` before `until` into one time series per metric."""
-    step = math.ceil(minutes / POINTS) * MINUTE_S
+    step_s = math.ceil(minutes / POINTS) * MINUTE_S
     first = until - minutes * MINUTE_S
-    points: list[list[CallMinute]] = [[] for _ in range(first, until, step)]
-    for each in rollups:
-        if first <= each.at < until:
-            points[(each.at - first) // step].append(each)
-    counts = [Counts.of(bucket) for bucket in points]
+    buckets: list[list[CallMinute]] = [[] for _ in range(first, until, step_s)]
+    for rollup in rollups:
+        if first <= rollup.at < until:
+            buckets[(rollup.at - first) // step_s].append(rollup)
+    counts = [Counts.of(bucket) for bucket in buckets]
     return {
         "first": first,
-        "step_s": step,
+        "step_s": step_s,
         "calls": [point.calls for point in counts],
         "errors": [point.errors for point in counts],
         "median_ms": [quantile_ms(point.took, 0.5) for point in counts],

@@ -20,7 +20,7 @@ class Tools(PageRequest):
     new: bool = False
 
     async def answer(self, context: Page, viewer: Asker) -> object:
-        if (known := await context.fleet(fleet_api.ls(), is_new=self.new)) is None:
+        if (functions := await context.fleet(fleet_api.ls(), is_new=self.new)) is None:
             raise RouterUnavailable(
                 "the reconciler is not responding", hint="`funker up` starts it."
             )
@@ -30,7 +30,7 @@ class Tools(PageRequest):
                 "label": labels[PARAMETERS],
                 "is_idempotent": read_policies(labels).calls.idempotent,
             }
-            for function in known
+            for function in functions
             if viewer.sees(function["name"])
             and read_signature(labels := function["labels"]).is_tool
             and CANARY not in labels

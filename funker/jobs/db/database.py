@@ -184,7 +184,7 @@ class Database:
         differs = sa.or_(*(table.c[name] != value for name, value in changed.items()))
         statement = insert.on_conflict_do_update(index_elements=keys, set_=changed, where=differs)
         with self.transaction() as connection:
-            connection.execute(put, rows)
+            connection.execute(statement, rows)
 
     def _translate(self, error: sa.exc.DBAPIError, *, is_connected: bool) -> FunkerError:
         # Neither error means that the store is unhealthy, so `on_error` isn't called.
@@ -226,10 +226,10 @@ def distinct_values(
     first = sa.select(sa.func.min(column).label("value")).where(*where)
     values_cte = first.cte("found", recursive=True)
     following = sa.select(sa.func.min(column)).where(*where, column > values_cte.c.value)
-    all = values_cte.union_all(
+    all_values = values_cte.union_all(
         sa.select(following.scalar_subquery()).where(values_cte.c.value.is_not(None))
     )
-    return sa.select(all.c.value).where(all.c.value.is_not(None))
+    return sa.select(all_values.c.value).where(all_values.c.value.is_not(None))
 
 
 def _create_engine(url: sa.URL) -> sa.Engine:

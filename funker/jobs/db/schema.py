@@ -213,8 +213,8 @@ def migrate(connection: sa.Connection, name: str) -> None:
             hint=f"Use funker {release}, or a later one.",
         )
     _add_columns(connection)
-    for step in STEPS[version - 1 :]:
-        for statement in step:
+    for migration in STEPS[version - 1 :]:
+        for statement in migration:
             connection.exec_driver_sql(statement)
     for table in metadata.sorted_tables:
         for index in table.indexes:
@@ -264,5 +264,5 @@ def _add_columns(connection: sa.Connection) -> None:
             if column.name not in existing:
                 definition = sa.schema.CreateColumn(column).compile(dialect=connection.dialect)
                 connection.exec_driver_sql(f"ALTER TABLE {table.name} ADD COLUMN {definition}")
-                if value := column.info.get(connection.dialect.name):
-                    connection.execute(table.update().values({column.name: sa.text(value)}))
+                if backfill := column.info.get(connection.dialect.name):
+                    connection.execute(table.update().values({column.name: sa.text(backfill)}))

@@ -57,8 +57,8 @@ class CallHistory:
     async def _follow(self, topic: str) -> None:
         while not self._router.is_closed:
             with contextlib.suppress(CallError):  # the router resends unacknowledged records
-                async for answer in self._router.news(topic):
-                    await self._keepers[topic](answer)
+                async for reply in self._router.news(topic):
+                    await self._keepers[topic](reply)
                     if reply["complete"]:  # a stopping router replies at once; avoid a busy loop
                         await asyncio.sleep(LAST_S)
             await asyncio.sleep(RETRY_S)
@@ -71,14 +71,14 @@ class CallHistory:
         if function or "*" not in grants:  # with "*", skip the filter: it could have too many names
             names = [function] if function else await self._run(CallHistoryStore.functions)
             functions = [name for name in names if covers(grants, name)]
-        found = await self._run(lambda store: store.find(query._replace(functions=functions)))
-        since = query.since or min((record.at or 0.0 for record in found), default=0.0)
-        now_epoch = next(iter(self._router.routers), "")
+        records = await self._run(lambda store: store.find(query._replace(functions=functions)))
+        since = query.since or min((record.at or 0.0 for record in records), default=0.0)
+        current_epoch = next(iter(self._router.routers), "")
         gaps = []
-        if not (query.id and found):
-            gaps = await self._run(lambda store: store.gaps(since, now_epoch))
+        if not (query.id and records):
+            gaps = await self._run(lambda store: store.gaps(since, current_epoch))
         return {
-            "calls": [record.to_json() for record in found],
+            "calls": [record.to_json() for record in records],
             "gaps": [gap._asdict() for gap in gaps],
         }
 
@@ -140,13 +140,13 @@ class CallHistory:
         await keep_trying(lambda: self._run(lambda store: store.add(records, router)))
 
     async def _store_minutes(self, reply: Mapping[str, Any]) -> None:
-        minutes = [CallMinute.from_json(row) for row in _rows(reply)]
+        rollups = [CallMinute.from_json(row) for row in _rows(reply)]
         epoch = reply["epoch"]
-        await keep_trying(lambda: self._run(lambda _: self._minutes.add(minutes, epoch)))
+        await keep_trying(lambda: self._run(lambda _: self._minutes.add(rollups, epoch)))
 
     async def _store_contents(self, reply: Mapping[str, Any]) -> None:
-        contents = [CallContents.from_json(row) for row in _rows(reply)]
-        await keep_trying(lambda: self._run(lambda store: store.add_contents(contents)))
+        samples = [CallContents.from_json(row) for row in _rows(reply)]
+        await keep_trying(lambda: self._run(lambda store: store.add_contents(samples)))
 
     async def _run(self, work: Callable[[CallHistoryStore], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, self._store)

@@ -152,9 +152,9 @@ class CallHistoryStore:
 
     def add_contents(self, samples: Sequence[CallContents]) -> None:
         rows = []
-        for each in sorted(samples):
-            text = json.dumps(each._asdict())
-            row = {"id": each.id, "ended_at": each.at, "size": ROW_OVERHEAD + len(text)}
+        for sample in sorted(samples):
+            text = json.dumps(sample._asdict())
+            row = {"id": sample.id, "ended_at": sample.at, "size": ROW_OVERHEAD + len(text)}
             rows.append({**row, "contents": text})
         self._database.upsert(_contents, rows)
 
@@ -187,8 +187,8 @@ class CallHistoryStore:
             query = query.where(_c.failed)
         with self._database.reading() as connection:
             if search.after:
-                last = sa.select(sort_column, _c.id).where(_c.id == search.after)
-                if (row := connection.execute(last).first()) is None:
+                cursor = sa.select(sort_column, _c.id).where(_c.id == search.after)
+                if (row := connection.execute(cursor).first()) is None:
                     return []
                 query = query.where(
                     sa.tuple_(sort_column, _c.id) < sa.tuple_(*map(sa.literal, row))
@@ -212,14 +212,16 @@ class CallHistoryStore:
                 if not (level := records(_c.id == level[0].parent, limit=1)):
                     break
                 root = level
-            found = {record.id: record for record in root}
+            records_by_id = {record.id: record for record in root}
             level = root
-            while level and len(found) < MAX_TREE:
+            while level and len(records_by_id) < MAX_TREE:
                 parents = [record.id for record in level]
-                below = records(_HAS_PARENT, _c.parent.in_(parents), limit=MAX_TREE - len(found))
-                level = [record for record in below if record.id not in found]
-                found |= {record.id: record for record in level}
-            return [*found.values()]
+                children = records(
+                    _HAS_PARENT, _c.parent.in_(parents), limit=MAX_TREE - len(records_by_id)
+                )
+                level = [record for record in children if record.id not in records_by_id]
+                records_by_id |= {record.id: record for record in level}
+            return [*records_by_id.values()]
 
     def functions(self) -> list[str]:
         with self._database.reading() as connection:
@@ -246,13 +248,13 @@ class CallHistoryStore:
             connection.execute(_routers.delete().where(_routers.c.heard_at < before))
         removed = 0
         for table, max_bytes in ((_records, MAX_BYTES), (_contents, MAX_CONTENTS)):
-            since = max(before, self._size_cutoff(table, max_bytes))
+            cutoff = max(before, self._size_cutoff(table, max_bytes))
             oldest = (
-                sa.select(table.c.id).where(table.c.ended_at < since).order_by(table.c.ended_at)
+                sa.select(table.c.id).where(table.c.ended_at < cutoff).order_by(table.c.ended_at)
             )
             with self._database.transaction() as connection:
-                old = table.delete().where(table.c.id.in_(oldest.limit(REMOVE_BATCH)))
-                removed += connection.execute(old).rowcount
+                delete = table.delete().where(table.c.id.in_(oldest.limit(REMOVE_BATCH)))
+                removed += connection.execute(delete).rowcount
         return removed
 
     def _size_cutoff(self, table: sa.Table, max_bytes: int) -> float:
@@ -265,5 +267,7 @@ class CallHistoryStore:
             total, count = connection.execute(query).one()
             if (total or 0) <= max_bytes:
                 return 0.0
-            kept = sa.select(table.c.ended_at).order_by(table.c.ended_at.desc()).limit(1)
-            return connection.scalar(kept.offset(max(int(count * max_bytes / total) - 1, 0))) or 0.0
+            newest = sa.select(table.c.ended_at).order_by(table.c.ended_at.desc()).limit(1)
+            return (
+                connection.scalar(newest.offset(max(int(count * max_bytes / total) - 1, 0))) or 0.0
+            )

@@ -82,10 +82,10 @@ class MinutesStore:
         """Return about `SAMPLE_SIZE` rollups of a version, evenly spaced from `since` to `at`."""
         filters = (_c.function == function, _c.version == version, _c.at >= since, _c.at < at)
         query = sa.select(_minutes).where(*filters).order_by(_c.at)
-        found = self._read(query.limit(SAMPLE))
-        if len(found) < SAMPLE:
-            return found
-        first = found[0].at // MINUTE_S * MINUTE_S
+        rollups = self._read(query.limit(SAMPLE))
+        if len(rollups) < SAMPLE:
+            return rollups
+        first = rollups[0].at // MINUTE_S * MINUTE_S
         last = int(at // MINUTE_S) * MINUTE_S
         step = max(1, (last - first) // MINUTE_S // SAMPLE) * MINUTE_S
         return self._read(query.where(_c.at.in_(range(first, last, step))))

@@ -37,8 +37,8 @@ def with_own_key(store: Store, job: NewJob) -> NewJob:
     scoped = job._replace(idempotency_key=f"{job.idempotency_key}{_SEPARATOR}{digest}")
     if store.duplicate_of(scoped) is not None:
         return scoped
-    known = store.duplicate_of(job)
-    is_unrelated = known and known.body != job.body and _address(known) != _address(job)
+    existing = store.duplicate_of(job)
+    is_unrelated = existing and existing.body != job.body and _address(existing) != _address(job)
     return scoped if is_unrelated else job
 
 

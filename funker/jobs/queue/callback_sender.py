@@ -141,13 +141,13 @@ class CallbackSender:
             self._resolvers, lambda: socket.getaddrinfo(url.host, url.port, type=socket.SOCK_STREAM)
         )
         allowed = []
-        why = ""
+        reason = ""
         for *_, (address, *_rest) in address_infos:
             text = str(address)
-            why = self._hosts.refusal(
+            reason = self._hosts.refusal(
                 url, ip_address(text.partition("%")[0]), is_anonymous=is_anonymous
             )
-            if not why:
+            if not reason:
                 allowed.append(text)
         if not allowed:
             raise Unauthorized(reason, hint=f"Set {SETTING} to change which hosts are allowed.")

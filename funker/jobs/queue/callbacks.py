@@ -92,25 +92,28 @@ def create(job: Job, ended: Ended, now: float, *, max_body: int = MAX_BODY) -> l
     if isinstance(outcome, Error):
         status = CODES.get(outcome.code, CallError).status
         fields = {"error": outcome.code, "message": outcome.message, "hint": outcome.hint}
-        kind = JSON
+        content_type = JSON
         body = json.dumps(fields).encode()
     else:
         status = outcome.http["status"] if outcome.http else 200
-        kind = outcome.content_type
+        content_type = outcome.content_type
         body = outcome.body or b""
-    own = [
+    callback_headers = [
         ("X-Call-Id", serialize.call_label(job)),
         ("X-Function-Name", job.function),
         ("X-Function-Status", str(status)),
         ("X-Duration-Seconds", f"{now - (job.started_at or now):f}"),
     ]
-    headers = [*own, *_answer_headers(outcome, without={name.lower() for name, _ in own})]
+    headers = [
+        *callback_headers,
+        *_answer_headers(outcome, without={name.lower() for name, _ in callback_headers}),
+    ]
     request = {"method": "POST", "path": job.callback, "query": "", "headers": headers}
     return [
         NewJob(
             CALLBACK,
             body,
-            kind,
+            content_type,
             source=source,
             caller=job.caller,
             retries=RETRIES,
@@ -123,9 +126,9 @@ def _answer_headers(outcome: Result | Error, *, without: set[str]) -> list[tuple
     if isinstance(outcome, Error) or not outcome.http:
         return []
     remaining_bytes = MAX_HEADERS
-    found = []
+    headers = []
     for name, value in outcome.http["headers"]:
         remaining_bytes -= len(json.dumps([name, value])) + 2
         if remaining_bytes >= 0 and name.lower() not in without | _DROPPED_HEADERS:
-            found.append((name, value))
-    return found
+            headers.append((name, value))
+    return headers

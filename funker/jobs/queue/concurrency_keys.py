@@ -23,12 +23,16 @@ def admit(database: Database, function: str, concurrency_key: str, now: float) -
     """Mark held jobs with this key as due, up to the limit of the first job in line."""
     if not concurrency_key:
         return
-    its = (_c.function == function, _c.share == concurrency_key)
-    held = sa.select(_c.id, _c.at_once).where(IS_HELD, *its).order_by(_c.priority.desc(), _c.due_at)
+    same_key = (_c.function == function, _c.share == concurrency_key)
+    held = (
+        sa.select(_c.id, _c.at_once)
+        .where(IS_HELD, *same_key)
+        .order_by(_c.priority.desc(), _c.due_at)
+    )
     with database.transaction() as connection:
         database.lock()
-        taken = connection.scalar(sa.select(sa.func.count()).where(HAS_TURN, *its)) or 0
+        active = connection.scalar(sa.select(sa.func.count()).where(HAS_TURN, *same_key)) or 0
         if first := connection.execute(held.limit(1)).first():
-            next_ones = held.with_only_columns(_c.id).limit(max(first.at_once - taken, 0))
-            admitted = jobs.update().where(_c.id.in_(next_ones), IS_HELD)
+            next_ids = held.with_only_columns(_c.id).limit(max(first.at_once - active, 0))
+            admitted = jobs.update().where(_c.id.in_(next_ids), IS_HELD)
             connection.execute(admitted.values(is_held=False, is_due=True, due_at=now))

@@ -96,14 +96,14 @@ class Runner:
             self._wake.clear()
             if time.monotonic() >= self._renew_at:
                 await self._renew()
-            previous = clock_offset
+            previous_offset = clock_offset
             clock_offset = time.time() - time.monotonic()
             if clock_offset < previous_offset - CHECK_S:  # also true in the first iteration
                 await self._query(lambda store: store.limit_retry_delays(time.time()))
-            wait = await self._start_due_jobs()
-            if wait:
+            wait_s = await self._start_due_jobs()
+            if wait_s:
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(wait):
+                    async with asyncio.timeout(wait_s):
                         await self._wake.wait()
 
     async def listen(self) -> None:
@@ -154,7 +154,7 @@ class Runner:
             self._router.cancel(retries.call_id(job))
 
     async def _renew(self) -> None:
-        """Renew the lease, and reconcile the calls in flight with the jobs that this process owns."""
+        """Renew the lease, and reconcile the calls in flight with the jobs this process owns."""
         renewed_at, owned = await self._query(lambda store: (time.monotonic(), store.renew_lease()))
         self._renew_at = renewed_at + RENEW_S
         if self._store_thread.store.is_shared:
@@ -169,10 +169,12 @@ class Runner:
             self._held_until = math.inf
         self._abandon([id for id in self._running if id not in owned])
         # Query again, because jobs may have finished since the renewal.
-        unknown = [id for id in owned if id not in self._running]
-        if unknown and (found := await self._query(lambda store: store.running(unknown))):
+        untracked_ids = [id for id in owned if id not in self._running]
+        if untracked_ids and (
+            inherited_jobs := await self._query(lambda store: store.running(untracked_ids))
+        ):
             log.info("recovering the outcomes of %d jobs that were running", len(inherited_jobs))
-            for job in found:
+            for job in inherited_jobs:
                 self._start(job, again=True)
             self._routers = {}  # the next check records the current router for these calls
         for id, cancel_requested in owned.items():

@@ -30,10 +30,10 @@ def find(
 
     def is_match(job: Job) -> bool:
         fields = (job.body.decode(errors="replace"), job.error, job.idempotency_key or "", job.id)
-        whole = " ".join((*fields, job.function)).lower()
-        return all(plain in whole or escaped in whole for plain, escaped in words)
+        haystack = " ".join((*fields, job.function)).lower()
+        return all(plain in haystack or escaped in haystack for plain, escaped in words)
 
     matches: list[Job] = []
-    for each in [state] if state else State:
-        matches += islice(filter(is_match, latest(state=each, limit=SEARCHED)), limit)
+    for searched_state in [state] if state else State:
+        matches += islice(filter(is_match, latest(state=searched_state, limit=SEARCHED)), limit)
     return sorted(matches, key=lambda job: -job.created_at)[:limit]

@@ -125,7 +125,7 @@ def begin(
         step = step._replace(state=State.DONE, answer=b"null", answer_type=JSON, ended_at=now)
     elif is_due:
         timeout_error = json.dumps({"message": f"timed out waiting for the signal {name!r}"})
-        step = step._replace(state=State.DEAD, error=late, ended_at=now)
+        step = step._replace(state=State.DEAD, error=timeout_error, ended_at=now)
     elif step.state == State.WAITING:  # recording the attempt allows this call to suspend the job
         step = step._replace(attempt=job.attempt)
     return _put(store, stored, step)
@@ -174,7 +174,7 @@ def answer(
         message = f"the job's step results would total {size} bytes, the limit is {MAX_BYTES}"
         if step.state != State.RUNNING:
             raise SpecError("value", message, hint="Send a reference to the data instead.")
-        failure = {"message": f"{why}. Return a reference to the data", "permanent": True}
+        failure = {"message": f"{message}. Return a reference to the data", "permanent": True}
         return fail(store, job, now, name=name, run=step.run, failure=failure), True
     if step.state == State.WAITING:
         store.wake_paused(job.id, now)
@@ -219,9 +219,9 @@ def _progress(store: Store, job: Job, outcome: Result | Error, now: float) -> Pr
     if not (waiting := _reasons_to_pause(job, job_steps, outcome.body or b"")):
         return NO_STEPS
     # A signal may have arrived since the handler suspended the job.
-    ends = [step.until or now if step.state == State.WAITING else now for step in waiting]
+    resume_times = [step.until or now if step.state == State.WAITING else now for step in waiting]
     awaited = [step.name for step in waiting if (step.kind, step.state) == ("wait", State.WAITING)]
-    return Progress(paused_until=min(ends), awaits="".join(awaited[:1]))
+    return Progress(paused_until=min(resume_times), awaits="".join(awaited[:1]))
 
 
 def _reasons_to_pause(job: Job, job_steps: list[Step], body: bytes) -> list[Step]:

@@ -241,13 +241,15 @@ class Store(Database):
             .with_for_update(skip_locked=True)
         )
         with self.transaction() as connection:
-            come = (
+            mark_due = (
                 jobs.update()
                 .where(_c.id.in_(newly_due))
                 .values(is_due=~HAS_SHARE, is_held=HAS_SHARE)
             )
-            for function, share in {*connection.execute(come.returning(_c.function, _c.share))}:
-                concurrency_keys.admit(self, function, share, now)
+            for function, concurrency_key in {
+                *connection.execute(mark_due.returning(_c.function, _c.share))
+            }:
+                concurrency_keys.admit(self, function, concurrency_key, now)
             heads: list[Any] = []
             for function in connection.execute(_functions_due).scalars().all():
                 if function not in busy:
@@ -271,7 +273,7 @@ class Store(Database):
     def begin(self, ids: Sequence[str], now: float, routers: Mapping[str, int]) -> list[Job]:
         """Mark waiting jobs as running and return them. `routers` may receive their calls."""
         waiting = sa.select(_c.id).where(_c.id.in_(ids), _c.state == State.WAITING)
-        changed = {
+        values = {
             "state": State.RUNNING, "started_at": now, "routers": json.dumps(routers),
             "is_due": False, "owner": self._me,
         }  # fmt: skip
@@ -279,11 +281,11 @@ class Store(Database):
             rows = connection.execute(
                 jobs.update()
                 .where(_c.id.in_(waiting.with_for_update(skip_locked=True)))
-                .values(**changed)
+                .values(**values)
                 .returning(*_of_job)
             )
-            found = {row.id: Job(*row) for row in rows}
-        return [found[id] for id in ids if id in found]
+            started = {row.id: Job(*row) for row in rows}
+        return [started[id] for id in ids if id in started]
 
     def limit_retry_delays(self, now: float) -> None:
         """Retry jobs immediately if their delay exceeds the maximum backoff.
@@ -359,9 +361,9 @@ class Store(Database):
         with self.transaction() as connection:
             for id in ids:
                 stored = connection.execute(sa.select(_c.routers).where(_c.id == id)).scalar()
-                both = {**routers, **json.loads(stored or "{}")}
-                mine = (_c.id == id, _c.owner == self._me)
-                connection.execute(jobs.update().where(*mine).values(routers=json.dumps(both)))
+                merged = {**routers, **json.loads(stored or "{}")}
+                filters = (_c.id == id, _c.owner == self._me)
+                connection.execute(jobs.update().where(*filters).values(routers=json.dumps(merged)))
 
     def end(self, job: Job, ended: Ended, now: float, then: Sequence[NewJob] = ()) -> bool:
         """Store the outcome of a job's call, and atomically add the jobs in `follow_ups`.
@@ -403,9 +405,9 @@ class Store(Database):
         update = jobs.update().where(_c.id == id)
         cancelled = {"state": State.CANCELLED, "ended_at": now, "is_due": False, "is_held": False}
         with self.transaction() as connection:
-            waits = update.where(_c.state == State.WAITING).values(**cancelled)
-            if was := connection.execute(waits.returning(_c.function, _c.share)).first():
-                concurrency_keys.admit(self, was.function, was.share, now)
+            cancel_waiting = update.where(_c.state == State.WAITING).values(**cancelled)
+            if row := connection.execute(cancel_waiting.returning(_c.function, _c.share)).first():
+                concurrency_keys.admit(self, row.function, row.share, now)
                 self.notify(f"ended {id}")
                 return True
             if connection.execute(update.where(IS_RUNNING).values(unwanted=True)).rowcount:
@@ -552,8 +554,8 @@ class Store(Database):
         matches = []
         with self.transaction():
             # One query per state, because all indexes begin with the state.
-            for each in [state] if state else State:
-                matches += self._select(query.where(_c.state == each))
+            for listed_state in [state] if state else State:
+                matches += self._select(query.where(_c.state == listed_state))
         return sorted(matches, key=lambda job: -job.created_at)[:limit]
 
     def ids(self, function: str, state: str, *, caller: str | None = None) -> list[str]:

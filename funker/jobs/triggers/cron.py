@@ -63,17 +63,17 @@ def add_runs(store: Store, functions: Mapping[str, Triggers], now: float) -> Nex
         if stored_schedule != triggers.schedule:  # a new schedule starts now
             last = math.floor(now)
             store.write_note(note_name(name), json.dumps([triggers.schedule, last]))
-        before = store.duplicate_of(_run(name, last))
-        is_running = before is not None and before.state not in FINAL
+        previous_job = store.duplicate_of(_run(name, last))
+        is_running = previous_job is not None and previous_job.state not in FINAL
         if ticks := due_runs(triggers, last=last, now=now, is_running=is_running):
             last = ticks[-1]
             jobs = [_run(name, tick) for tick in ticks]
             store.add(jobs, now, notes={note_name(name): json.dumps([triggers.schedule, last])})
-        following = Schedule(triggers.schedule).after(last) or math.inf
-        is_blocked = following <= now and not triggers.overlap
+        next_tick = Schedule(triggers.schedule).after(last) or math.inf
+        is_blocked = next_tick <= now and not triggers.overlap
         if is_blocked and (blocker := store.duplicate_of(_run(name, last))):
             blocking.append(blocker.id)
-        next_at = min(next_at, following)
+        next_at = min(next_at, next_tick)
     return NextCheck(next_at, blocking)
 
 
@@ -90,8 +90,8 @@ def missed_runs(
         stored_schedule, last = _last_run(store, name)
         if stored_schedule != triggers.schedule:
             continue  # `add_runs` will see the new schedule first
-        before = store.duplicate_of(_run(name, last))
-        is_running = before is not None and before.state not in FINAL
+        previous_job = store.duplicate_of(_run(name, last))
+        is_running = previous_job is not None and previous_job.state not in FINAL
         late = due_runs(triggers, last=last, now=now - LATE_S, is_running=is_running)
         if is_running and name in stopped:
             yield Fact("schedule", name, f"{name} is stopped", now - last)

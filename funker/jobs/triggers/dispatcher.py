@@ -76,9 +76,11 @@ class TriggeredJobs:
                 check = NextCheck(0.0, [])
             self._runner.wake()
             with contextlib.ExitStack() as stack:
-                ends = [stack.enter_context(self._runner.end_of(id)) for id in check.blocking]
+                completions = [
+                    stack.enter_context(self._runner.end_of(id)) for id in check.blocking
+                ]
                 changed = asyncio.create_task(self._changed.wait())
-                events: list[asyncio.Future[Any]] = [changed, watch_task, *ends]
+                events: list[asyncio.Future[Any]] = [changed, watch_task, *completions]
                 await asyncio.wait(
                     events,
                     timeout=min(max(check.next_at - time.time(), MIN_CHECK_S), MAX_CHECK_S),
@@ -113,11 +115,11 @@ class TriggeredJobs:
             for number, fields in enumerate(events)
         ]
         await self._refresh()
-        reached = self._reached(environment, call)
-        hearing = {
+        targets = self._reached(environment, call)
+        reachable_functions = {
             name: triggers
             for name, triggers in self._functions.items()
-            if self.environments.hears(name, reached)
+            if self.environments.hears(name, targets)
         }
         jobs = [
             NewJob(
@@ -132,7 +134,7 @@ class TriggeredJobs:
                 ),
             )
             for event in parsed_events
-            for function in subscribers(event.attributes["type"], hearing)
+            for function in subscribers(event.attributes["type"], reachable_functions)
         ]
         ids = await self._store_thread.run(lambda store: event_jobs.add(store, jobs, now))
         self._runner.wake()

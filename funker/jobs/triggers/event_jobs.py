@@ -27,15 +27,15 @@ def add(store: Store, jobs: Sequence[NewJob], now: float) -> list[str]:
 
 
 def _resolve_conflict(store: Store, job: NewJob, existing_id: str, now: float) -> str:
-    known = store.locked(existing_id)
+    existing = store.locked(existing_id)
     if existing is None:  # deleted in the meantime
         return existing_id
-    if _identity(known) != _identity(job):
+    if _identity(existing) != _identity(job):
         # A key collision: source `a#b` with ID `c`, and source `a` with ID `b#c`. The digest can't
         # collide with an ordinary key, because those all contain `#`.
         digest = hashlib.sha256(json.dumps(_identity(job)).encode()).hexdigest()
         job = job._replace(source=f"event:{digest}")
-    elif known.caller != job.caller and _is_unauthorized(known):
+    elif existing.caller != job.caller and _is_unauthorized(existing):
         # A publisher that may not call the subscriber must not suppress the events of others.
         store.remove([existing_id])
     else:
