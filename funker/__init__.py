@@ -8,7 +8,7 @@
     list(add.map([{"x": 1, "y": 2}, {"x": 3, "y": 4}]))  # -> [3, 7]
     await add.aio(x=1, y=2)                              # from a coroutine
 
-    for word in funker.stream("chat", prompt="Hello"):   # each part as soon as it is ready
+    for word in funker.stream("chat", prompt="Hello"):   # yields each chunk as it arrives
         print(word, end="")
 
     job = add.submit(x=1, y=2)                           # stored now, run in the background
@@ -16,14 +16,14 @@
 
     funker.publish("orders.created", {"order": 17})      # calls every function that subscribes
 
-In the program of a function:
+In a function's code:
 
     @funker.subscriber("orders.*")                       # handles these events
     @funker.after_fork                                   # runs in each new process, before its call
-    return funker.Response("made", status=201)           # answers with an HTTP status
+    return funker.Response("made", status=201)           # responds with an HTTP status
     funker.handle(add)                                   # serves one call from any program
 
-Each name is loaded on first use, so `import funker` costs nothing.
+Each name is imported lazily on first use, so `import funker` is fast.
 """
 
 from __future__ import annotations
@@ -109,6 +109,7 @@ __all__ = [
     "wait_for",
 ]
 
+#: The module that defines each public name. The remaining names are in `funker.protocol.errors`.
 _HOMES = {
     **dict.fromkeys(
         ("StepFailed", "idempotency_key", "progress", "sleep", "step", "wait_for"),

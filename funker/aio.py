@@ -1,8 +1,8 @@
-"""Calls from coroutines.
+"""The asyncio client, for calling functions from coroutines.
 
     await funker.aio.call("add", x=1, y=2)  # cancelling the task cancels the call
 
-All calls of an event loop share one connection. A client has a connection of its own:
+All calls in an event loop share one connection. A `Client` has its own connection:
 
     async with funker.aio.Client("router.example:5571") as client:
         await client.call("add", x=1, y=2)
@@ -20,7 +20,7 @@ from funker.client.transport.stream import Stream
 
 
 def __getattr__(name: str) -> Any:
-    """Return `step`, `sleep`, `wait_for` or `idempotency_key`, which only handlers need."""
+    """Lazily import `step`, `sleep`, `wait_for` and `idempotency_key`, which only handlers use."""
     if name not in ("step", "sleep", "wait_for", "idempotency_key"):
         raise AttributeError(f"module 'funker.aio' has no attribute {name!r}")
     from funker_runtime.sdk import steps
@@ -29,31 +29,31 @@ def __getattr__(name: str) -> Any:
 
 
 async def call(name: str, /, **kwargs: Any) -> Any:
-    """Call a function and return its answer, as `funker.call` does.
+    """Call a function and return its result, like `funker.call`.
 
-    For options use `await funker.function(…).aio(…)`.
+    To set options, use `await funker.function(…).aio(…)`.
     """
     return await functions.function(name).aio(**kwargs)
 
 
 class Client(LoopTransport):
-    """A connection to a router, for one event loop.
+    """A connection to a router, bound to one event loop.
 
     `router` is "host:port" or a ZeroMQ endpoint. By default the client finds the router as
-    `funker.call` does. Raises `RouterUnavailable` if no router is known, `FunkerError` for an
+    `funker.call` does. Raises `RouterUnavailable` if no router is configured, `FunkerError` for an
     invalid address, and `Unauthorized` for an invalid key file.
     """
 
     async def call(self, function: str | Function, value: Any = NOTHING, /, **kwargs: Any) -> Any:
-        """Call a function and return its answer.
+        """Call a function and return its result.
 
-        `function` is a name, or a result of `funker.function`. The handler gets the keyword
-        arguments, or one value. Raises a `CallError`.
+        `function` is a name, or a `Function` from `funker.function`. The handler receives either
+        the keyword arguments or the single value. Raises a `CallError`.
         """
         return answer(await _handle(function)._begin_in_loop(value, kwargs, self.begin))
 
     def stream(self, function: str | Function, value: Any = NOTHING, /, **kwargs: Any) -> Stream:
-        """Call a function and iterate over its answer with `async for`. See `funker.stream`."""
+        """Call a function and stream its result with `async for`. See `funker.stream`."""
         return _handle(function)._stream(value, kwargs, self.begin)
 
 

@@ -1,10 +1,10 @@
-"""Replaces functions with plain callables, for tests of programs that call functions.
+"""Test doubles: replaces functions with plain callables, to test code that calls functions.
 
     with funker.testing.functions(add=lambda x, y: x + y) as calls:
         assert funker.call("add", x=1, y=2) == 3
     assert calls == [("add", {"x": 1, "y": 2})]
 
-Arguments and answers are encoded as for a real function, so a value that works in a test also works
+Arguments and results are encoded as for a real function, so a value that works in a test also works
 in production. If the callable raises an exception, the caller gets a `FunctionError`. Callables run
 in the caller's thread, without a timeout. To test other failures, pass an error instead:
 
@@ -50,14 +50,14 @@ from funker_runtime.invocation.handler import invoke
 from funker_runtime.sdk import steps as durable_steps
 from funker_runtime.sdk.wrapping import prepared
 
-#: Answers the calls of a function, or is the error in which all its calls end.
+#: A callable that handles a function's calls, or the error with which all its calls fail.
 Handler = Callable[..., Any] | CallError
 
 
-#: An address without a router, for connections that a test opens and for its child processes.
+#: An unreachable router address, for connections that a test opens and for its child processes.
 _NO_ROUTER = "ipc:///dev/null/funker-testing"
 
-#: Whether this context runs a callable that replaces a function.
+#: Whether the current context is running a callable that replaces a function.
 _in_function = contextvars.ContextVar("funker_testing_in_function", default=False)
 
 
@@ -71,11 +71,11 @@ class Calls(list[tuple[str, Any]]):
 
 @contextlib.contextmanager
 def functions(handlers: Mapping[str, Handler] | None = None, /, **more: Handler) -> Iterator[Calls]:
-    """Replace all functions for the calls of this process, within a `with` statement.
+    """Replace all functions that this process calls, for the duration of a `with` block.
 
-    `handlers` is for names that can't be keywords, such as `my-job`. Yields a list of all calls so
-    far: the name of the function, and its arguments. The list's attribute `sent` has the `jobs`,
-    the `events`, the `signals` to jobs, and the ids of `cancelled` jobs.
+    Use `handlers` for names that aren't valid keywords, such as `my-job`. Yields a list that
+    records each call as (function name, arguments). The list's `sent` attribute has the `jobs`, the
+    `events`, the `signals` to jobs, and the IDs of `cancelled` jobs.
     """
     double = Functions({**(handlers or {}), **more})
     begin_call = call_context.begin
@@ -91,7 +91,7 @@ def functions(handlers: Mapping[str, Handler] | None = None, /, **more: Handler)
         mock.patch.object(pool, "transport", return_value=double),
         mock.patch.multiple(event_loop, run=run, begin=run, run_directly=run),
         mock.patch.multiple(aio.Client, __init__=connect, begin=staticmethod(run)),
-        # A replaced function shares the caller's process, but is no part of the caller's job.
+        # A replaced function runs in the caller's process, but isn't part of the caller's job.
         mock.patch.multiple(
             call_context,
             begin=lambda call: None if _in_function.get() else begin_call(call),
@@ -134,7 +134,7 @@ class _JobResult(NamedTuple):
 
 
 class JobRun(_JobResult):
-    """What a tested job has returned, and the answers of its steps, sleeps and waits by name."""
+    """A tested job's return value, and the results of its steps, sleeps and waits by name."""
 
     #: Not a field, so that `value, steps = run` works.
     sent: Sent
@@ -148,14 +148,14 @@ def job(
     retries: int = 0,
     **arguments: Any,
 ) -> JobRun:
-    """Run a handler with steps as a job does, but without waiting.
+    """Run a handler with durable steps as a job would, but skip all sleeps and waits.
 
         run = funker.testing.job(handle, order=17, answers={"approved": True})
         assert run.steps["charge"] == "pay_17"
 
-    The handler starts again from the top after each step of its main line, as after a crash. So a
-    test finds code that takes another way then. `answers` has the values of signals by name; a
-    wait without one times out.
+    The handler is replayed from the top after each sequential step, as after a crash, so the test
+    catches nondeterministic code. `answers` maps signal names to values. A wait for any other
+    signal times out.
 
     Nothing reaches a controller: `run.sent` has the `calls`, `jobs`, `events` and `signals`. Use
     `functions` around `job` if the handler calls functions.
@@ -186,7 +186,7 @@ def job(
         (running,) = store.begin(store.add([NewJob("test", retries=retries)], now), now, {})
         for name, value in (answers or {}).items():
             ask(jobs_api.complete_step(running.id, name, *encode_value(value)))
-        # A call without time pauses before its second step.
+        # With no time left in the call, the handler suspends before its second step.
         call = {"content_type": JSON, "job": running.id, "timeout_ms": 1e-9}
         while True:
             head, body = invoke(prepared(handler), call, encode_value(arguments)[1])
@@ -243,7 +243,7 @@ class Functions:
         return Result(id=call.id, content_type=content_type, body=body)
 
     def _answer(self, name: str, call: Call) -> tuple[dict[str, Any], bytes]:
-        """Return the fields and the body of the answer. Raises a `CallError`."""
+        """Run the handler, and return the result's fields and body. Raises a `CallError`."""
         given = decode_value(call.content_type, call.body or b"")
         self.calls.append((name, given))
         handler = self._handlers[name]
@@ -266,7 +266,7 @@ class Functions:
 
 
 def _finishing(handler: Callable[..., Any]) -> Callable[..., Any]:
-    """Return the handler, which then waits for its own coroutines."""
+    """Wrap a handler so that an awaitable that it returns is run to completion."""
 
     @functools.wraps(handler)
     def finished(*values: Any, **named: Any) -> Any:

@@ -61,13 +61,13 @@ class _Job:
     call: Call
     idempotency_key: str
     state: str = "waiting"
-    #: The answer or the failure, in the form of `job_json.result`.
+    #: The result or the failure, in the format of `funker.jobs.queue.serialize.result`.
     result: dict[str, Any] = field(default_factory=dict)
     lock: threading.RLock = field(default_factory=threading.RLock)
 
 
 class RecordedJobs:
-    """Answers the requests of `funker.submit`, `funker.publish` and `funker.Job`. Thread-safe."""
+    """Handles the requests of `funker.submit`, `funker.publish` and `funker.Job`. Thread-safe."""
 
     def __init__(self, sent: Sent, run: Callable[[Call], Result | Error]) -> None:
         """`run` makes the call of a job."""
@@ -77,7 +77,7 @@ class RecordedJobs:
         self._lock = threading.RLock()
 
     def answer(self, call: Call) -> object:
-        """Return the answer to a call of `funker.jobs`. Raises `FunkerError`."""
+        """Handle a call of `funker.jobs`, and return its result. Raises `FunkerError`."""
         # These modules load slowly, and tests that only call functions don't need them.
         from funker.jobs.api import context, job_requests, jobs_function, step_requests
         from funker.service.builtin_request import read_request

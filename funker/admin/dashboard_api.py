@@ -57,7 +57,7 @@ class FunctionDetails(FunctionSummary):
 
 
 class CallDetails(TypedDict):
-    #: Samples of the input, the result and the traceback, if they were recorded.
+    #: The payload sample: the start of the input, the result and the traceback, if recorded.
     contents: dict[str, Any] | None
 
 

@@ -58,6 +58,7 @@ class DeployFields(TypedDict):
     config: Mapping[str, Any]
     image_name: NotRequired[str]
     project: NotRequired[str]
+    #: The last applied settings.
     said: NotRequired[Mapping[str, Any]]
     named: NotRequired[bool]
     message: NotRequired[str]

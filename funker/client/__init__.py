@@ -1,1 +1,12 @@
-"""The SDK for callers: `funker.call`, `funker.submit` and `funker.publish`. Needs only pyzmq."""
+"""The SDK for callers: `funker.call`, `funker.submit` and `funker.publish`. Needs only pyzmq.
+
+functions        `funker.call`, `funker.stream`, `funker.submit` and `funker.function`
+jobs             `funker.Job`: status, result, signals and cancellation of a background job
+events           `funker.publish`
+jobs_api         typed requests to `funker.jobs`
+builtin_request  the base class of typed requests to built-in functions
+call_encoding    encodes arguments as CALL messages, and decodes results
+call_context     the ID, trace context and job of the call that this process is handling
+caller_settings  client configuration from environment variables
+transport        carries calls to a router, or directly to a replica
+"""

@@ -1,6 +1,6 @@
-"""The running call, as the calls that its function makes need to know it.
+"""The context of the call that a handler is serving, which is propagated to its outgoing calls.
 
-The function finds the call's id in the variable FUNKER_CALL_ID, and the trace in TRACEPARENT.
+A handler gets the call's ID in the variable FUNKER_CALL_ID, and its trace context in TRACEPARENT.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ from funker.protocol.errors import FunkerError
 
 class RunningCall(NamedTuple):
     id: str = ""
-    #: A `traceparent` of the W3C's Trace Context.
+    #: A W3C Trace Context `traceparent`.
     traceparent: str = ""
 
 
-#: The call in this context, if the process runs several calls. None: it runs one.
+#: The current call, in a process that serves several concurrently. None if it serves only one.
 of_context: ContextVar[RunningCall | None] = ContextVar("funker_running_call", default=None)
 
 _is_id = re.compile(r"[0-9a-f]{32}").fullmatch
 
 
 def traceparent() -> str:
-    """Return OpenTelemetry's current span, else the trace of the running call. Empty: none.
+    """Return OpenTelemetry's current span, else the running call's trace context, else "".
 
-    Imports nothing: a program with a span has already imported OpenTelemetry.
+    Doesn't import OpenTelemetry: a program that has a span has already imported it.
     """
     if (trace := sys.modules.get("opentelemetry.trace")) is not None:
         context = trace.get_current_span().get_span_context()
@@ -42,30 +42,31 @@ def traceparent() -> str:
 
 
 def parent() -> str | None:
-    """Return the id of the running call. None: this process runs no call."""
+    """Return the ID of the running call, or None if this process isn't serving one."""
     running = of_context.get()
     id = os.environ.get("FUNKER_CALL_ID", "") if running is None else running.id
     return id if _is_id(id) else None
 
 
 class RunningJob:
-    """The call of a job. `run` is for `durable_steps`."""
+    """The running call of a job. `run` holds the state of `funker_runtime.sdk.steps`."""
 
     def __init__(self, call: Mapping[str, Any]) -> None:
         self.call = call
         self.began = time.monotonic()
         self.run: object = None
-        #: Once the job is suspended: a line for each step that it waits for. Never reset.
+        #: Set once the job is suspended: the steps that it waits for, one per line. Never reset.
         self.suspended_on: str | None = None
 
 
-#: The job of a process with one call at a time, and of a context in a process with several.
+#: Has the key "alone", with the current job, if this process serves one call at a time. Has the key
+#: "several" if it serves calls concurrently. The job is then in the context variable below.
 _jobs: dict[str, RunningJob | None] = {}
 _job_of_context: ContextVar[RunningJob | None] = ContextVar("funker_running_job", default=None)
 
 
 def begin(call: Mapping[str, Any]) -> RunningJob | None:
-    """Note whether the call that begins belongs to a job, and return that job."""
+    """Record the job that a starting call belongs to, and return it. None for an ordinary call."""
     if "job" not in call and not _jobs:
         return None
     found = RunningJob(call) if "job" in call else None
@@ -78,7 +79,7 @@ def begin(call: Mapping[str, Any]) -> RunningJob | None:
 
 
 def job() -> RunningJob | None:
-    """Return the running call's job, if any. Raises `FunkerError` if nothing tells."""
+    """Return the running call's job, or None. Raises `FunkerError` if the call is unknown."""
     if "several" not in _jobs:
         return _jobs.get("alone")
     if of_context.get() is None:

@@ -1,4 +1,4 @@
-"""Makes CALL messages from Python values, and Python values from outcomes."""
+"""Encodes Python values as CALL messages, and decodes outcomes into Python values."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from funker.protocol.defaults import DEADLINE_S
 from funker.protocol.errors import PayloadTooLarge, ProtocolError, Unauthorized
 from funker.protocol.messages import BYTES, JSON, Call, Error, Result, media_type
 
-#: Seconds for the queue in the default deadline of a call with a timeout.
+#: Time allowed for queueing. A call with a timeout defaults to a deadline of timeout plus this.
 QUEUE_S = 60.0
 
-#: The value of a call that has keyword arguments instead.
+#: Sentinel for a call that passes keyword arguments instead of a positional value.
 NOTHING = object()
 
 
-#: Seconds, 30,000 years. The numbers in messages are below 2**53 milliseconds.
+#: Cap on durations (about 30,000 years), because numbers in messages must stay below 2**53 ms.
 FOREVER_S = 1e12
 
 
@@ -36,8 +36,8 @@ def request(
 ) -> Call:
     """Return a new call. Raises `PayloadTooLarge`.
 
-    `service` is the caller's own service (`caller_settings.own_service`). `limit` is the largest
-    body in bytes, FUNKER_MAX_BODY by default.
+    `service` is the caller's service (`caller_settings.own_service`). `limit` is the maximum body
+    size in bytes, and defaults to FUNKER_MAX_BODY.
     """
     if os.environ.get("FUNKER_INTERNET") == "False":
         raise Unauthorized(f"a function with `--no-internet` can't call {name}", function=name)
@@ -65,12 +65,12 @@ def request(
 
 
 def milliseconds(seconds: float) -> int:
-    """Return a duration for a message. Durations above `FOREVER_S` don't fit into messages."""
+    """Convert a duration to milliseconds for a message, capped at `MAX_DURATION_S`."""
     return round(min(seconds, FOREVER_S) * 1000)
 
 
 def result_of(outcome: Result | Error) -> Result:
-    """Return the answer of a call, or raise its `CallError`."""
+    """Return a call's `Result`, or raise its `CallError`."""
     if isinstance(outcome, Error):
         raise outcome.exception()
     return outcome
@@ -83,7 +83,7 @@ def answer(outcome: Result | Error) -> Any:
 
 
 def encode_value(value: Any) -> tuple[str, bytes]:
-    """Return the content type and the bytes of an argument. Raises `TypeError`."""
+    """Encode an argument, and return its content type and bytes. Raises `TypeError`."""
     if isinstance(value, bytes | bytearray | memoryview):
         return BYTES, bytes(value)
     try:

@@ -1,16 +1,16 @@
-"""The settings of callers: where the router is, how much to send, how long to wait.
+"""Client configuration: the router's address, size limits and timeouts.
 
-FUNKER_ROUTER       the router's address: `host:port` or a ZeroMQ endpoint. `direct`: call replicas
-                    directly (`ROUTER_ADDRESS` in the key file, else `funker-router` if there is a
-                    key)
-FUNKER_ROUTER_WAIT  how many seconds a call waits for a router before it goes directly (3)
-FUNKER_MAX_BODY     the largest body of a call or an answer, in bytes (16777216)
+FUNKER_ROUTER       the router's address: `host:port` or a ZeroMQ endpoint, or `direct` to call
+                    replicas directly (`ROUTER_ADDRESS` in the key file, else `funker-router` if
+                    there is a key)
+FUNKER_ROUTER_WAIT  seconds that a call waits for a router before falling back to a direct call (3)
+FUNKER_MAX_BODY     the maximum size of a call's body or result, in bytes (16777216)
 FUNKER_KEY_FILE     the file with the key (`/run/secrets/funker-client-key`, else `client-key` in
                     the local controller's directory)
-FUNKER_SERVICE      the caller's own service. Short names mean functions of its stack first
+FUNKER_SERVICE      the caller's service. Short names resolve to functions in its stack first
                     (FUNKER_FUNCTION, else the name in Docker's DNS)
-FUNKER_OWN_NAMES    a suffix, and names that mean functions with this suffix: `-staging cart price`.
-                    A deploy sets it if no router knows the function's environment
+FUNKER_OWN_NAMES    an environment's suffix, and the names that get it: `-staging cart price`.
+                    A deploy sets it if no router can resolve the function's environment
 """
 
 from __future__ import annotations
@@ -34,10 +34,11 @@ _ADDRESS = "expected HOST:PORT or an endpoint such as ipc:///run/funker/router"
 
 
 def router_address(environ: Mapping[str, str]) -> str:
-    """Return the router's address: "host:port", or a ZeroMQ endpoint. Empty: call directly.
+    """Return the router's address as "host:port" or a ZeroMQ endpoint, or "" for direct calls.
 
-    FUNKER_ROUTER has it, or else the key file. A caller with a key but no address uses the router's
-    default name. Without a key, the router would refuse the caller.
+    The address comes from FUNKER_ROUTER, or else from the key file. A caller with a key but no
+    address uses the router's default name. A caller without a key calls directly, because the
+    router would reject it.
 
     Raises `FunkerError` for an invalid address, and `Unauthorized` for an invalid key file.
     """
@@ -53,28 +54,30 @@ def router_address(environ: Mapping[str, str]) -> str:
 
 
 def way(environ: Mapping[str, str]) -> tuple[object, ...]:
-    """Return what decides the way of a call. Compared for each call: only if it changes are the
-    settings and the key file read again."""
+    """Return the cache key of the transport for these settings.
+
+    It is computed for each call. The settings and the key file are only reloaded when it changes.
+    """
     router = environ.get("FUNKER_ROUTER")
     wait = environ.get("FUNKER_ROUTER_WAIT")
     return router, wait, find_client_file(environ)
 
 
 def own_service(environ: Mapping[str, str] = os.environ) -> str:
-    """Return the service of this process. Empty: none is known."""
+    """Return the name of this process's service, or "" if unknown."""
     return environ.get("FUNKER_SERVICE") or environ.get("FUNKER_FUNCTION") or _known_service()
 
 
 def own_name(name: str, environ: Mapping[str, str] = os.environ) -> str:
-    """Return the full name of a function, if the caller's own environment has one of this name."""
+    """Append the environment's suffix if the caller's environment has a function of this name."""
     suffix, _, names = environ.get("FUNKER_OWN_NAMES", "").partition(" ")
     return name + suffix if name in names.split() else name
 
 
 class _KnownService:
-    """Asks Docker's DNS for the service of this container, more and more rarely until it is known.
+    """Looks up this container's service in Docker's DNS, with exponential backoff until found.
 
-    The engine names only healthy tasks, so a program's first call may be too early.
+    Docker's DNS lists only healthy tasks, so a program's first call may come too early.
     """
 
     def __init__(self) -> None:
@@ -84,9 +87,9 @@ class _KnownService:
 
     def __call__(self) -> str:
         if not self._name and time.monotonic() >= self._ask_at:
-            from funker.protocol import dns  # most callers have a variable
+            from funker.protocol import dns  # rarely needed: most callers have FUNKER_FUNCTION
 
-            self._name = dns.own_service() or self._name  # another thread may have asked later
+            self._name = dns.own_service() or self._name  # keep what another thread has found
             now = time.monotonic()
             if self._first_at is None:
                 self._first_at = now
@@ -126,7 +129,7 @@ def router_wait(environ: Mapping[str, str], default: float) -> float:
 
 
 def max_body(environ: Mapping[str, str] = os.environ) -> int:
-    """Return the largest size of a body, in bytes. Raises `FunkerError`."""
+    """Return the maximum body size in bytes. Raises `FunkerError`."""
     text = environ.get("FUNKER_MAX_BODY") or str(MAX_BODY)
     if not (text.isdecimal() and len(text) < 16):
         raise FunkerError(f"FUNKER_MAX_BODY: expected a number of bytes, got {text[:40]!r}")

@@ -10,7 +10,7 @@ from funker.client import jobs_api
 from funker.client.call_encoding import NOTHING
 from funker.client.jobs import ask_jobs
 
-#: Seconds within which the event must be stored.
+#: Timeout for storing an event.
 PATIENCE_S = 60.0
 
 
@@ -21,13 +21,13 @@ def publish(
 
         funker.publish("orders.created", {"order": 17})
 
-    Returns the event's id as soon as the event is stored, without waiting for the functions. Raises
-    a `CallError` if the event can't be stored.
+    Returns the event's ID as soon as the event is stored, without waiting for the subscribers.
+    Raises a `CallError` if the event can't be stored.
 
     - `data`: a JSON value, or `bytes`.
-    - `attributes`: the attributes of CloudEvents: `id`, `source`, `subject`, `time`,
-      `datacontenttype`, and others in lower-case letters.
-    - `in_environment`: call the functions of this environment, not of the caller's own.
+    - `attributes`: CloudEvents attributes: `id`, `source`, `subject`, `time`, `datacontenttype`,
+      and extension attributes with lower-case names.
+    - `in_environment`: deliver the event in this environment instead of the caller's.
     """
     event = described(type, data, attributes)
     ask_jobs(jobs_api.publish([event], environment=in_environment), deadline=PATIENCE_S)
@@ -35,7 +35,7 @@ def publish(
 
 
 def described(type: str, data: Any, attributes: dict[str, str]) -> dict[str, Any]:
-    """Return the event with an id, so that sending it again doesn't make a second event."""
+    """Build a CloudEvent. The client generates the ID, so that a retry is deduplicated."""
     event: dict[str, Any] = {"id": os.urandom(16).hex(), **attributes, "type": type}
     if isinstance(data, bytes | bytearray | memoryview):
         event["data_base64"] = b64encode(data).decode()

@@ -1,4 +1,4 @@
-"""Calls functions: `funker.call`, `funker.function` and their like."""
+"""The API for calling functions: `funker.call`, `stream`, `submit` and `function`."""
 
 from __future__ import annotations
 
@@ -20,32 +20,33 @@ if TYPE_CHECKING:
     from funker.client.transport.stream import Stream
     from funker.client.transport.stream_reader import AnswerReader
 
-#: Makes a call from a coroutine, with the `body` of an upload. Returns when the answer begins.
+#: Sends a call from a coroutine, with an optional upload `body`. Returns the outcome, or a reader
+#: as soon as a streamed result starts.
 Begin = Callable[..., Awaitable[Any]]
 
-#: How many calls `map` makes at a time.
+#: Default number of concurrent calls in `map`.
 CONCURRENCY = 16
 
 
 def call(name: str, /, **kwargs: Any) -> Any:
-    """Call a function and return its answer.
+    """Call a function and return its result.
 
         funker.call("add", x=1, y=2)  # 3
 
-    All keyword arguments go to the handler. The answer is what the handler returns: a JSON value,
-    `str` or `bytes`. Raises a `CallError`, with a subclass for each way in which a call can fail.
+    All keyword arguments go to the handler. The result is the handler's return value: a JSON value,
+    `str` or `bytes`. Raises a `CallError`, which has a subclass for each kind of failure.
     """
     return function(name)(**kwargs)
 
 
 def stream(name: str, /, **kwargs: Any) -> Stream:
-    """Call a function and iterate over its answer while the function is still working.
+    """Call a function and stream its result while the handler is still running.
 
         for word in funker.stream("chat", prompt="Hello"):
             print(word, end="")
 
-    All keyword arguments go to the handler. Use `for` or `async for`; each part is a JSON value,
-    `str` or `bytes`. Leaving the loop cancels the call.
+    All keyword arguments go to the handler. Use `for` or `async for`. Each chunk is a JSON value,
+    `str` or `bytes`. Exiting the loop early cancels the call.
     """
     return function(name).stream(**kwargs)
 
@@ -71,30 +72,30 @@ def function(
     idempotent: bool = False,
     address: str = "",
 ) -> Function:
-    """Return a function that you can call, with options for its calls.
+    """Return a callable for a function, with options that apply to all its calls.
 
         add = funker.function("add", timeout=5, idempotent=True)
         add(x=1, y=2)  # 3
 
-    - `timeout`: how many seconds the handler may run, within the function's own limit.
-    - `deadline`: how many seconds to wait for the answer, including time in the queue. The default
+    - `timeout`: how many seconds the handler may run, capped by the function's own timeout.
+    - `deadline`: how many seconds to wait for the result, including time in the queue. The default
       is 120, or `timeout` + 60.
-    - `idempotent`: running a call twice does no harm, so retry a call if its replica is lost.
-    - `address`: call the replica at "host" or "host:port" directly, without looking up the name.
+    - `idempotent`: the call is safe to run twice, so retry it if its replica is lost.
+    - `address`: call the replica at "host" or "host:port" directly, without resolving the name.
     """
     return Function(name, timeout, deadline, idempotent, address)
 
 
 def is_read(value: Any) -> bool:
-    """Whether a value is a file or an iterator, whose bytes must be read before they are sent."""
+    """Whether a value is a file or an iterator, which must be read to get the bytes to send."""
     return hasattr(value, "read") or hasattr(value, "__next__")
 
 
 class Function(NamedTuple):
-    """A function that you can call, with keyword arguments or with one value.
+    """A callable for a deployed function. Takes keyword arguments or a single value.
 
-    The value is a JSON value, `bytes`, a file, or an iterator over `bytes`. Files and iterators can
-    have any size.
+    The value is a JSON value, `bytes`, a file, or an iterator over `bytes`. Files and iterators
+    have no size limit.
     """
 
     name: str
@@ -111,9 +112,9 @@ class Function(NamedTuple):
         return answer(await self._begin_in_loop(value, kwargs))
 
     def stream(self, value: Any = NOTHING, /, **kwargs: Any) -> Stream:
-        """Call the function and iterate over its answer. See `funker.stream`.
+        """Call the function and stream its result. See `funker.stream`.
 
-        A `deadline` covers the whole answer. The default deadline covers only the first part.
+        An explicit `deadline` covers the entire stream. The default covers only the first chunk.
         """
         return self._stream(value, kwargs)
 
@@ -136,19 +137,19 @@ class Function(NamedTuple):
         share: str | None = None,
         at_once: int | None = None,
     ) -> Submission:
-        """Set options for a job, which the result's `submit` then submits.
+        """Set options for a job. Call `submit` on the returned object to submit it.
 
             add.later(delay=60, priority=1).submit(x=1, y=2)
 
-        - `delay`: start the job after this time at the earliest: seconds, or a string like "30s".
-        - `at`: start the job at this time at the earliest. Without a time zone, the time is local.
+        - `delay`: the minimum delay before the job starts: seconds, or a string like "30s".
+        - `at`: the earliest start time. A naive datetime is in local time.
         - `priority`: start this job before waiting jobs with a lower priority.
-        - `idempotency_key`: make only one job, however often the same key is submitted.
-        - `callback`: send the job's result to this function or URL.
+        - `idempotency_key`: create only one job, however often the same key is submitted.
+        - `callback`: send the job's outcome to this function or webhook URL.
         - `retries`: retry a failed job this many times. The function may then run more than once.
         - `concurrency_key`: limit how many of the function's jobs with this key run at a time.
         - `concurrency_limit`: that limit, by default 2.
-        - `debounce`: cancel earlier jobs with the same text, unless they have begun.
+        - `debounce`: cancel earlier jobs with the same debounce key, unless they have started.
 
         `share` is an alias for `concurrency_key`, and `at_once` for `concurrency_limit`. Passing
         both names of an option raises `TypeError`.
@@ -175,12 +176,12 @@ class Function(NamedTuple):
         return Submission(self, options)
 
     def map(self, values: Iterable[Any], /, *, concurrency: int = CONCURRENCY) -> Iterator[Any]:
-        """Yield the answers for many values, in the order of the values.
+        """Call the function for each value, and yield the results in input order.
 
             list(add.map([{"x": 1, "y": 2}, {"x": 3, "y": 4}]))  # [3, 7]
 
-        Makes `concurrency` calls at a time. A mapping becomes keyword arguments, and any other
-        value is the only argument. The first error is raised, and cancels all running calls.
+        Runs up to `concurrency` calls at a time. A mapping is passed as keyword arguments, and any
+        other value as the only argument. The first error is raised, and cancels all running calls.
         """
         cancel = threading.Event()
         waiting: collections.deque[Future[Any]] = collections.deque()
@@ -196,7 +197,7 @@ class Function(NamedTuple):
 
     def _call(self, value: Any, kwargs: Mapping[str, Any], cancel: threading.Event | None) -> Any:
         outcome = self._begin(value, kwargs, cancel=cancel)
-        assert isinstance(outcome, Result | Error)  # the call didn't ask for a streamed answer
+        assert isinstance(outcome, Result | Error)  # the call didn't request streaming
         return answer(outcome)
 
     def _stream(
@@ -218,7 +219,7 @@ class Function(NamedTuple):
         cancel: threading.Event | None = None,
         room: int = 0,
     ) -> Result | Error | AnswerReader:
-        """Make a call. With `room` for parts, in bytes, the answer may be streamed."""
+        """Send a call. A nonzero flow control `window`, in bytes, allows a streamed result."""
         call, body = self.upload(value, kwargs)
         if room:
             call = self._in_parts(call, stream=room)
@@ -232,8 +233,8 @@ class Function(NamedTuple):
         *,
         room: int = 0,
     ) -> Any:
-        """As `_begin`, from a coroutine: with `begin`, or over the event loop's own connection."""
-        import asyncio  # takes 25 ms
+        """Async version of `_begin`. Uses `begin`, or else the event loop's shared connection."""
+        import asyncio  # imported lazily because it takes 25 ms
 
         from funker.client.transport import admission, event_loop
 
@@ -251,12 +252,11 @@ class Function(NamedTuple):
         return await (begin or event_loop.begin)(call, body=body)
 
     def _in_parts(self, call: Call, **said: Any) -> Call:
-        """Return the call with fields for streaming. `deadline` then covers the whole stream."""
+        """Add streaming fields to the call. An explicit `deadline` covers the entire stream."""
         return call.replace(firm=self.deadline is not None, **said)
 
     def upload(self, value: Any, kwargs: Mapping[str, Any]) -> tuple[Call, Iterator[bytes] | None]:
-        """Return the call as `request` does. A body that is too large for one message comes
-        separately, as an iterator."""
+        """Build a call like `request`. A body too large for one message is returned as an iterator."""
         if not is_read(value):
             return self.request(value, kwargs), None
         from funker.client.transport.upload import read
@@ -284,7 +284,7 @@ class Function(NamedTuple):
 
 
 class Submission(NamedTuple):
-    """A function with the options of a job. See `Function.later`."""
+    """A function together with job options. See `Function.later`."""
 
     function: Function
     options: Mapping[str, Any]

@@ -1,8 +1,10 @@
-"""Submits jobs, and waits for their results. `funker.jobs` stores the jobs and runs them.
+"""The client for background jobs, which the built-in function `funker.jobs` stores and runs.
 
-job = funker.function("add").submit(x=1, y=2)     # returns when the job is stored
-job.result()                                      # or `await job`
-funker.function("add").later(delay=60, priority=1).submit(x=1, y=2)
+    job = funker.function("add").submit(x=1, y=2)     # returns when the job is stored
+    job.result()                                      # or `await job`
+    funker.function("add").later(delay=60, priority=1).submit(x=1, y=2)
+
+Results are fetched by long polling.
 """
 
 from __future__ import annotations
@@ -29,22 +31,22 @@ LATE_ANSWER_S = 5.0
 #: States that a job leaves only if somebody retries it.
 FINAL = frozenset({"done", "cancelled", "dead", "lost"})
 
-#: Bytes of JSON for everything about a job except its body.
+#: Allowance for all of a job's JSON fields except its body.
 BESIDE = 64 * 1024
 
-#: Sends a question to `funker.jobs`, and returns the answer.
+#: Sends a request to `funker.jobs`, and returns the result.
 Ask = Callable[[BuiltinRequest[Any]], Any]
 
 
 def in_json(max_body: int) -> int:
-    """Return how many bytes a question or answer has with a body of this size, in base64."""
+    """Return the maximum size of a JSON request or result that embeds such a body in base64."""
     return max_body * 4 // 3 + BESIDE
 
 
 class Job:
-    """A call in the background. `await job` returns the answer.
+    """A handle to a background call. `await job` returns its result.
 
-    `Job(id)` finds an earlier job again, by its id or its idempotency key.
+    `Job(id)` refers to an existing job, by its ID or its idempotency key.
     """
 
     def __init__(self, id: str, *, ask: Ask | None = None) -> None:
@@ -71,7 +73,7 @@ class Job:
         return self.signal(name, value)
 
     def steps(self) -> list[dict[str, Any]]:
-        """Return what the job has done, and what it waits for."""
+        """Return the job's steps: those that have finished, and those that it is waiting for."""
         return list(self._ask(jobs_api.steps(self.id)))
 
     def cancel(self) -> dict[str, Any]:
@@ -79,7 +81,7 @@ class Job:
         return dict(self._ask(jobs_api.cancel(self.id)))
 
     def result(self, timeout: float | None = None) -> Any:
-        """Wait for the job to end, and return its answer.
+        """Wait for the job to finish, and return its result.
 
         Raises the job's `CallError` if the job failed, and `DeadlineExceeded` after `timeout`
         seconds.
@@ -88,7 +90,7 @@ class Job:
         while True:
             fields = self._question(until)
             if self._ask is ask_jobs and fields["wait"] < WAIT_S:
-                # The timeout also limits the wait for a router that is away.
+                # The timeout also limits the wait for an unavailable router.
                 answer = ask_jobs(fields, deadline=fields["wait"] + LATE_ANSWER_S)
             else:
                 answer = self._ask(fields)
@@ -99,7 +101,7 @@ class Job:
         return self._result().__await__()
 
     async def _result(self) -> Any:
-        from funker.client.transport import event_loop  # asyncio takes 25 ms
+        from funker.client.transport import event_loop  # importing asyncio takes 25 ms
 
         while True:
             outcome = await event_loop.run(question(self._question(None)))
@@ -120,7 +122,7 @@ class Job:
 
 
 def answered(answer: Mapping[str, Any]) -> Any:
-    """Return the answer of an ended job, or raise the job's `CallError`."""
+    """Decode a finished job's result, or raise its `CallError`."""
     if answer["state"] == "done":
         if "value" in answer:
             return answer["value"]
@@ -130,9 +132,9 @@ def answered(answer: Mapping[str, Any]) -> Any:
 
 
 def question(request: BuiltinRequest[Any], *, deadline: float = ANSWER_S + WAIT_S) -> Call:
-    """Return the call for a question to `funker.jobs`.
+    """Build the call for a request to `funker.jobs`.
 
-    The call is idempotent: sending a submission twice makes one job.
+    The call is idempotent: sending the same submission twice creates one job.
     """
     content_type, body = call_encoding.encode_value(request)
     limit = in_json(max_body())
@@ -149,6 +151,6 @@ def question(request: BuiltinRequest[Any], *, deadline: float = ANSWER_S + WAIT_
 
 
 def ask_jobs(request: BuiltinRequest[T], *, deadline: float = ANSWER_S + WAIT_S) -> T:
-    """Ask `funker.jobs`, and return the answer. Raises a `CallError`."""
+    """Send a request to `funker.jobs`, and return the result. Raises a `CallError`."""
     call = question(request, deadline=deadline)
     return cast("T", call_encoding.answer(pool.transport().run(call)))

@@ -1,4 +1,4 @@
-"""Decides which calls keep waiting for a router that is away, instead of going directly."""
+"""Decides which calls wait for an unavailable router instead of falling back to a direct call."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from funker.client.transport.direct_call import after
 from funker.protocol.key_permissions import OF_JOBS
 from funker.protocol.messages import Call, Error, Result
 
-#: The name of the socket of a local controller's agent, in the directory of the router's socket.
+#: File name of the local controller's agent socket, which is next to the router's socket.
 _AGENT_SOCKET = "agent"
-#: Linux's monotonic clock stands still while the machine is suspended.
+#: A clock that counts from boot. Linux's monotonic clock stops while the machine is suspended.
 _SINCE_BOOT = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 def found_no_router(outcome: Result | Error) -> bool:
-    """Whether a call has ended without running, because no router could take it."""
+    """Whether a call failed without running because no router was available."""
     return (
         isinstance(outcome, Error) and outcome.code == "router_unavailable" and outcome.retry_safe
     )
@@ -25,10 +25,10 @@ def found_no_router(outcome: Result | Error) -> bool:
 def call_to_wait(
     call: Call, outcome: Result | Error, spent_s: float, *, router: str
 ) -> Call | None:
-    """Return the call that waits for the router at the address `router` until its deadline.
+    """Return the call to resend, which waits for the router at `router` until its deadline.
 
-    `outcome` is that of the first attempt, which took `spent_s` seconds. Returns None if the
-    outcome is final, or if the call can go directly.
+    `outcome` is from the first attempt, which took `spent_s` seconds. Returns None if the outcome
+    is final, or if the call can fall back to a direct call.
     """
     if not found_no_router(outcome):
         return None
@@ -38,14 +38,15 @@ def call_to_wait(
             return after(call, spent_s)  # local replicas accept no direct calls
         if not os.path.exists(path):  # noqa: PTH110 - importing pathlib costs 5 ms
             return None  # the controller was stopped, so no router will come
-    # Calls of `funker.fleet` have deadlines of many minutes, too long to report a wrong address.
+    # `funker.fleet` calls don't wait: with deadlines of many minutes, a wrong address would go
+    # unreported for too long.
     return after(call, spent_s) if call.upload or call.function in OF_JOBS else None
 
 
 def _is_local_controller_expected(router_socket: str) -> bool:
     """Whether a local controller is running, or has crashed and may be restarted.
 
-    An agent that stops removes its socket. A socket from before the last boot doesn't count.
+    An agent removes its socket on a clean shutdown. A socket from before the last boot is stale.
     """
     directory, _, _ = router_socket.rpartition("/")
     try:

@@ -1,7 +1,7 @@
-"""Lets coroutines that make many calls at once take turns.
+"""Admission control: limits how many calls coroutines can start per event loop iteration.
 
-An event loop runs all ready tasks before it looks at its sockets again. A call takes some 50 µs to
-make, so a hundred thousand at once would block the loop for seconds.
+An event loop runs all ready tasks before it polls its sockets again. Starting a call takes about
+50 µs, so a hundred thousand at once would block the loop for seconds.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from funker.client.transport.direct_call import after
 from funker.protocol.errors import DeadlineExceeded
 from funker.protocol.messages import Call
 
-#: Calls in one pass of the event loop. They take a few milliseconds.
+#: Starting this many calls takes a few milliseconds.
 AT_ONCE = 64
 
 
 class _Turns:
-    """The queue of one event loop."""
+    """One event loop's FIFO queue of coroutines that are waiting to start a call."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = weakref.ref(loop)
@@ -39,11 +39,11 @@ class _Turns:
         await turn
 
     def _next_pass(self) -> None:
-        """Wake the coroutines that have waited longest. New calls get the rest of the pass."""
+        """Refill the budget and wake the oldest waiters. New calls get any budget that is left."""
         self._left = AT_ONCE
         while self._waiting and self._left:
             turn = self._waiting.popleft()
-            if not turn.done():  # else the task was cancelled
+            if not turn.done():  # otherwise the task was cancelled
                 turn.set_result(None)
                 self._left -= 1
         if self._left < AT_ONCE and (loop := self._loop()) is not None:
@@ -54,7 +54,7 @@ _turns: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _Turns] = weakref.W
 
 
 async def take_turn() -> float:
-    """Wait until the running event loop has time for another call, usually not at all.
+    """Wait until the running event loop can start another call, which is usually immediately.
 
     Returns the seconds spent waiting.
     """
@@ -68,7 +68,7 @@ async def take_turn() -> float:
 
 
 def without_wait(call: Call, waited_s: float) -> Call:
-    """Return the call with the deadline that is left after waiting.
+    """Return the call with `waited_s` deducted from its deadline.
 
     Raises `DeadlineExceeded` if no time is left.
     """

@@ -1,4 +1,4 @@
-"""Reads streamed answers, for coroutines."""
+"""Reads streamed results in coroutines."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from funker.protocol.messages import Part
 
 
 class LoopAnswerReader(AnswerReader):
-    """As `AnswerReader`, with `async for`, in the event loop of the transport."""
+    """A `StreamReader` for `async for`. Bound to the transport's event loop."""
 
-    #: Seconds without a part after which the iteration yields `b""`. None: never.
+    #: If set, the iterator yields `b""` after this many seconds without a chunk.
     quiet_s: float | None = None
 
     def __init__(self, first: Part, tell: Tell) -> None:

@@ -1,4 +1,4 @@
-"""What every way to the functions can do, and how a thread waits for the outcome of its call."""
+"""The transport interface, and the base class of transports that block the calling thread."""
 
 from __future__ import annotations
 
@@ -26,21 +26,21 @@ from funker.protocol.messages import (
     Result,
 )
 
-#: Seconds for which a router waits for news, unless its client asks for another time.
+#: Default duration of a long poll for changes at the router.
 NEWS_S = 5.0
-#: Seconds between checks whether the caller wants to cancel.
+#: Interval at which a waiting thread checks its `cancel` event.
 CANCEL_S = 0.05
-#: Seconds for the outcome of a cancelled call.
+#: How long to wait for a call's outcome after cancelling it.
 CANCELLED_S = 5.0
 
 
 class Transport(Protocol):
-    """A way to the functions. Thread-safe."""
+    """Carries calls to functions. Thread-safe."""
 
     def run(self, call: Call, *, cancel: threading.Event | None = None) -> Result | Error:
         """Make a call and wait for its outcome. Setting `cancel` or Ctrl-C cancels the call."""
         outcome = self.begin(call, cancel=cancel)
-        assert isinstance(outcome, Result | Error)  # the call didn't ask for a streamed answer
+        assert isinstance(outcome, Result | Error)  # the call didn't request streaming
         return outcome
 
     def begin(
@@ -50,24 +50,24 @@ class Transport(Protocol):
         body: Iterable[bytes] | None = None,
         cancel: threading.Event | None = None,
     ) -> Result | Error | AnswerReader:
-        """Make a call and wait for its outcome, or for the first part of a streamed answer.
+        """Make a call and wait for its outcome, or for the first chunk of a streamed result.
 
-        `body` is the body of a call with `upload`. An exception raised by `body` is raised here.
+        `body` supplies the body of a call with `upload`. Exceptions from `body` propagate.
         """
         raise NotImplementedError
 
 
 class RouterQueries:
-    """Questions to a router. Subclasses pass them on with `ask`."""
+    """Queries to a router. Subclasses implement `send_query`."""
 
     def ask(self, query: Query) -> Reply:
-        """Return the router's answer. Raises a `FunkerError` if there is none."""
+        """Send a query and return the router's reply. Raises a `FunkerError` if none arrives."""
         raise NotImplementedError
 
     def query(self, what: str, *, function: str = "", id: str = "", limit: int = 0) -> Any:
         """Return the router's `status`, the last `calls`, or one `call`, as a JSON value.
 
-        Raises as `ask` does, and `RouterUnavailable` with the router's reason if it can't answer.
+        Raises like `send_query`, and `RouterUnavailable` if the router replies with an error.
         """
         query = Query(number=0, what=what, function=function, id=id, limit=limit)
         return json_value(self.ask(query))
@@ -75,10 +75,10 @@ class RouterQueries:
     def news(
         self, what: str, *, function: str = "", limit: int = 0, wait_s: float = NEWS_S
     ) -> Iterator[Any]:
-        """Yield the router's answer now and after each change, for ever.
+        """Long-poll the router forever, yielding the current value and then each change.
 
-        `what` is `status` (replicas come and go) or `calls` (calls end). Without a change the same
-        answer comes again after `wait_s` seconds. Raises as `query` does.
+        `what` is `status` (changes with the replicas) or `calls` (changes when calls finish).
+        Without a change, the same value is yielded again after `wait_s`. Raises like `query`.
         """
         query = Query(
             number=0, what=what, function=function, limit=limit, wait_ms=round(wait_s * 1000)
@@ -90,9 +90,9 @@ class RouterQueries:
 
 
 class BlockingTransport(RouterQueries, Transport):
-    """Calls from threads that wait, over a connection that another thread reads.
+    """Blocks each calling thread while another thread does the connection's I/O.
 
-    Subclasses pass events on with `_tell`, and what they receive to the `_room`.
+    Subclasses implement `_post` to take events, and deliver what they receive to `_pending`.
     """
 
     def __init__(self) -> None:
@@ -107,7 +107,7 @@ class BlockingTransport(RouterQueries, Transport):
         cancel: threading.Event | None = None,
         waits: bool = False,
     ) -> Result | Error | AnswerReader:
-        """As `Transport.begin`. With `waits`, the call waits for a router until its deadline."""
+        """See `Transport.begin`. With `waits`, the call waits for a router until its deadline."""
         id = call.id
         pump = None
         if body is not None:
@@ -124,15 +124,15 @@ class BlockingTransport(RouterQueries, Transport):
         if pump is not None and pump.error is not None:
             raise pump.error
         assert isinstance(outcome, Result | Error | AnswerReader)
-        if isinstance(outcome, Error) and not outcome.id:  # of the connection, not of the router
+        if isinstance(outcome, Error) and not outcome.id:  # a connection error has no call ID
             return outcome.replace(id=id, function=call.function)
         return outcome
 
     def ask(self, query: Query) -> Reply:
-        """Return the router's answer, under the query's own number.
+        """Send a query and return the router's reply, which has the query's original number.
 
-        Raises `RouterUnavailable` within seconds without a router, and `Unauthorized` if the router
-        refuses this process.
+        Raises `RouterUnavailable` within seconds if there is no router, and `Unauthorized` if the
+        router rejects this process.
         """
         number = next(self._numbers)
         outcome = self._outcome(number, Asked(query.replace(number=number)))
@@ -142,12 +142,14 @@ class BlockingTransport(RouterQueries, Transport):
         return outcome.replace(number=query.number)
 
     def _tell(self, event: Event | Ping) -> None:
-        """Have the connection act on an event. A cancellation is on its way when this returns: the
-        process may end next."""
+        """Pass an event to the connection.
+
+        A cancellation must have been sent when this returns, because the process may exit next.
+        """
         raise NotImplementedError
 
     def _patience_s(self, event: Event | Ping) -> float:  # noqa: ARG002
-        """Seconds until the outcome of this call or question is overdue."""
+        """Return how many seconds to wait for the outcome of this call or query."""
         return math.inf
 
     def _outcome(
@@ -179,7 +181,7 @@ class BlockingTransport(RouterQueries, Transport):
 
 
 class _ThreadWaiter:
-    """Wakes one thread. Uses a bare lock, because an `Event` takes twice as long."""
+    """Wakes one thread. Uses a bare lock, because an `Event` is twice as slow."""
 
     __slots__ = ("done", "outcome")
 
@@ -195,10 +197,9 @@ class _ThreadWaiter:
 
 
 def json_value(reply: Reply) -> Any:
-    """Return the answer of a router.
+    """Decode the JSON body of a router's reply.
 
-    Raises `RouterUnavailable` with the router's reason if it can't answer, and `ProtocolError` if
-    the answer isn't JSON.
+    Raises `RouterUnavailable` if the reply is an error, and `ProtocolError` if it isn't JSON.
     """
     if reply.error:
         raise RouterUnavailable(reply.error)
@@ -219,7 +220,7 @@ def invoke(
     idempotent: bool = False,
     cancel: threading.Event | None = None,
 ) -> Result:
-    """Make a call with raw bytes, and return the answer. Raises a `CallError`.
+    """Call a function with a raw body, and return its `Result`. Raises a `CallError`.
 
     `timeout` and `deadline` are in seconds, as in `funker.function`.
     """

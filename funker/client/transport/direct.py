@@ -1,7 +1,7 @@
-"""Calls straight to a function's replicas, which are found by name in the network's DNS.
+"""Calls a function's replicas directly, discovering them through the network's DNS.
 
-`direct_call.DirectCall` decides; this module has the sockets, the look-ups and the loop. Each call
-runs in the caller's thread, over its own connections.
+`direct_call.DirectCall` is the state machine. This module does its I/O: sockets and DNS lookups.
+Each call runs in the caller's thread, over separate connections.
 """
 
 from __future__ import annotations
@@ -32,34 +32,34 @@ from funker.protocol.messages import (
     encode,
 )
 
-#: Milliseconds for the TCP connection. The address of a dead container doesn't answer at all.
+#: TCP connect timeout. Connecting to a dead container's address hangs instead of failing.
 CONNECT_MS = 300
-#: Milliseconds to flush the last message (an ACK) after the call.
+#: How long to keep flushing the last message (an ACK) after the call.
 LINGER_MS = 1000
-#: Milliseconds until ZeroMQ connects again by itself: never during a call, because another replica
-#: may have the address by then. The value -1 would forbid new connections, but like ZeroMQ's option
-#: IMMEDIATE it drops messages that the caller hasn't read when the replica exits.
+#: ZeroMQ's reconnect interval, set so high that it never reconnects during a call: another replica
+#: may have the address by then. -1 would also disable reconnects, but like the IMMEDIATE option it
+#: drops messages that the caller hasn't read yet when the replica exits.
 RECONNECT_MS = 7 * 86_400_000
-#: Seconds between checks whether the caller wants to cancel.
+#: Interval at which a call checks its `cancel` event.
 CANCEL_POLL_S = 0.1
-#: Seconds for which the meaning of a short name is cached.
+#: How long the full name that a short name resolved to is cached.
 MEANT_S = 60.0
-#: States of replicas. A function is in the first of these states that one of its replicas has.
+#: A function's overall state is the first of these that any of its replicas is in.
 TELLING = ("failed", "idle", "busy", "boot")
 
 
 class Direct:
-    """The transport for callers on the function's own network. Thread-safe.
+    """The transport for callers on the same network as the function. Thread-safe.
 
-    `address` is the "host:port" or "host" of one replica; by default names are looked up.
-    `max_body` limits answers, in bytes.
+    `address` pins one replica, as "host:port" or "host". By default, function names are resolved
+    through DNS. `max_body` is the maximum result size in bytes.
     """
 
     def __init__(self, *, address: str = "", max_body: int = MAX_BODY) -> None:
         self.address = address
         self.max_body = max_body
         self.context = zmq.Context()
-        # The full names that short names meant for callers in a stack, and until when to use them.
+        # For callers in a stack: the full name that each short name resolved to, and its expiry.
         self._meant: dict[str, tuple[str, float]] = {}
 
     def run(self, call: Call, *, cancel: threading.Event | None = None) -> Result | Error:
@@ -97,7 +97,7 @@ class Direct:
         body: Iterable[bytes] | None = None,
         cancel: threading.Event | None = None,
     ) -> Result | Error:
-        """As `run`. Without a router, answers and bodies can't be streamed."""
+        """Like `run`. Streaming in either direction requires a router."""
         if body is None:
             return self.run(call, cancel=cancel)
         message = "without a router, a body can't be larger than FUNKER_MAX_BODY"
@@ -135,14 +135,14 @@ class Direct:
         return None
 
     def probe(self, function: str, *, patience: float) -> Pong:
-        """Return the PONG that says most about a function's replicas (see `TELLING`).
+        """Ping a function's replicas, and return the PONG that ranks first in `STATE_PRIORITY`.
 
-        Waits for `patience` seconds at most. The state is `absent` if no replica answers.
+        Waits at most `timeout_s`. The state is `absent` if no replica replies.
         """
         give_up = time.monotonic() + patience
         with self._links(function) as links:
             best = Pong(number=0, function=function, state="absent")
-            pending = {""}  # the look-up, then all addresses without an answer
+            pending = {""}  # first the DNS lookup, then the addresses that haven't replied
             links.resolve()
             while pending and time.monotonic() < give_up:
                 for event in links.poll(give_up - time.monotonic()):
@@ -164,7 +164,7 @@ class Direct:
             return best
 
     def close(self) -> None:
-        """Flush and close. All calls must have ended."""
+        """Flush and close. All calls must have finished."""
         self.context.term()
 
     def _links(self, function: str, own: Sequence[str] = ()) -> contextlib.closing[_Links]:
@@ -176,9 +176,9 @@ def _rank(pong: Pong) -> int:
 
 
 class _Links:
-    """The connections and look-ups of one call. Each address has a DEALER.
+    """The connections and DNS lookups of one call, with one DEALER socket per address.
 
-    `own` are the possible names of the function in the caller's stack. They are looked up first.
+    `stack_names` are the function's possible full names in the caller's stack, and are tried first.
     """
 
     def __init__(self, direct: Direct, function: str, own: Sequence[str]) -> None:
@@ -189,12 +189,12 @@ class _Links:
         self._dealers: dict[str, zmq.Socket[bytes]] = {}
         self._monitors: dict[str, zmq.Socket[bytes]] = {}
         self._answers: collections.deque[tuple[str, ...]] = collections.deque()
-        # A socket pair instead of a ZeroMQ socket, because a look-up may outlive the call.
+        # A socket pair instead of a ZeroMQ socket, because a lookup may outlive the call.
         self._wake, self._waker = socket.socketpair()
         self._poller.register(self._wake, zmq.POLLIN)
 
     def resolve(self) -> None:
-        """Look the name up in a thread, because a DNS server may stall for seconds."""
+        """Resolve the name in a thread, because a DNS server may stall for seconds."""
         threading.Thread(target=self._look_up, daemon=True).start()
 
     def _look_up(self) -> None:
@@ -202,9 +202,9 @@ class _Links:
         address = self._direct.address
         found = _addresses(address or name)
         self._answer(found)
-        # A single address may be the virtual address of a service. The name `tasks.NAME` then has
-        # the addresses of its tasks. Look it up only now: Docker's DNS may ask slow servers for
-        # unknown names.
+        # A single address may be a service's virtual IP, in which case `tasks.NAME` resolves to its
+        # tasks. Try that name second, because Docker's DNS forwards unknown names to upstream
+        # servers, which may be slow.
         if len(found) == 1 and not address:
             tasks = _addresses(f"tasks.{name}")
             if tasks and tasks != found:
@@ -246,14 +246,14 @@ class _Links:
                 send(dealer, encode(message))
 
     def poll(self, seconds: float) -> list[direct_call.Event]:
-        """Return the next events, after `seconds` at most."""
+        """Wait up to `seconds` for events, and return them."""
         events: list[direct_call.Event] = []
         ready = [sock for sock, _ in self._poller.poll(int(max(seconds, 0) * 1000) + 1)]
         if self._wake.fileno() in ready:
             self._wake.recv(64)
             while self._answers:
                 events.append(direct_call.Resolved(self._answers.popleft()))
-        # Read the last messages of a replica before its disconnection.
+        # Read a replica's last messages before reporting its disconnection.
         for address, dealer in list(self._dealers.items()):
             if dealer in ready:
                 events += self._hear(address, dealer)
@@ -263,7 +263,7 @@ class _Links:
         return events
 
     def _hear(self, address: str, dealer: zmq.Socket[bytes]) -> list[direct_call.Event]:
-        # A peer with unreadable messages isn't a replica. Its silence ends the call.
+        # Invalid messages are dropped. Such a peer isn't a replica, and will time out.
         return [direct_call.HeardFrom(address, message) for message in incoming(dealer)]
 
     def _watch(self, address: str, monitor: zmq.Socket[bytes]) -> list[direct_call.Event]:
@@ -284,7 +284,7 @@ class _Links:
 
 
 def _addresses(name: str) -> tuple[str, ...]:
-    """Return `host:port` for each address of a name, in random order. Empty: unknown."""
+    """Resolve a name to a shuffled tuple of `host:port` addresses, empty if it is unknown."""
     host, _, explicit = name.rpartition(":") if ":" in name else (name, "", "")
     try:
         port = int(explicit) if explicit else REPLICA_PORT

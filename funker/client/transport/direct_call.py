@@ -1,19 +1,19 @@
-"""A call straight to a replica, as a pure state machine: events in, actions out.
+"""The state machine of a direct call to a replica: events in, actions out. Pure.
 
     SEEKING ─idle replica─► SENT ─ACCEPT─► RUNNING ─outcome─► DONE
        ▲                     │ │              │
-       └────BUSY, BYE────────┘ └─cut off──► ASKING ─«what became of it?»─► RUNNING, DONE
+       └────BUSY, BYE────────┘ └─disconnect─► RECONNECTING ─resend─► SENT, RUNNING
 
-- One replica has the call at a time. Messages name the replica's session, because addresses are
-  reused.
-- The call goes to another replica only if the first certainly didn't accept it: the replica said
-  BUSY from the same session, or a BYE without the call. If the replica is lost, only idempotent
-  calls go on.
-- While no replica is idle, the caller looks the name up again and probes new addresses, until the
-  deadline. A replacement for a replica has a new address.
-- A name without any address is unknown after `NAME_S`.
-- A short name means a function of the caller's own stack first. Its only replica may be away for a
-  moment, so a function of another stack with the same alias has to wait for `OWN_S`.
+- At most one replica has the call at a time. Messages carry the replica's session ID, because
+  addresses are reused.
+- At-most-once: the call moves to another replica only if the first certainly didn't accept it, that
+  is, it sent BUSY from the same session, or a BYE that doesn't list the call. If the replica is
+  lost, only idempotent calls are retried.
+- While no replica is idle, the caller keeps resolving the name and probing new addresses until the
+  deadline, because a replacement replica has a new address.
+- If the name resolves to no address within `NAME_TIMEOUT_S`, the function doesn't exist.
+- A short name refers to a function in the caller's stack first. Its only replica may be restarting,
+  so another stack's function with the same alias is only used after `OWN_STACK_WAIT_S`.
 
 Times are in seconds on a monotonic clock.
 """
@@ -68,12 +68,12 @@ GRACE_S = 0.5
 
 
 def patience(call: Call) -> float:
-    """Seconds from sending a call to its deadline."""
+    """Return the seconds from sending a call until its deadline."""
     return DEADLINE_S if call.deadline_ms is None else call.deadline_ms / 1000
 
 
 def after(call: Call, spent_s: float) -> Call | None:
-    """Return the call with the deadline left after `spent_s` seconds. None: no time is left."""
+    """Return the call with `spent_s` deducted from its deadline, or None if no time is left."""
     left = round((patience(call) - spent_s) * 1000)
     return call.replace(deadline_ms=left) if left > 0 else None
 
@@ -90,7 +90,7 @@ def names_in_stack(name: str, service: str) -> tuple[str, ...]:
 
 
 class Resolved(Record):
-    """The current addresses of the name. Empty: the name is unknown."""
+    """The name's current addresses. Empty if the name is unknown."""
 
     addresses: tuple[str, ...]
 
@@ -100,7 +100,7 @@ class ConnectedTo(Record):
 
 
 class DisconnectedFrom(Record):
-    """The connection ended, or couldn't be made."""
+    """The connection was closed, or couldn't be established."""
 
     address: str
 
@@ -124,7 +124,7 @@ Event = Resolved | ConnectedTo | DisconnectedFrom | HeardFrom | CallerCancelled 
 
 
 class Resolve(Record):
-    """Look the name up. `Resolved` follows."""
+    """Start a DNS lookup of the name. A `Resolved` event follows."""
 
 
 class ConnectTo(Record):
@@ -161,8 +161,10 @@ _WITH_REPLICA = (DirectCallState.SENT, DirectCallState.RUNNING)
 
 
 class _Peer:
-    """A replica from the caller's view. `state` is connecting, asked, or the last state it
-    `said`."""
+    """The caller's view of a replica.
+
+    `state` is `connecting`, `asked` (a PING is outstanding), or the replica's `reported_state`.
+    """
 
     def __init__(self, now: float) -> None:
         self.state = "connecting"
@@ -176,10 +178,10 @@ class _Peer:
 
 
 class DirectCall:
-    """One call, from the first look-up to the outcome.
+    """One call, from the first DNS lookup to its outcome.
 
-    `jitter` returns numbers in [0, 1), and spreads the look-ups of many callers. `fixed`: the
-    caller gave the address, so the call fails if another function answers there.
+    `jitter` returns numbers in [0, 1) that spread out the lookups of many callers. `fixed` means
+    that the caller pinned the address, so the call fails if another function replies there.
     """
 
     def __init__(
@@ -191,8 +193,8 @@ class DirectCall:
         self._fixed = fixed
         #: The full name of the function that has the call.
         self.function = ""
-        # The full names that the caller may mean, likeliest first. Others have the name as an
-        # alias.
+        # The full names that the caller may mean, likeliest first. Any other function that replies
+        # has the name only as an alias.
         own = () if fixed else names_in_stack(call.function, call.service)
         self._names = (*own, call.function)
         self._stacks = stacks_of(call.service)
@@ -202,11 +204,11 @@ class DirectCall:
         self._deadline = now + patience(call)
         self._cancel_by = NEVER
         self._known = False
-        self._lookup_at = now  # never: during a look-up
+        self._lookup_at = now  # NEVER while a lookup is in progress
         self._lookup_interval = LOOKUP_S
         self._peers: dict[str, _Peer] = {}
         self._avoid: dict[str, float] = {}
-        #: Addresses that didn't answer in time. Their replicas may only be slow.
+        #: Addresses that timed out. Their replicas may just be slow.
         self._silent: set[str] = set()
         self._probes = 0
         # The replica with the call: its address, its session, and the time of its last message.
@@ -214,7 +216,7 @@ class DirectCall:
         self._session = ""
         self._accepted = False
         self._heard_at = 0.0
-        self._ask_until = NEVER  # never: the replica has answered
+        self._ask_until = NEVER  # NEVER unless a reconnect is waiting for the replica's reply
         self._reconnect_at = NEVER
 
     def on(self, event: Event, now: float) -> list[Action]:
@@ -238,7 +240,7 @@ class DirectCall:
         return self._actions
 
     def wakeup(self) -> float:
-        """When to call `on(Tick(), …)` at the latest."""
+        """Return the latest time at which to call `on(Tick(), …)`."""
         if self.state is DirectCallState.SEEKING:
             name_by = NEVER if self._known else self._started_at + NAME_S
             probes = (peer.since + _PATIENCE[peer.state] for peer in self._peers.values())
@@ -282,7 +284,7 @@ class DirectCall:
     def _on_pong(self, address: str, pong: Pong, now: float) -> None:
         peer = self._peers.get(address)
         if peer is None or address == self._address:
-            return  # the replica with the call only says that it still runs
+            return  # a PONG from the replica that has the call is only a heartbeat
         self._silent.discard(address)
         if self._call.function not in pong.names and self._fixed:
             message = f"{address} is a replica of {pong.function!r}, not of {self._call.function!r}"
@@ -306,7 +308,7 @@ class DirectCall:
         if not meant:
             own = {function for function in known if function.startswith(self._stacks)}
             if unheard or (self._own_until < NEVER and not own):
-                return  # a function that hasn't answered yet may have the same alias
+                return  # a function that hasn't replied yet may have the same alias
             meant = own or known
         pongs = {a: pong for a, pong in pongs.items() if pong.function in meant}
         functions = sorted({pong.function for pong in pongs.values()})
@@ -354,7 +356,7 @@ class DirectCall:
         message = self._call.replace(session=self._session, deadline_ms=patience, resend=resend)
         self._actions.append(SendTo(self._address, message))
 
-    # With a replica
+    # While a replica has the call
 
     def _on_heard(self, address: str, message: Message, now: float) -> None:
         ours = address == self._address and self.state in _WITH_REPLICA
@@ -365,7 +367,7 @@ class DirectCall:
             case Pong():
                 self._on_pong(address, message, now)
             case Bye(session=session, held=held) if self._call.id not in held:
-                # Keep the connection: its end tells that another replica may take this address.
+                # Keep the connection: its closing signals that another replica may get the address.
                 self._actions.append(SendTo(address, Ack(id=session)))
                 self._mark_busy(address, now)
                 if ours and session == self._session and not self._accepted:
@@ -403,7 +405,7 @@ class DirectCall:
             if self._ask_until == NEVER:
                 self._ask_until = now + ASK_S
                 self._reconnect_at = now
-            else:  # no answer yet: pause between tries, and keep the time limit
+            else:  # still no reply: back off, and keep the original reconnect deadline
                 self._reconnect_at = now + RETRY_S
         elif address == self._address and self.state is DirectCallState.ASKING:
             self._reconnect_at = now + RETRY_S
@@ -433,7 +435,7 @@ class DirectCall:
             self._avoid[address] = avoid_until
             self._actions.append(DisconnectFrom(address))
 
-    # The end
+    # Failures, timeouts and completion
 
     def _lost(self, why: str, now: float) -> None:
         self._drop(self._address, now + STRANGER_S)
@@ -482,7 +484,7 @@ class DirectCall:
             )
             return
         if now >= self._deadline:
-            # A replica that is being asked again is still in its last state.
+            # Report the last known state of a replica with an outstanding probe.
             states = sorted(peer.said or peer.state for peer in self._peers.values())
             seen = f"; its replicas: {', '.join(states)}" if states else ""
             self._fail(
@@ -531,7 +533,7 @@ class DirectCall:
         self._actions.append(EndWith(outcome))
 
 
-#: Seconds after which a replica in this state is probed again, or given up.
+#: Seconds after which a replica in each state is probed again, or dropped if it hasn't replied.
 _PATIENCE = {
     "connecting": CONNECT_S,
     "asked": CONNECT_S,

@@ -1,7 +1,7 @@
-"""Calls from coroutines, over one connection for each event loop.
+"""The asyncio transport, with one router connection per event loop.
 
-`router_session` decides, as for calls from threads. Without a router, a thread makes each call
-directly.
+It runs the same state machine as the threaded transport, `router_session`. Without a router, each
+call is made directly, in a worker thread.
 """
 
 from __future__ import annotations
@@ -47,19 +47,19 @@ from funker.protocol.key_files import Keys, client_keys
 from funker.protocol.messages import Call, Cancel, Error, Query, Reply, Result, Served
 from funker.protocol.status import Fact, RouterStatus
 
-#: Seconds between two results of `statuses`, at least.
+#: Minimum interval between two statuses from `statuses`.
 STATUS_S = 1.0
 
-#: The body of an upload. A thread reads iterables that aren't asynchronous.
+#: The body of an upload. Synchronous iterables are read in a thread.
 Chunks = Iterable[bytes] | AsyncIterable[bytes]
 
 
 class LoopTransport:
-    """A connection to a router, for the event loop in which it is made.
+    """A connection to a router, bound to the event loop in which it is created.
 
-    `router` is "host:port" or a ZeroMQ endpoint. By default the environment and the key file name
-    the router and the keys. Raises `RouterUnavailable` if no router is known, `FunkerError` for an
-    invalid address, and `Unauthorized` for an invalid key file.
+    `router` is "host:port" or a ZeroMQ endpoint. By default, the address and the keys come from the
+    environment and the key file. Raises `RouterUnavailable` if no router is configured,
+    `FunkerError` for an invalid address, and `Unauthorized` for an invalid key file.
     """
 
     #: Seconds that a call waits for a router, unless FUNKER_ROUTER_WAIT is set.
@@ -70,10 +70,11 @@ class LoopTransport:
         self._loop = asyncio.get_running_loop()
         self._room = WaitingRoom(self._on, reader=LoopAnswerReader)
         self._numbers = itertools.count(1)
-        # When the session must see the time, and the timer for it.
+        # When the session needs its next `Tick`, and the timer that delivers it.
         self._due = math.inf
         self._timer: asyncio.Handle | None = None
-        #: Closes the transport with the event loop. Kept here, because garbage would be closed now.
+        #: A generator that closes the transport when the event loop shuts down. This reference
+        #: keeps it from being garbage collected, which would close the transport early.
         self.end: AsyncGenerator[None] | None = None
         if not (address := router_address(environ)):
             raise RouterUnavailable("no router is known here", hint="Set FUNKER_ROUTER.")
@@ -105,9 +106,9 @@ class LoopTransport:
     async def begin(
         self, call: Call, *, body: Chunks | None = None
     ) -> Result | Error | LoopAnswerReader:
-        """Make a call and wait for its outcome, or for the first part of a streamed answer.
+        """Make a call and wait for its outcome, or for the first chunk of a streamed result.
 
-        `body` is the body of a call with `upload`, which needs a router.
+        `body` supplies the body of a call with `upload`, which requires a router.
         """
         started = time.monotonic()
         outcome = await self.begin_routed(call, body=body)
@@ -126,7 +127,7 @@ class LoopTransport:
         return await self.begin_routed(rest, waits=True)
 
     async def run_routed(self, call: Call, *, waits: bool = False) -> Result | Error:
-        """As `run`, but only through the router, which checks what the caller may call."""
+        """Like `run`, but without the direct fallback, so the router always checks permissions."""
         outcome = await self.begin_routed(call, waits=waits)
         assert not isinstance(outcome, LoopAnswerReader)
         return outcome
@@ -134,7 +135,7 @@ class LoopTransport:
     async def begin_routed(
         self, call: Call, *, body: Chunks | None = None, waits: bool = False
     ) -> Result | Error | LoopAnswerReader:
-        """As `begin`, but only through the router. An exception from `body` is raised here."""
+        """Like `begin`, but without the direct fallback. Exceptions from `body` propagate."""
         id = call.id
         pump = None
         if body is not None:
@@ -157,7 +158,7 @@ class LoopTransport:
         self._on(CancelAsked(id))
 
     def report(self, served: Served | Cancel) -> None:
-        """See `Reported`."""
+        """Send a lease's request stats, or cancel another process's call. See `Reported`."""
         self._on(Reported(served))
 
     def settle(self, id: str) -> None:
@@ -165,14 +166,19 @@ class LoopTransport:
         self._on(Settled(id))
 
     def noted(self, routers: Iterable[str]) -> None:
-        """Allow the router with this epoch to get calls with `keep_ms`: the successor of this
-        process will know that the router may have all open ones."""
+        """Allow calls with `keep_ms` to be sent to the routers with these epochs.
+
+        The caller must first have stored that these routers may have its open calls, so that its
+        successor can recover them.
+        """
         for epoch in routers:
             self._on(Noted(epoch))
 
     def leave(self, id: str) -> bool:
-        """Leave a call with `keep_ms` to another process. Cancels the coroutine that waits, but not
-        the call. Returns False if the call isn't open here."""
+        """Detach from a call with `keep_ms`, so that another process can take it over.
+
+        Cancels the waiting coroutine, but not the call. Returns False if the call isn't open here.
+        """
         if not isinstance(waiter := self._room.leave(id), _LoopWaiter):
             return False
         self._on(Left(id))
@@ -185,15 +191,15 @@ class LoopTransport:
 
     @property
     def standing(self) -> dict[str, int]:
-        """The earlier name of `routers`, for released programs."""
+        """Alias for `routers`, kept for backward compatibility."""
         return self.routers
 
     async def query(
         self, what: str, *, function: str = "", id: str = "", limit: int = 0, credential: str = ""
     ) -> Any:
-        """Ask the router for a JSON value. See `RouterQueries.query`.
+        """Query the router for a JSON value. See `RouterQueries.query`.
 
-        With a gateway's `credential`, the answer has what the owner of this token may see.
+        If a gateway passes a token's `credential`, the reply has only what that token may see.
         """
         query = Query(
             number=0, what=what, function=function, id=id, limit=limit, credential=credential
@@ -201,12 +207,12 @@ class LoopTransport:
         return json_value(await self._ask(query))
 
     async def report_facts(self, facts: Iterable[Fact]) -> None:
-        """Tell the router what has stopped in the jobs' process, or that all is well."""
+        """Send the job service's health reports to the router. An empty list means healthy."""
         text = json.dumps([each.to_json() for each in facts])
         await self._ask(Query(number=0, what="controller", facts=text))
 
     async def news(self, what: str, *, function: str = "", limit: int = 0) -> AsyncIterator[Any]:
-        """Yield the router's answer now and after each change. See `RouterQueries.news`."""
+        """Long-poll the router: yield the current value and each change, like `RouterQueries`."""
         wait_ms = round(NEWS_S * 1000)
         query = Query(number=0, what=what, function=function, limit=limit, wait_ms=wait_ms)
         while True:
@@ -215,12 +221,12 @@ class LoopTransport:
             yield json_value(reply)
 
     async def statuses(self) -> AsyncIterator[RouterStatus]:
-        """Yield the router's status now and after changes, at most every `STATUS_S`.
+        """Yield the router's status now and after changes, at most every `MIN_STATUS_INTERVAL_S`.
 
-        Goes on with the next router, and ends when the transport is closed.
+        Continues across router failovers, and ends when the transport is closed.
         """
         while not self.is_closed:
-            with contextlib.suppress(CallError):  # go on with the next router
+            with contextlib.suppress(CallError):  # retry with the next router
                 async for status in self.news("status"):
                     yield RouterStatus.from_json(status)
                     await asyncio.sleep(STATUS_S)
@@ -228,16 +234,16 @@ class LoopTransport:
 
     @property
     def is_attached(self) -> bool:
-        """Whether a router answers at present."""
+        """Whether a router is currently connected and responding."""
         return self._session.is_attached
 
     @property
     def is_closed(self) -> bool:
-        """Whether the transport was closed, or broke because the system ran out of descriptors."""
+        """Whether the transport was closed, or failed for lack of file descriptors."""
         return self._room.closed is not None
 
     def close(self) -> None:
-        """Flush and close. Open calls end as `router_unavailable`."""
+        """Flush and close. Open calls fail with `router_unavailable`."""
         self._end("the connection was closed")
 
     async def _ask(self, query: Query) -> Reply:
@@ -251,7 +257,7 @@ class LoopTransport:
     async def _outcome(
         self, key: str | int, event: Event, pump: _LoopBodyPump | None = None
     ) -> Any:
-        """Return what ends a call or question, or the reader of a streamed answer."""
+        """Wait for the outcome of a call or query, or for the reader of a streamed result."""
         waiter = _LoopWaiter(self._loop)
         if (closed := self._room.enter(key, waiter, pump)) is not None:
             return closed
@@ -274,7 +280,7 @@ class LoopTransport:
         except (OSError, zmq.ZMQError, FunkerError) as error:  # too many open files, for example
             self._end(f"the connection can't be kept: {error}")
             return
-        # Keep an earlier timer: it only looks at the clock.
+        # An earlier timer can stay, because a premature `Tick` is harmless.
         due = self._loop.time() + session.wait_s()
         if due < self._due:
             if self._timer is not None:
@@ -292,7 +298,7 @@ class LoopTransport:
         closed = Error(**RouterUnavailable(why).fields())
         if self._timer is not None:
             self._timer.cancel()
-        if self._loop.is_closed():  # no coroutine waits any more
+        if self._loop.is_closed():  # no coroutines are left to wake
             self._room.closed = closed
         else:
             self._room.close(closed)
@@ -300,11 +306,11 @@ class LoopTransport:
 
 
 class LoopWatcher:
-    """Has the event loop call `on_readable` with each socket that has messages.
+    """Makes the event loop call `on_readable` for each socket that has messages.
 
-    The descriptor of a ZeroMQ socket becomes readable once for all waiting messages, and then only
-    after a read has found none. So `on_readable` must read all messages, and check again after
-    sending (`Connection.is_readable`).
+    A ZeroMQ socket's descriptor is edge-triggered: it becomes readable once for all queued
+    messages, and again only after a read has found none. So `on_readable` must drain the socket,
+    and check again after sending (`Connection.is_readable`).
     """
 
     def __init__(self, on_readable: Callable[[zmq.Socket[bytes]], None]) -> None:
@@ -330,12 +336,12 @@ class _LoopWaiter:
         self.future: asyncio.Future[Outcome | AnswerReader] = loop.create_future()
 
     def end(self, outcome: Outcome | AnswerReader) -> None:
-        if not self.future.done():  # else the coroutine was cancelled
+        if not self.future.done():  # otherwise the coroutine was cancelled
             self.future.set_result(outcome)
 
 
 class _LoopBodyPump:
-    """As `BodyPump`, in a task."""
+    """The equivalent of `BodyPump` that runs in a task."""
 
     def __init__(
         self, chunks: Chunks, *, give: Callable[[bytes, bool], None], give_up: Callable[[], None]
@@ -365,19 +371,19 @@ class _LoopBodyPump:
                     self._give(data, False)
                     at += len(data)
             self._give(b"", True)
-        except Exception as error:  # noqa: BLE001 - the call raises it
+        except Exception as error:  # noqa: BLE001 - re-raised to the caller
             self.error = error
             self._give_up()
 
 
 async def empty_until(end: asyncio.Event) -> AsyncIterator[bytes]:
-    """Be the body of a call that has to stay open until `end`."""
+    """An empty upload body that keeps its call open until `end` is set."""
     await end.wait()
     yield b""
 
 
 async def _read(chunks: Iterable[bytes]) -> AsyncIterator[bytes]:
-    """Read an iterable that may block."""
+    """Read a blocking iterable in a thread."""
     found = iter(chunks)
     while (chunk := await asyncio.to_thread(next, found, None)) is not None:
         yield chunk
@@ -401,28 +407,28 @@ async def run_directly(
         raise
 
 
-#: An event loop, and the settings that choose the way of its calls.
+#: An event loop, and the settings that determine its transport.
 _Key = tuple[asyncio.AbstractEventLoop, tuple[object, ...]]
-# The transport of each event loop. None: calls go directly.
+# The transport of each event loop, or None if its calls are direct.
 _transports: dict[_Key, LoopTransport | None] = {}
 
 
 async def run(call: Call) -> Result | Error:
-    """Make a call over the running event loop's own connection."""
+    """Make a call over the running event loop's shared connection."""
     outcome = await begin(call)
     assert not isinstance(outcome, LoopAnswerReader)
     return outcome
 
 
 async def begin(call: Call, *, body: Chunks | None = None) -> Result | Error | LoopAnswerReader:
-    """As `run`, or wait for the first part of a streamed answer.
+    """Like `run`, but return a reader as soon as a streamed result starts.
 
-    `body` is the body of a call with `upload`.
+    `body` supplies the body of a call with `upload`.
     """
     key = (asyncio.get_running_loop(), way(os.environ))
     if key not in _transports:
         for old in [old for old in _transports if old[0].is_closed()]:
-            _close(old)  # the loop was closed without ending its generators
+            _close(old)  # the loop was closed without finalizing its async generators
         made = _transports[key] = LoopTransport() if router_address(os.environ) else None
         if made is not None:
             made.end = _close_with_the_loop(key)
@@ -432,7 +438,7 @@ async def begin(call: Call, *, body: Chunks | None = None) -> Result | Error | L
 
 
 async def _close_with_the_loop(key: _Key) -> AsyncGenerator[None]:
-    """Close the transport with its event loop, which ends its asynchronous generators."""
+    """Close the transport when the event loop shuts down and finalizes its async generators."""
     try:
         yield
     finally:

@@ -1,8 +1,9 @@
-"""Calls through the router if there is one, and straight to a replica otherwise.
+"""Calls through the router if one is available, and falls back to calling a replica directly.
 
-A call goes directly only if no router can have it, or if the router says that it can't reach the
-function. A wrong key is no reason. Functions with a key of their own refuse direct calls; such a
-call then waits for a router, as do calls without a direct way (`absent_router`).
+A call falls back only if no router can have received it, or if the router reports that it can't
+reach the function. An authentication failure never causes a fallback. Functions that have their own
+key reject direct calls. Such a call then waits for a router, as do calls that can't be made
+directly (see `absent_router`).
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from funker.protocol.messages import Call, Error, Query, Reply, Result
 
 
 class RoutedOrDirect(RouterQueries, Transport):
-    """Prefers a router, and works without one. Thread-safe."""
+    """Prefers the router, and falls back to direct calls. Thread-safe."""
 
     def __init__(self, routed: Routed, *, max_body: int) -> None:
         self._routed = routed
@@ -40,7 +41,7 @@ class RoutedOrDirect(RouterQueries, Transport):
         body: Iterable[bytes] | None = None,
         cancel: threading.Event | None = None,
     ) -> Result | Error | AnswerReader:
-        """As `Transport.begin`. Both ways share the call's id, deadline and `cancel`.
+        """See `Transport.begin`. All attempts share the call's ID, deadline and `cancel`.
 
         Uploads need a router. Raises `PayloadTooLarge` if the header is too large.
         """
@@ -59,7 +60,7 @@ class RoutedOrDirect(RouterQueries, Transport):
         return self._routed.ask(query)
 
     def close(self) -> None:
-        """Flush and close. All calls must have ended."""
+        """Flush and close. All calls must have finished."""
         self._routed.close()
         if self._direct is not None:
             self._direct.close()
@@ -72,7 +73,7 @@ class RoutedOrDirect(RouterQueries, Transport):
 
 
 def open_transport(environ: Mapping[str, str]) -> RoutedOrDirect | Direct:
-    """Return the transport for these variables: `Direct` if they name no router.
+    """Create the transport that these variables configure: `Direct` if they name no router.
 
     Raises `Unauthorized` for an invalid key file, and `FunkerError` for an invalid setting.
     """
@@ -88,19 +89,19 @@ def open_transport(environ: Mapping[str, str]) -> RoutedOrDirect | Direct:
 
 
 def call_for_replicas(call: Call, outcome: Result | Error, spent_s: float) -> Call | None:
-    """Return the call to make directly, after this outcome at the router.
+    """Return the direct call to fall back to, given the outcome of the attempt through the router.
 
     `spent_s` seconds of the deadline have passed. Returns None if the outcome is final.
     """
     if not found_no_router(outcome):
         return None
     if is_reserved(call.function):
-        return None  # a namesake on the network isn't the control plane's function
+        return None  # a service of the same name on the network isn't the built-in function
     return after(call, spent_s)
 
 
 def call_for_router(call: Call, outcome: Result | Error, spent_s: float) -> Call | None:
-    """Return the call to make through a router, because the replicas refuse direct calls.
+    """Return the call to resend through the router if the replicas rejected the direct call.
 
     Returns None if the outcome of the direct call is final.
     """
@@ -110,11 +111,11 @@ def call_for_router(call: Call, outcome: Result | Error, spent_s: float) -> Call
 
 
 def explained(outcome: Result | Error, first: Result | Error) -> Result | Error:
-    """Return the outcome of a direct call, with the router's error `first` if that explains it."""
+    """Return a direct call's outcome, adding the router's error if that is the root cause."""
     if not isinstance(outcome, Error) or not isinstance(first, Error) or not outcome.retry_safe:
         return outcome
     if outcome.code == "function_not_found":
-        # The router would know the function, so its absence is the problem.
+        # A router could have found the function, so report that the router is unavailable.
         return first.replace(
             message=f"{first.message}; and directly: {outcome.message}",
             hint="; ".join(filter(None, [first.hint, outcome.hint])),

@@ -1,8 +1,8 @@
-"""Who waits for which call or question of a connection.
+"""Matches the outcomes that a connection receives to the callers that are waiting for them.
 
-Threads wait for a lock, coroutines for a future. All transports share the rest: the first part of
-a streamed answer wakes the caller with a reader, an outcome stops the upload of the call's body,
-and a connection that ends wakes all callers.
+Threads wait on a lock, and coroutines on a future. The rest is common to all transports: the first
+chunk of a streamed result wakes the caller with a reader, an outcome stops the call's upload, and
+closing the connection wakes all callers.
 """
 
 from __future__ import annotations
@@ -20,24 +20,24 @@ class Waiter(Protocol):
 
 
 class Upload(Protocol):
-    """Reads the body of one call, as far as the function takes it."""
+    """Reads one call's body, no further than the flow control window allows."""
 
     def admit(self, room: int) -> None: ...
     def stop(self) -> None: ...
 
 
 class WaitingRoom:
-    """Gives each waiting caller its answer, as a connection receives them.
+    """The pending calls and queries of a connection.
 
-    Calls are known by their id, questions by their number. `tell` passes a caller's events to the
-    connection, and `reader` is the class for streamed answers. Any thread may `enter` and `leave`;
-    only the connection's thread may call the other methods.
+    Calls are keyed by ID, and queries by number. `post` passes a caller's events to the connection,
+    and `reader` is the class that reads streamed results. Any thread may call `register` and
+    `unregister`. Only the connection's thread may call the other methods.
     """
 
     def __init__(
         self, tell: Callable[[Event], None], *, reader: type[AnswerReader] = AnswerReader
     ) -> None:
-        #: Why no call can be made any more.
+        #: The error that closed the connection, or None while it is open.
         self.closed: Error | None = None
         self._tell = tell
         self._reader = reader
@@ -46,27 +46,27 @@ class WaitingRoom:
         self._uploads: dict[str | int, Upload] = {}
 
     def enter(self, key: str | int, waiter: Waiter, upload: Upload | None = None) -> Error | None:
-        """Wait for an outcome. Returns the reason instead if no call can be made any more."""
+        """Register a waiter. Returns an error instead if the connection is closed."""
         if upload is not None:
             self._uploads[key] = upload
         self._waiters[key] = waiter
-        # Checked last: `close` sets it before it looks for waiters.
+        # Check last to avoid a race: `close` sets `closed` before it collects the waiters.
         if self.closed is None:
             return None
         self.finish(key, self.closed)
         return self.closed.replace(retry_safe=True)
 
     def leave(self, key: str | int) -> Waiter | None:
-        """Stop waiting. Returns the waiter, or None if already woken."""
+        """Remove and return a waiter. Returns None if it was already woken."""
         return self._waiters.pop(key, None)
 
     def admit(self, id: str, room: int) -> None:
-        """The function takes the call's body up to `room` bytes from its beginning."""
+        """Allow the call's upload to proceed up to the byte offset `window_end`."""
         if (upload := self._uploads.get(id)) is not None:
             upload.admit(room)
 
     def ask_back(self, id: str) -> None:
-        """The caller is to end this visit soon."""
+        """Flag that the caller must return this lease soon."""
         if (reader := self._readers.get(id)) is not None:
             reader.is_asked_back = True
 
@@ -74,7 +74,7 @@ class WaitingRoom:
         id = part.id
         if (reader := self._readers.get(id)) is None:
             if (waiter := self._waiters.pop(id, None)) is None:
-                return  # the caller has left
+                return  # the caller is no longer waiting
             reader = self._readers[id] = self._reader(part, lambda room: self._read_on(id, room))
             waiter.end(reader)
         reader.end(part)
@@ -88,7 +88,7 @@ class WaitingRoom:
             waiter.end(outcome)
 
     def close(self, why: Error) -> None:
-        """End all calls and questions with this error, and refuse new ones."""
+        """Fail all pending calls and queries with this error, and reject new ones."""
         self.closed = why
         for key in [*self._waiters, *self._readers, *self._uploads]:
             self.finish(key, why)

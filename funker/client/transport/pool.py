@@ -1,7 +1,7 @@
 """The transports that all threads of a process share.
 
-Each is made on first use, and again in a forked child, because threads and sockets don't survive a
-fork.
+Each is created on first use, and again in a forked child, because threads and sockets don't survive
+a fork.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ _making = threading.Lock()
 
 def _forked() -> None:
     global _making
-    _making = threading.Lock()  # a thread of the parent may have held the old one
+    _making = threading.Lock()  # a parent thread may have held the old lock at the fork
 
 
 os.register_at_fork(after_in_child=_forked)
 
 
 def transport(address: str = "") -> RoutedOrDirect | Direct:
-    """Return the transport to one replica, or the one that the environment asks for."""
+    """Return the transport to the replica at `address`, or else the configured transport."""
     if address:
         return direct(address)
     return _kept(("ways", *way(os.environ)), lambda: open_transport(os.environ))
@@ -45,8 +45,8 @@ def direct(address: str = "") -> Direct:
 
 
 def threads() -> ThreadPoolExecutor:
-    """Return the threads for blocking calls of `aio` and `map`."""
-    from concurrent.futures import ThreadPoolExecutor  # takes 8 ms, with logging
+    """Return the thread pool for the blocking calls of `aio` and `map`."""
+    from concurrent.futures import ThreadPoolExecutor  # takes 8 ms, because it imports logging
 
     return _kept(
         ("threads",),

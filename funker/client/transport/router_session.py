@@ -1,20 +1,19 @@
-"""A caller and its router, as a pure state machine: events in, actions out.
+"""The state machine of a caller's session with its router: events in, actions out. Pure.
 
-One session carries all calls of a process. These rules have their reasons in
-docs/internals/protocol.md:
+One session multiplexes all calls of a process. docs/internals/protocol.md explains these rules:
 
-- Calls wait until the router has answered a PING. Each PING echoes the stamp of the last PONG.
-- After a reconnect, and to a router without memory of the session, all open calls are sent again.
-  Each names the replica that accepted it, and the routers that may have it.
-- Another router gets the calls `ELSEWHERE_S` after the last PONG at the earliest. The old router
-  hands nothing out by then, so a call never runs under both.
-- A call that a router may have ends by a router's word, or at its deadline. Other calls end sooner,
-  as safe to make elsewhere or as unauthorized.
-- A call with `keep_ms` outlives its caller. Only a router in `Noted` gets the call, and the caller
-  acknowledges the outcome itself (`Settled`).
-- Acknowledgements within a few milliseconds go together, and are repeated on the next connection.
-- After the first part of a stream, a call has no deadline and can't start again. Lost parts are
-  sent again after the next ACCEPT.
+- No call is sent until the router has replied to a PING. Each PING echoes the last PONG's stamp.
+- After a reconnect, or if the router doesn't know the session, all open calls are resent. Each
+  names the replica that accepted it, and the routers that may have it.
+- After a failover, calls are resent no earlier than `FAILOVER_DELAY_S` after the old router's last
+  PONG. The old router has stopped dispatching by then, so a call never runs under both.
+- A call that a router may have received ends only with an outcome from a router, or at its
+  deadline. An unsent call fails sooner, as safe to retry or as unauthorized.
+- A call with `keep_ms` outlives its caller. It is only sent to a router that the caller has
+  recorded (`RouterRecorded`), and the caller acknowledges the outcome explicitly (`Settled`).
+- ACKs within a few milliseconds are batched, and are resent on the next connection.
+- After the first chunk of a stream, a call has no deadline and can't be restarted. Lost chunks are
+  retransmitted after the next ACCEPT.
 """
 
 from __future__ import annotations
@@ -96,8 +95,10 @@ KEY_HINT = "`funker up` makes the keys; give this process the current funker-cli
 
 
 class Submitted(NamedTuple):
-    """A new call. `deadline_ms` counts from now. With `waits`, the call has no way without a
-    router, and waits for one until its deadline."""
+    """A new call, whose `deadline_ms` counts from now.
+
+    With `waits`, the call has no fallback, and waits for a router until its deadline.
+    """
 
     call: Call
     waits: bool = False
@@ -108,7 +109,7 @@ class Heard(NamedTuple):
 
 
 class Unsendable(NamedTuple):
-    """The header of this message is too large."""
+    """The message can't be sent, because its header is too large."""
 
     message: Message
     why: str
@@ -119,7 +120,7 @@ class CancelAsked(NamedTuple):
 
 
 class BodyRead(NamedTuple):
-    """More of a call's body was read, within the room that `AdmitBody` gave."""
+    """A chunk of a call's body was read, within the window that `AdmitBody` granted."""
 
     id: str
     data: bytes
@@ -127,40 +128,44 @@ class BodyRead(NamedTuple):
 
 
 class AnswerRead(NamedTuple):
-    """The caller takes the answer up to `room` bytes from its beginning."""
+    """The caller accepts the streamed result up to the byte offset `window_end`."""
 
     id: str
     room: int
 
 
 class Settled(NamedTuple):
-    """The outcome of a call with `keep_ms` is stored safely."""
+    """The outcome of a call with `keep_ms` has been durably stored, and can be acknowledged."""
 
     id: str
 
 
 class Noted(NamedTuple):
-    """The successor of this process will know that the router with this epoch may have all open
-    calls with `keep_ms`."""
+    """The caller has stored that this router may have any of its open calls with `keep_ms`.
+
+    The caller's successor needs that record to recover the calls.
+    """
 
     epoch: str
 
 
 class Left(NamedTuple):
-    """Another process takes over this call with `keep_ms`. The call goes on."""
+    """Another process takes over this call with `keep_ms`. The call keeps running."""
 
     id: str
 
 
 class Reported(NamedTuple):
-    """Tell the router about the requests of a visit, or to cancel the call of another process
-    with the same key. Lost with the router."""
+    """Send the router a lease's request stats, or cancel a call of another process with this key.
+
+    Best effort: the message isn't resent if the router fails.
+    """
 
     served: Served | Cancel
 
 
 class Asked(NamedTuple):
-    """A question. Its number must be new."""
+    """A new query. Its number must not have been used before."""
 
     query: Query
 
@@ -176,20 +181,20 @@ class SendToRouter(NamedTuple):
 
 
 class Deliver(NamedTuple):
-    """Give the caller the next part of an answer."""
+    """Deliver the next chunk of a streamed result to the caller."""
 
     part: Part
 
 
 class AdmitBody(NamedTuple):
-    """Read the call's body up to `room` bytes from its beginning."""
+    """Read the call's body up to the byte offset `window_end`."""
 
     id: str
     room: int
 
 
 class AskBack(NamedTuple):
-    """End this visit soon."""
+    """The caller must return this lease soon."""
 
     id: str
 
@@ -205,7 +210,7 @@ class EndQuery(NamedTuple):
 
 
 class Reconnect(NamedTuple):
-    """Drop the connection and look the router's name up again."""
+    """Drop the connection, resolve the router's name again, and reconnect."""
 
 
 Action = SendToRouter | Deliver | AdmitBody | AskBack | EndCall | EndQuery | Reconnect
@@ -220,21 +225,21 @@ class _PendingCall:
     def __init__(self, call: Call, now: float) -> None:
         self.call = call
         self.deadline = self.check_at = now + patience(call)
-        # A call of the process before this one may have been sent already.
+        # This process's predecessor may have sent the call already.
         self.sent = call.resend
-        # The number of the last PING before the call.
+        # The number of the last PING before the call was sent.
         self.number = 0
         # The routers that may have the call, each with the stamp of an earlier PONG. A router's
-        # word on the call isn't final if another router had the call in between.
+        # verdict on the call isn't final if another router had the call in between.
         self.routers: dict[str, int] = dict(call.routers)
-        # The routers that the session left while the call was open. The call may still wait there.
+        # Routers that the session left while the call was open. It may still be queued there.
         self.left: frozenset[str] = frozenset()
         self.accepted_by = ""
-        # When the call was first sent again without an ACCEPT since, on a clock that stops while
-        # there is no router.
+        # When the call was first resent with no ACCEPT since, on a clock that pauses while there is
+        # no router.
         self.missing_since: float | None = None
         self.cancelled = False
-        # Whether the last check came too late, because this process was busy.
+        # Whether the last timeout check fired late because this process was busy.
         self.was_late = False
         # A streamed answer: what has arrived, and how far the caller takes it.
         self.answer, self.room = Inflow(), call.stream
@@ -243,12 +248,11 @@ class _PendingCall:
 
     @property
     def is_under_way(self) -> bool:
-        """Whether some of the answer or body has arrived, so that the call can't start again."""
+        """Whether streaming has started in either direction, so the call can't be restarted."""
         return self.answer.seen > 0 or (self.body is not None and self.body.room > 0)
 
     def is_of_another(self, replica: str) -> bool:
-        """Whether the answer so far came from another replica. Two replicas may run an idempotent
-        call."""
+        """Whether the chunks so far came from another replica. Idempotent calls can run on two."""
         return self.answer.seen > 0 and replica not in ("", self.accepted_by)
 
 
@@ -263,46 +267,47 @@ class RouterSession:
         wait_s: float = ROUTER_WAIT_S,
         max_answer: int = MAX_BODY,
     ) -> None:
-        """`max_answer` is in bytes, for calls without a limit of their own."""
+        """`max_answer` is the maximum result size in bytes, for calls that don't set one."""
         self._router = router
         self._max_answer = max_answer
-        # The largest body in bytes, as the router says in a PONG.
+        # The router's maximum body size in bytes, from its PONG.
         self._max_body = math.inf
         self._wait = wait_s
         self._actions: list[Action] = []
         self._open: dict[str, _PendingCall] = {}
-        # Questions, and when to give up on each.
+        # Pending queries by number, each with its deadline.
         self._asked: dict[int, tuple[Query, float]] = {}
         self._acked: OrderedDict[str, float] = OrderedDict()
-        # Whether the router takes one ACK for several calls, and streams. Needed until 0.3, because
-        # routers of 0.1.0 do neither.
+        # Whether the router supports batched ACKs, and streaming. Needed until 0.3, because 0.1.0
+        # routers support neither.
         self._many_acks = False
         self._parts = False
-        # The ids for the next ACK, and when to send the ACK.
+        # The call IDs for the next batched ACK, and when it is due.
         self._late_acks: list[str] = []
         self._acks_by = 0.0
-        # Ended calls with `keep_ms` whose outcomes the caller hasn't settled.
+        # Finished calls with `keep_ms` whose outcomes the caller hasn't settled yet.
         self._unsettled: set[str] = set()
-        # The epoch of the router in the last `Noted`.
+        # The epoch from the last `RouterRecorded`.
         self._noted = ""
-        # When to check which call, in a heap. Entries other than `check_at` are outdated.
+        # A heap of (time, call ID) timeout checks. An entry that isn't the call's `check_at` is
+        # stale.
         self._checks: list[tuple[float, str]] = []
         self._epoch = ""
         self._visited: list[str] = []
-        # Ended calls, by the epochs of routers without this news. A router gets the news first when
-        # the session returns to the router.
+        # Finished calls, by the epoch of each previous router that may still consider them open.
+        # If the session returns to such a router, it acknowledges them first.
         self._owed: dict[str, list[str]] = {}
         self._returned = False
-        # Whether a router has answered on this connection, and the number of its first PING.
+        # Whether a router has replied on this connection, and the connection's first PING number.
         self._attached = False
         self._first_ping = 0
         self._last_ping = 0
-        # Without a router: since when, how many handshakes broke off, and why the last was refused.
+        # While detached: since when, the aborted handshakes, and the reason for the last rejection.
         self._detached_since = now
         self._hang_ups = 0
         self._hung_up_at = float("-inf")
         self._refused = ""
-        # Seconds without a router before that, in total.
+        # Total duration of all earlier periods without a router, in seconds.
         self._detached_s = 0.0
         # The stamp and time of the last PONG, and the time of the last echoed PONG.
         self._stamp = 0
@@ -313,7 +318,8 @@ class RouterSession:
         self._ping_at = float("inf")
         # Until when PINGs continue without open calls.
         self._in_touch_until = float("-inf")
-        # When to send calls again that went before a certain PING, and the earliest time for that.
+        # When to resend the calls sent before PING number `_resend_below`, and the earliest time
+        # at which a failover allows that.
         self._resend_at = float("inf")
         self._resend_below = 0
         self._elsewhere_at = float("-inf")
@@ -391,7 +397,7 @@ class RouterSession:
         return self._actions
 
     def last_ack(self) -> Ack:
-        """Return an ACK for all waiting acknowledgements. There must be at least one."""
+        """Return one ACK for all batched acknowledgements. There must be at least one."""
         id, *ids = self._late_acks
         self._late_acks = []
         return Ack(id=id, ids=tuple(ids))
@@ -401,7 +407,7 @@ class RouterSession:
         return bool(self._late_acks)
 
     def wakeup(self) -> float:
-        """When to call `on(Tick(), …)` at the latest."""
+        """Return the latest time at which to call `on(Tick(), …)`."""
         if self.idle:
             return self._ping_at
         silent_at = self._heard_at + self._patience.seconds
@@ -444,7 +450,7 @@ class RouterSession:
         if self._attached:
             self._ping_at = min(self._ping_at, now + PING_S)
         elif self._refused:
-            # The router exists, and may know the key by now. Start a new wait.
+            # The router is up, and may accept the key by now, so restart the wait.
             self._refused = ""
             self._detached_since = self._heard_at = now
             self._actions.append(Reconnect())
@@ -457,16 +463,16 @@ class RouterSession:
         if self._attached:
             self._attached = False
             self._detached_since = since
-            self._late_acks = []  # repeated by `_attach`
+            self._late_acks = []  # resent by `_attach`
             for pending in self._open.values():
                 if pending.is_under_way and not pending.cancelled:
                     self._check_at(pending, since + BROKEN_S)
-            # A question with a long wait for news waits no longer for a router than others.
+            # Without a router, a long poll times out as soon as any other query.
             self._asked = {
                 number: (query, min(at, since + QUERY_S))
                 for number, (query, at) in self._asked.items()
             }
-        self._first_ping = self._last_ping + 1  # a late PONG attaches nothing
+        self._first_ping = self._last_ping + 1  # a late PONG must not reattach the session
         self._ping_at = self._resend_at = float("inf")
 
     def _on_refused(self, why: str) -> None:
@@ -484,7 +490,7 @@ class RouterSession:
     def _check_at(self, pending: _PendingCall, at: float) -> None:
         pending.check_at = at
         heapq.heappush(self._checks, (at, pending.call.id))
-        if len(self._checks) > 2 * len(self._open) + 64:  # mostly outdated entries
+        if len(self._checks) > 2 * len(self._open) + 64:  # compact: most entries are stale
             self._checks = [(one.check_at, id) for id, one in self._open.items()]
             heapq.heapify(self._checks)
 
@@ -511,13 +517,13 @@ class RouterSession:
             case Part(id=id) if id in self._open:
                 self._on_part(self._open[id], message, now)
             case Bye(session=session) if session == self._epoch:
-                if self._late_acks:  # the router still passes them on
+                if self._late_acks:  # the router still forwards them
                     self._actions.append(SendToRouter(self.last_ack()))
                 self._detach(now)
             case Busy(id=id, session=session) if id in self._open and session == self._epoch:
                 self._open[id].routers = {}
             case Part(id=id) | More(id=id):
-                # The call has ended here but goes on there, because a CANCEL was lost.
+                # The call has finished here but is still running remotely: a CANCEL was lost.
                 if self._attached and id not in self._unsettled and id not in self._acked:
                     self._actions.append(SendToRouter(Cancel(id=id)))
             case Result(id=id, end=end) if id in self._open and end > self._open[id].answer.seen:
@@ -537,7 +543,7 @@ class RouterSession:
                     self._in_touch_until = now + KEEP_S
                     if over.call.keep_ms:
                         self._unsettled.add(id)
-                # Acknowledge repeated outcomes too, because the replica waits for the ACK.
+                # Acknowledge duplicate outcomes too, because the replica waits for the ACK.
                 if id not in self._unsettled:
                     self._acknowledge(id, now)
             case Cancel(id=id) if id in self._open:
@@ -549,8 +555,11 @@ class RouterSession:
                 pass
 
     def _on_asked_back(self, id: str) -> None:
-        """The replica leaves. A visit that hasn't begun, because the server still starts, say,
-        ends at once, so that the caller can ask for another."""
+        """Handle the recall of a lease whose replica is draining.
+
+        A lease that hasn't started, for example because the web server is still starting, fails
+        immediately, so that the caller can request another.
+        """
         if self._open[id].answer.seen:
             self._actions.append(AskBack(id))
             return
@@ -563,11 +572,12 @@ class RouterSession:
         if (new := pending.answer.take(part)) is None:
             self._ask_for_lost(pending)
         elif new:
-            pending.accepted_by = part.replica or pending.accepted_by  # only the first part says it
+            # Only the first chunk names the replica.
+            pending.accepted_by = part.replica or pending.accepted_by
             if not was_under_way:
                 self._note_progress(pending, now)
             self._actions.append(Deliver(part.replace(at=at, body=new)))
-            if pending.answer.seen >= pending.room:  # the replica may forget what has arrived
+            if pending.answer.seen >= pending.room:  # let the replica discard the delivered chunks
                 self._ask_for_more(pending)
 
     def _on_more(self, pending: _PendingCall, more: More, now: float) -> None:
@@ -581,7 +591,7 @@ class RouterSession:
             self._actions += map(SendToRouter, pending.body.again())
 
     def _note_progress(self, pending: _PendingCall, now: float) -> None:
-        """Lift the deadline of a call whose stream moves."""
+        """Lift a call's deadline once its stream has started, unless the deadline is `firm`."""
         pending.missing_since = None
         if pending.call.firm:
             return
@@ -590,7 +600,7 @@ class RouterSession:
             self._check_at(pending, pending.deadline if self._attached else now + BROKEN_S)
 
     def _ask_for_lost(self, pending: _PendingCall) -> None:
-        """Ask once for the missing part, and for all parts after it."""
+        """Request retransmission from the first missing chunk, once per gap."""
         if pending.answer.is_new_gap():
             self._ask_for_more(pending, again=True)
 
@@ -627,7 +637,7 @@ class RouterSession:
                 self._fail(id, "payload_too_large", message, hint=hint, safe=not pending.sent)
 
     def _close(self, id: str) -> _PendingCall | None:
-        """Forget an ended call. Returns None if the call was unknown."""
+        """Remove a finished call and return it. Returns None if the call isn't open."""
         pending = self._open.pop(id, None)
         for epoch in pending.left if pending is not None else ():
             self._owed.setdefault(epoch, []).append(id)
@@ -705,7 +715,7 @@ class RouterSession:
 
     def _send_call(self, pending: _PendingCall, now: float) -> None:
         if pending.call.keep_ms and self._noted != self._epoch:
-            return  # `Noted` sends the call
+            return  # sent after `RouterRecorded`
         if pending.is_under_way and not self._parts:
             message = f"{self._router} is an earlier release, which can't stream answers"
             self._actions.append(SendToRouter(Cancel(id=pending.call.id)))
@@ -764,7 +774,7 @@ class RouterSession:
         while self._checks and self._checks[0][0] <= now:
             at, id = heapq.heappop(self._checks)
             if (pending := self._open.get(id)) is not None and pending.check_at == at:
-                # A busy process reads first: the outcome may have arrived.
+                # After a stall, read first: the outcome may already be queued.
                 pending.was_late = now > at + GRACE_S and not pending.was_late
                 if pending.was_late:
                     self._check_at(pending, now + READING_S)

@@ -18,24 +18,24 @@ if TYPE_CHECKING:
 
 
 class PartDecoder:
-    """Decodes an answer into the values that the function yielded: JSON values, str or bytes."""
+    """Decodes a streamed result into the values that the handler yielded: JSON, str or bytes."""
 
     def __init__(self, head: Part) -> None:
         self._reader = PartReader()
         self._has_items = head.items
         kind = media_type(head.content_type)
         self._is_text = kind.startswith("text/") or kind == JSON
-        self._text = codecs.getincrementaldecoder("utf-8")()  # a part may end within a character
+        self._text = codecs.getincrementaldecoder("utf-8")()  # a chunk may end mid-character
 
     def feed(self, data: bytes) -> list[Any]:
-        """Return the values that are complete. Raises `ProtocolError`."""
+        """Consume bytes, and return the values that are now complete. Raises `ProtocolError`."""
         try:
             return [*self._decoded(self._reader.parts(data))]
         except (ValueError, RecursionError) as error:
             raise _unreadable(error) from None
 
     def end(self) -> None:
-        """Check the end of the answer. Raises `ProtocolError` if it ends within a character."""
+        """Finish decoding. Raises `ProtocolError` if the stream ends mid-character."""
         try:
             self._text.decode(b"", final=True)
         except ValueError as error:
@@ -52,10 +52,10 @@ class PartDecoder:
 
 
 class Stream:
-    """The parts of a function's answer. Use `for part in stream` or `async for`.
+    """The chunks of a function's streamed result. Iterate with `for` or `async for`.
 
-    Each iteration makes a call. Leaving the loop cancels the call. An answer that the function
-    doesn't stream is one part.
+    Each iteration over the stream makes a new call. Exiting the loop early cancels the call. If the
+    function doesn't stream, its result is a single chunk.
     """
 
     def __init__(
@@ -63,7 +63,7 @@ class Stream:
         begin: Callable[[], Result | Error | AnswerReader],
         begin_in_loop: Callable[[], Awaitable[Result | Error | LoopAnswerReader]],
     ) -> None:
-        """Both functions make the call, and return when the answer begins."""
+        """Both callables make the call, and return when the result starts to arrive."""
         self._begin = begin
         self._begin_in_loop = begin_in_loop
 

@@ -1,7 +1,7 @@
-"""Reads streamed answers, for threads.
+"""Reads streamed results in threads, with backpressure.
 
-The reader accepts `WINDOW` bytes beyond what the caller has read. A slow caller therefore slows the
-function down, and needs no more memory.
+The reader accepts one flow control window beyond what the caller has consumed. A slow caller
+therefore slows the function down, and memory use stays bounded.
 """
 
 from __future__ import annotations
@@ -13,29 +13,30 @@ from collections.abc import Callable, Iterator
 from funker.protocol.flow_control import WINDOW
 from funker.protocol.messages import Error, Part, Pong, Reply, Result
 
-#: Seconds until a thread notices a Ctrl-C that came just before it began to wait.
+#: Maximum time a thread blocks at once, so it notices a Ctrl-C that came just before the wait.
 SIGNAL_S = 1.0
 
-#: Accepts an answer up to this many bytes. None cancels the call.
+#: Extends the flow control window to this byte offset. None cancels the call.
 Tell = Callable[[int | None], None]
-#: The end of a call (`Result`, `Error`), or the answer of a router (`Reply`) or replica (`Pong`).
+#: The outcome of a call (`Result`, `Error`), or a reply from a router (`Reply`) or replica
+#: (`Pong`).
 Outcome = Result | Error | Reply | Pong
 
 
 class AnswerReader:
-    """The bytes of a streamed answer. Iterate over the reader once, or `close` it.
+    """The bytes of a streamed result. Iterate over the reader once, or `close` it.
 
-    The transport makes the reader from the first part, and then passes each part to `end`,
-    including the first. The iteration raises the call's `CallError` if the call fails.
+    The transport creates the reader from the first chunk, and then passes every chunk to `put`,
+    including the first. Iterating raises the call's `CallError` if the call fails.
     """
 
-    #: Whether the caller is to end the call soon (`Call.visit`).
+    #: Whether the router has recalled the lease (`Call.visit`), so the caller must end it soon.
     is_asked_back = False
 
     def __init__(self, first: Part, tell: Tell) -> None:
-        #: The fields about the whole answer: content_type, http, items, replica.
+        #: The fields that describe the entire stream: content_type, http, items and replica.
         self.head = first.replace(body=None)
-        #: The RESULT, at the end of the answer.
+        #: The final RESULT, once the stream has ended.
         self.result: Result | None = None
         self._tell = tell
         self._read = 0
@@ -44,11 +45,11 @@ class AnswerReader:
         self._queue: queue.SimpleQueue[Part | Outcome] = queue.SimpleQueue()
 
     def end(self, came: Part | Outcome) -> None:
-        """Add the next part of the answer, or the outcome of the call."""
+        """Enqueue the next chunk, or the call's outcome."""
         self._queue.put(came)
 
     def close(self) -> None:
-        """Cancel the call, unless the answer is complete."""
+        """Cancel the call, unless the stream is complete."""
         if not self._is_over:
             self._is_over = True
             self._tell(None)
@@ -66,7 +67,7 @@ class AnswerReader:
                 return self._queue.get(timeout=SIGNAL_S)
 
     def _taken(self, item: Part | Outcome) -> bytes | None:
-        """Return the bytes of a part, or None at the end of the answer. Raises a `CallError`."""
+        """Consume an item: return a chunk's bytes, or None at the end. Raises a `CallError`."""
         if isinstance(item, Part):
             data = item.body or b""
             self._read += len(data)

@@ -1,4 +1,4 @@
-"""Calls through the router, for threads. A thread keeps the connection of the whole process."""
+"""The blocking transport through a router. One I/O thread serves the whole process."""
 
 from __future__ import annotations
 
@@ -38,15 +38,15 @@ from funker.protocol.errors import FunkerError, PayloadTooLarge, RouterUnavailab
 from funker.protocol.key_files import Keys
 from funker.protocol.messages import MAX_BODY, Call, Error, Ping, Result
 
-#: Milliseconds to flush messages (ACKs) when the connection is closed.
+#: How long to keep flushing messages (ACKs) when the connection is closed.
 LINGER_MS = 1000
 
 
 class SessionConnection:
-    """The session and the connection of a process, for the thread or event loop that runs them.
+    """Connects a `RouterSession` to its socket. Driven by an I/O thread or an event loop.
 
-    The owner waits for `connection`, `wait_s` seconds at most, and passes events to `on`. Answers
-    may have `max_body` bytes. Callers wait in `room`.
+    The owner polls `connection` for at most `wait_s()` seconds, and passes the events to `on`.
+    `max_body` is the maximum result size in bytes. Outcomes are delivered to `pending`.
     """
 
     def __init__(
@@ -75,9 +75,9 @@ class SessionConnection:
         return [*map(Heard, self.connection.messages())]
 
     def on(self, events: Iterable[Event]) -> None:
-        """Handle events in their order.
+        """Handle events in order.
 
-        Raises `zmq.ZMQError` or `FunkerError` if no connection can be made any more.
+        Raises `zmq.ZMQError` or `FunkerError` if a new connection can't be created.
         """
         for event in events:
             if self._log_step is not None:
@@ -87,7 +87,7 @@ class SessionConnection:
                     self._log_step(action)
                 match action:
                     case SendToRouter(message):
-                        # The session sends lost messages again.
+                        # The session resends messages that get lost.
                         try:
                             self.connection.send(message)
                         except PayloadTooLarge as error:
@@ -119,10 +119,10 @@ class SessionConnection:
 
 
 class Routed(BlockingTransport):
-    """A transport over a router. Thread-safe.
+    """A blocking transport through a router. Thread-safe.
 
-    `address` is "host:port" or a ZeroMQ endpoint. A call waits for a router for `wait_s` seconds,
-    or until its deadline if it has no direct way. Raises `FunkerError` for an invalid address.
+    `address` is "host:port" or a ZeroMQ endpoint. A call waits up to `wait_s` seconds for a router,
+    or until its deadline if it can't be made directly. Raises `FunkerError` for an invalid address.
     """
 
     def __init__(
@@ -135,7 +135,7 @@ class Routed(BlockingTransport):
     ) -> None:
         super().__init__()
         self._address = address
-        # Each `threading.Event` is set once the events before it are on their way.
+        # A `threading.Event` is a flush marker, which is set once the events before it are sent.
         self._inbox: collections.deque[Event | threading.Event] = collections.deque()
         self._is_closing = False
         self._session = SessionConnection(
@@ -165,7 +165,7 @@ class Routed(BlockingTransport):
         return super().begin(rest, body=body, cancel=cancel, waits=True)
 
     def close(self) -> None:
-        """Flush and close. Open calls end as `router_unavailable`."""
+        """Flush and close. Open calls fail with `router_unavailable`."""
         self._is_closing = True
         self._wake_up()
         self._thread.join()
@@ -184,10 +184,11 @@ class Routed(BlockingTransport):
             self._wake_up()
 
     def _wake_up(self) -> None:
-        with contextlib.suppress(OSError):  # full: the thread wakes up anyway; closed: it has ended
+        # If the socket is full, the thread wakes up anyway. If it is closed, the thread has exited.
+        with contextlib.suppress(OSError):
             self._waker.send(b"x")
 
-    # In the connection's thread
+    # In the I/O thread
 
     def _live(self) -> None:
         why = "the connection was closed"
@@ -210,7 +211,8 @@ class Routed(BlockingTransport):
             ready = dict(poller.poll(None if wait > 3600 else int(max(wait, 0) * 1000) + 1))
             events: list[Event] = []
             sent: list[threading.Event] = []
-            # News of a router come first, so that a new call finds the router.
+            # Handle the router's events first, so that a new call sees the current connection
+            # state.
             for sock in (connection.monitor, connection.dealer):
                 if sock in ready:
                     events += session.read(sock)

@@ -1,4 +1,4 @@
-"""Reads large bodies while the function takes them, in a thread for each body."""
+"""Streams large request bodies with backpressure, using one thread per body."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-#: Bytes that are read and sent at a time.
+#: Bytes to read and send at a time.
 CHUNK = 64 * 1024
 
 
 class BodyPump:
-    """Reads a body from the first `admit` on, and no further than `admit` allows.
+    """Reads a body within the flow control window, starting at the first `admit`.
 
-    `give(data, last)` sends the bytes. `give_up()` cancels the call after an error.
+    `send(data, last)` sends a chunk. `abort()` cancels the call after a read error.
     """
 
     def __init__(
@@ -35,7 +35,7 @@ class BodyPump:
         self._thread: threading.Thread | None = None
 
     def admit(self, room: int) -> None:
-        """Read the body up to `room` bytes from its beginning."""
+        """Allow reading up to the byte offset `window_end`."""
         with self._changed:
             self._room = room
             self._changed.notify()
@@ -59,21 +59,24 @@ class BodyPump:
                 self._give(data, False)
                 at += len(data)
             self._give(b"", True)
-        except Exception as error:  # noqa: BLE001 - the call raises it
+        except Exception as error:  # noqa: BLE001 - re-raised to the caller
             self.error = error
             self._give_up()
 
 
 def pieces(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Cut chunks into pieces that fit into a message."""
+    """Split chunks so that each fits into a message."""
     for chunk in chunks:
         for start in range(0, len(chunk), CHUNK):
             yield chunk[start : start + CHUNK]
 
 
 def read(value: Any, limit: int) -> tuple[bytes, Iterator[bytes] | None]:
-    """Read a file or an iterator over bytes. If it has more than `limit` bytes, return an iterator
-    over all of them instead. Raises `TypeError` for text."""
+    """Read a file or an iterator over bytes. Raises `TypeError` for text.
+
+    Returns (data, None) if it fits into `limit` bytes, and otherwise (b"", an iterator over all of
+    its chunks).
+    """
     chunks = iter(lambda: value.read(CHUNK), b"") if hasattr(value, "read") else iter(value)
     parts: list[bytes] = []
     size = 0
