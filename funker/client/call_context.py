@@ -84,7 +84,7 @@ def job() -> RunningJob | None:
         return _jobs.get("alone")
     if of_context.get() is None:
         raise FunkerError(
-            "this thread doesn't know its call, because the process runs several. Start it with "
-            "`contextvars.copy_context().run`, or deploy with `--isolation process`"
+            "this thread has no call context, and the process runs several calls. Start the thread "
+            "with `contextvars.copy_context().run`, or deploy with `--isolation process`"
         )
     return _job_of_context.get()

@@ -206,7 +206,7 @@ def json_value(reply: Reply) -> Any:
     try:
         return json.loads(reply.body or b"")
     except (ValueError, RecursionError) as error:
-        raise ProtocolError(f"the router's answer isn't JSON: {error}") from None
+        raise ProtocolError(f"the router's reply isn't JSON: {error}") from None
 
 
 def invoke(

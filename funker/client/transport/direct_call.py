@@ -318,7 +318,7 @@ class DirectCall:
             return
         if functions and any(pong.routed for pong in pongs.values()):
             message = f"{functions[0]} accepts calls only through its router"
-            hint = "`funker up` makes the keys; give this process the funker-client-key"
+            hint = "`funker up` creates the keys; give this process the funker-client-key"
             self._fail("unauthorized", message, hint=hint, safe=True)
             return
         for address, pong in pongs.items():
@@ -466,12 +466,12 @@ class DirectCall:
             self._fail("deadline_exceeded", "the deadline passed while the call was running")
         elif self.state is DirectCallState.ASKING:
             if now >= self._ask_until:
-                self._lost(f"{self._address} doesn't answer any more", now)
+                self._lost(f"{self._address} stopped responding", now)
             elif now >= self._reconnect_at:
                 self._reconnect_at = NEVER
                 self._actions += [DisconnectFrom(self._address), ConnectTo(self._address)]
         elif now >= self._heard_at + SILENCE_S:
-            self._lost(f"no sign of life for {SILENCE_S:g} s", now)
+            self._lost(f"no heartbeat for {SILENCE_S:g} s", now)
 
     def _seek_on(self, now: float) -> None:
         name = self._call.function

@@ -278,7 +278,7 @@ class LoopTransport:
             while connection.is_readable():
                 session.on(session.read(connection.dealer))
         except (OSError, zmq.ZMQError, FunkerError) as error:  # too many open files, for example
-            self._end(f"the connection can't be kept: {error}")
+            self._end(f"the connection failed: {error}")
             return
         # An earlier timer can stay, because a premature `Tick` is harmless.
         due = self._loop.time() + session.wait_s()

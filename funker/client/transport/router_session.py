@@ -91,7 +91,7 @@ BROKEN_S = 60.0
 HANG_UPS, HANG_UP_S = 3, 2.5
 
 HINT = "is the control plane up? `funker up`; `docker service ls`"
-KEY_HINT = "`funker up` makes the keys; give this process the current funker-client-key"
+KEY_HINT = "`funker up` creates the keys; give this process the current funker-client-key"
 
 
 class Submitted(NamedTuple):
@@ -564,7 +564,7 @@ class RouterSession:
             self._actions.append(AskBack(id))
             return
         self._actions.append(SendToRouter(Cancel(id=id)))
-        self._fail(id, "replica_lost", "the replica left before the visit began", safe=True)
+        self._fail(id, "replica_lost", "the replica shut down before the lease started", safe=True)
 
     def _on_part(self, pending: _PendingCall, part: Part, now: float) -> None:
         was_under_way = pending.is_under_way
@@ -619,7 +619,7 @@ class RouterSession:
         return Error(
             id=call.id,
             code="payload_too_large",
-            message=f"the answer has {size} bytes, the limit is {limit}",
+            message=f"the result has {size} bytes, the limit is {limit}",
             hint="return a reference to the data, or raise FUNKER_MAX_BODY here",
             function=call.function,
             replica=result.replica,
@@ -717,7 +717,7 @@ class RouterSession:
         if pending.call.keep_ms and self._noted != self._epoch:
             return  # sent after `RouterRecorded`
         if pending.is_under_way and not self._parts:
-            message = f"{self._router} is an earlier release, which can't stream answers"
+            message = f"{self._router} is an earlier release, which can't stream results"
             self._actions.append(SendToRouter(Cancel(id=pending.call.id)))
             self._fail(pending.call.id, "router_unavailable", message)
             return
@@ -817,10 +817,10 @@ class RouterSession:
         elif pending.sent and now < pending.deadline + GRACE_S:
             self._check_at(pending, pending.deadline + GRACE_S)
         elif self._attached and now - self._pong_at < SILENCE_S:
-            message = "the deadline passed, and the router didn't answer the call"
+            message = "the deadline passed without a response from the router"
             self._fail(id, "deadline_exceeded", message)
         elif pending.sent:
-            message = f"{self._router} had the call, but no router answered before the deadline"
+            message = f"{self._router} had the call, but no router responded before the deadline"
             self._fail(id, "router_unavailable", message, hint=HINT)
         else:
             absent = self._no_router(now)
@@ -837,7 +837,7 @@ class RouterSession:
         return Error(code="router_unavailable", message=message, hint=HINT)
 
     def _no_answer(self) -> Error:
-        message = f"{self._router} didn't answer within {QUERY_S:g} s"
+        message = f"{self._router} didn't reply within {QUERY_S:g} s"
         return Error(code="router_unavailable", message=message, hint=HINT)
 
     def _fail(

@@ -103,7 +103,7 @@ def _at_once(outcome: Result | Error) -> list[Any]:
 
 def _unreadable(error: Exception) -> ProtocolError:
     return ProtocolError(
-        f"a part of the answer can't be read: {error}",
-        hint="a program that writes other data than text needs"
+        f"a chunk of the result can't be decoded: {error}",
+        hint="a program that writes binary data needs"
         " `-e FUNKER_CONTENT_TYPE=application/octet-stream`",
     )
