@@ -134,8 +134,8 @@ _HOMES = {
 def __getattr__(name: str) -> object:
     if name not in __all__:
         raise AttributeError(f"module 'funker' has no attribute {name!r}")
-    home = importlib.import_module(_HOMES.get(name, "funker.protocol.errors"))
-    value = home if home.__name__.endswith(f".{name}") else getattr(home, name)
+    module = importlib.import_module(_HOMES.get(name, "funker.protocol.errors"))
+    value = module if module.__name__.endswith(f".{name}") else getattr(module, name)
     globals()[name] = value
     return value
 

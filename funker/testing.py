@@ -167,8 +167,8 @@ def job(
     now = time.time()
 
     def ask(fields: BuiltinRequest[Any], **_: float) -> Any:
-        kind = getattr(step_requests, fields.operation.title())
-        request = kind(**{name: value for name, value in fields.items() if name != "do"})
+        request_class = getattr(step_requests, fields.operation.title())
+        request = request_class(**{name: value for name, value in fields.items() if name != "do"})
         try:
             with store.transaction():
                 return request.apply(store, running, now)
@@ -176,8 +176,8 @@ def job(
             raise FunctionError(error.message, hint=error.hint) from None
 
     with (
-        tempfile.TemporaryDirectory() as place,
-        contextlib.closing(Store(f"{place}/jobs.db")) as store,
+        tempfile.TemporaryDirectory() as directory,
+        contextlib.closing(Store(f"{directory}/jobs.db")) as store,
         _recording() as sent,
         mock.patch.object(durable_steps, "ask", ask),
         contextlib.ExitStack() as cleanup,
@@ -195,9 +195,11 @@ def job(
                 break
             now = ended.due_at
             running = running._replace(attempt=running.attempt + 1, started_at=math.inf)
-        taken = [each for each in steps.of_job(store, running.id) if each.kind]
+        begun_steps = [step for step in steps.of_job(store, running.id) if step.kind]
     values = {
-        each.name: decode_value(each.answer_type, each.answer) for each in taken if each.answer
+        step.name: decode_value(step.answer_type, step.answer)
+        for step in begun_steps
+        if step.answer
     }
     run = JobRun(decode_value(result.content_type, body), values)
     run.sent = sent
@@ -244,21 +246,21 @@ class Functions:
 
     def _answer(self, name: str, call: Call) -> tuple[dict[str, Any], bytes]:
         """Run the handler, and return the result's fields and body. Raises a `CallError`."""
-        given = decode_value(call.content_type, call.body or b"")
-        self.calls.append((name, given))
+        arguments = decode_value(call.content_type, call.body or b"")
+        self.calls.append((name, arguments))
         handler = self._handlers[name]
         if isinstance(handler, CallError):
             raise handler
         token = _in_function.set(True)
         try:
-            told = {"content_type": call.content_type}
-            return invoke(prepared(_finishing(handler)), told, call.body or b"")
+            call_fields = {"content_type": call.content_type}
+            return invoke(prepared(_finishing(handler)), call_fields, call.body or b"")
         except Exception as error:
-            kind = type(error).__name__
+            exception_type = type(error).__name__
             raise FunctionError(
-                f"{kind}: {error}",
+                f"{exception_type}: {error}",
                 function=name,
-                exception_type=kind,
+                exception_type=exception_type,
                 traceback="".join(traceback.format_exception(error)),
             ) from error
         finally:
@@ -269,15 +271,15 @@ def _finishing(handler: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a handler so that an awaitable that it returns is run to completion."""
 
     @functools.wraps(handler)
-    def finished(*values: Any, **named: Any) -> Any:
-        value = handler(*values, **named)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        value = handler(*args, **kwargs)
         if inspect.isawaitable(value):
             with ThreadPoolExecutor(1) as thread:  # the caller's thread may have an event loop
                 context = contextvars.copy_context()
                 return thread.submit(context.run, asyncio.run, _awaited(value)).result()
         return value
 
-    return finished
+    return wrapper
 
 
 async def _awaited(value: Any) -> Any:

@@ -82,8 +82,8 @@ class RecordedJobs:
         from funker.jobs.api import context, job_requests, jobs_function, step_requests
         from funker.service.builtin_request import read_request
 
-        kind, fields = read_request(call, jobs_function.REQUESTS)
-        request = kind(**fields)
+        request_class, fields = read_request(call, jobs_function.REQUESTS)
+        request = request_class(**fields)
         if isinstance(request, job_requests.Result):
             return self._result(self._find(request.id))
         with self._lock:
@@ -104,7 +104,7 @@ class RecordedJobs:
                     self._find(request.id)
                     return []
         raise FunkerError(
-            f"funker.testing doesn't support the request {kind.do!r} of funker.jobs",
+            f"funker.testing doesn't support the request {request_class.do!r} of funker.jobs",
             hint='Pass your own callable: functions({"funker.jobs": ...}).',
         )
 
@@ -130,12 +130,14 @@ class RecordedJobs:
         self._sent.jobs.append(SentJob(function, arguments, options, call.id))
         return call.id
 
-    def _publish(self, call: Call, given: tuple[dict[str, Any], ...], environment: str) -> object:
+    def _publish(
+        self, call: Call, raw_events: tuple[dict[str, Any], ...], environment: str
+    ) -> object:
         from funker.jobs.triggers.events import read_event
 
         events = [
             read_event(fields, id=f"{call.id}-{number}", source="funker", now=time.time())
-            for number, fields in enumerate(given)
+            for number, fields in enumerate(raw_events)
         ]
         for event in events:
             attributes = dict(event.attributes)

@@ -69,13 +69,14 @@ def begin(call: Mapping[str, Any]) -> RunningJob | None:
     """Record the job that a starting call belongs to, and return it. None for an ordinary call."""
     if "job" not in call and not _jobs:
         return None
-    found = RunningJob(call) if "job" in call else None
+    running_job = RunningJob(call) if "job" in call else None
     if of_context.get() is None:
-        _jobs["alone"], os.environ["FUNKER_JOB_ID"] = found, call.get("job", "")
+        _jobs["alone"] = running_job
+        os.environ["FUNKER_JOB_ID"] = call.get("job", "")
     else:
         _jobs["several"] = None
-        _job_of_context.set(found)
-    return found
+        _job_of_context.set(running_job)
+    return running_job
 
 
 def job() -> RunningJob | None:

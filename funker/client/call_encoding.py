@@ -100,10 +100,10 @@ def decode_value(content_type: str, body: bytes) -> Any:
 
     Raises `ProtocolError` if the body doesn't match its content type.
     """
-    kind = media_type(content_type)
+    mime_type = media_type(content_type)
     try:
-        if kind == JSON:
+        if mime_type == JSON:
             return json.loads(body)
-        return body.decode() if kind.startswith("text/") else body
+        return body.decode() if mime_type.startswith("text/") else body
     except (ValueError, RecursionError) as error:
-        raise ProtocolError(f"the answer isn't valid {kind}: {error}") from None
+        raise ProtocolError(f"the result isn't valid {mime_type}: {error}") from None

@@ -100,13 +100,13 @@ class _KnownService:
 _known_service = _KnownService()
 
 
-def _address(text: str, where: str) -> str:
+def _address(text: str, setting: str) -> str:
     if "://" in text:
         return text
     if ":" not in text:
         return f"{text}:{ROUTER_PORT}"
     if not is_host_and_port(text):
-        raise FunkerError(f"{where}: {_ADDRESS}, got {text[:60]!r}")
+        raise FunkerError(f"{setting}: {_ADDRESS}, got {text[:60]!r}")
     return text
 
 

@@ -184,14 +184,14 @@ class Function(NamedTuple):
         other value as the only argument. The first error is raised, and cancels all running calls.
         """
         cancel = threading.Event()
-        waiting: collections.deque[Future[Any]] = collections.deque()
+        futures: collections.deque[Future[Any]] = collections.deque()
         try:
             for value in values:
-                waiting.append(pool.threads().submit(self._call, value, {}, cancel))
-                if len(waiting) >= concurrency:
-                    yield waiting.popleft().result()
-            while waiting:
-                yield waiting.popleft().result()
+                futures.append(pool.threads().submit(self._call, value, {}, cancel))
+                if len(futures) >= concurrency:
+                    yield futures.popleft().result()
+            while futures:
+                yield futures.popleft().result()
         finally:
             cancel.set()
 
@@ -251,9 +251,9 @@ class Function(NamedTuple):
             return await event_loop.run_directly(call, self.address, body=body)
         return await (begin or event_loop.begin)(call, body=body)
 
-    def _in_parts(self, call: Call, **said: Any) -> Call:
+    def _in_parts(self, call: Call, **fields: Any) -> Call:
         """Add streaming fields to the call. An explicit `deadline` covers the entire stream."""
-        return call.replace(firm=self.deadline is not None, **said)
+        return call.replace(firm=self.deadline is not None, **fields)
 
     def upload(self, value: Any, kwargs: Mapping[str, Any]) -> tuple[Call, Iterator[bytes] | None]:
         """Build a call like `request`. A body too large for one message is returned as an iterator."""

@@ -24,11 +24,13 @@ from funker.protocol.messages import Call, Error
 
 T = TypeVar("T")
 
-#: Seconds for an answer from `funker.jobs`, and how long each question waits for a job's end.
-ANSWER_S, WAIT_S = 60.0, 30.0
-#: Seconds by which the question for a result may outlast the caller's `timeout`.
+#: Timeout of a request to `funker.jobs`, in addition to the duration of a long poll.
+ANSWER_S = 60.0
+#: Maximum duration of one long poll for a job's result.
+WAIT_S = 30.0
+#: How long a long poll may overrun the caller's `timeout`.
 LATE_ANSWER_S = 5.0
-#: States that a job leaves only if somebody retries it.
+#: Terminal states. A job leaves them only through a manual retry.
 FINAL = frozenset({"done", "cancelled", "dead", "lost"})
 
 #: Allowance for all of a job's JSON fields except its body.
@@ -86,16 +88,16 @@ class Job:
         Raises the job's `CallError` if the job failed, and `DeadlineExceeded` after `timeout`
         seconds.
         """
-        until = None if timeout is None else time.monotonic() + timeout
+        deadline = None if timeout is None else time.monotonic() + timeout
         while True:
-            fields = self._question(until)
-            if self._ask is ask_jobs and fields["wait"] < WAIT_S:
+            request = self._question(deadline)
+            if self._ask is ask_jobs and request["wait"] < WAIT_S:
                 # The timeout also limits the wait for an unavailable router.
-                answer = ask_jobs(fields, deadline=fields["wait"] + LATE_ANSWER_S)
+                reply = ask_jobs(request, deadline=request["wait"] + LATE_ANSWER_S)
             else:
-                answer = self._ask(fields)
-            if self._has_ended(answer, until):
-                return answered(answer)
+                reply = self._ask(request)
+            if self._has_ended(reply, deadline):
+                return answered(reply)
 
     def __await__(self) -> Generator[Any, None, Any]:
         return self._result().__await__()
@@ -105,30 +107,32 @@ class Job:
 
         while True:
             outcome = await event_loop.run(question(self._question(None)))
-            answer = call_encoding.answer(outcome)
-            if self._has_ended(answer, None):
-                return answered(answer)
+            reply = call_encoding.answer(outcome)
+            if self._has_ended(reply, None):
+                return answered(reply)
 
-    def _question(self, until: float | None) -> BuiltinRequest[jobs_api.JobResult]:
-        left = WAIT_S if until is None else min(max(until - time.monotonic(), 0.0), WAIT_S)
-        return jobs_api.result(self.id, wait_s=left)
+    def _question(self, deadline: float | None) -> BuiltinRequest[jobs_api.JobResult]:
+        wait_s = WAIT_S if deadline is None else min(max(deadline - time.monotonic(), 0.0), WAIT_S)
+        return jobs_api.result(self.id, wait_s=wait_s)
 
-    def _has_ended(self, answer: Mapping[str, Any], until: float | None) -> bool:
-        if answer["state"] in FINAL:
+    def _has_ended(self, reply: Mapping[str, Any], deadline: float | None) -> bool:
+        if reply["state"] in FINAL:
             return True
-        if until is not None and time.monotonic() >= until:
-            raise DeadlineExceeded(f"the job {self.id} is {answer['state']}, and goes on")
+        if deadline is not None and time.monotonic() >= deadline:
+            raise DeadlineExceeded(
+                f"timed out waiting for the job {self.id}, which is still {reply['state']}"
+            )
         return False
 
 
-def answered(answer: Mapping[str, Any]) -> Any:
+def answered(reply: Mapping[str, Any]) -> Any:
     """Decode a finished job's result, or raise its `CallError`."""
-    if answer["state"] == "done":
-        if "value" in answer:
-            return answer["value"]
-        return call_encoding.decode_value(answer["content_type"], b64decode(answer["body"]))
-    said = {"code": "cancelled", "message": f"the job {answer['id']} was cancelled"}
-    raise Error(**said | answer.get("failure", {})).exception()
+    if reply["state"] == "done":
+        if "value" in reply:
+            return reply["value"]
+        return call_encoding.decode_value(reply["content_type"], b64decode(reply["body"]))
+    default_error = {"code": "cancelled", "message": f"the job {reply['id']} was cancelled"}
+    raise Error(**default_error | reply.get("failure", {})).exception()
 
 
 def question(request: BuiltinRequest[Any], *, deadline: float = ANSWER_S + WAIT_S) -> Call:

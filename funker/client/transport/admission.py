@@ -59,12 +59,12 @@ async def take_turn() -> float:
     Returns the seconds spent waiting.
     """
     loop = asyncio.get_running_loop()
-    turns = _turns.get(loop)
-    if turns is None:
-        turns = _turns[loop] = _Turns(loop)
-    began = time.monotonic()
-    await turns.take()
-    return time.monotonic() - began
+    queue = _turns.get(loop)
+    if queue is None:
+        queue = _turns[loop] = _Turns(loop)
+    started_at = time.monotonic()
+    await queue.take()
+    return time.monotonic() - started_at
 
 
 def without_wait(call: Call, waited_s: float) -> Call:
@@ -72,8 +72,8 @@ def without_wait(call: Call, waited_s: float) -> Call:
 
     Raises `DeadlineExceeded` if no time is left.
     """
-    if (left := after(call, waited_s)) is not None:
-        return left
+    if (adjusted_call := after(call, waited_s)) is not None:
+        return adjusted_call
     raise DeadlineExceeded(
         f"the deadline passed before this process could send the call: it waited {waited_s:.1f} s"
         " behind other calls",

@@ -27,11 +27,11 @@ class LoopAnswerReader(AnswerReader):
             while True:
                 try:
                     async with asyncio.timeout(self.quiet_s):
-                        came = await self._items.get()
+                        item = await self._items.get()
                 except TimeoutError:
                     yield b""
                     continue
-                if (data := self._taken(came)) is None:
+                if (data := self._taken(item)) is None:
                     return
                 yield data
         finally:

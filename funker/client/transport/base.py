@@ -160,10 +160,10 @@ class BlockingTransport(RouterQueries, Transport):
         cancel: threading.Event | None = None,
     ) -> Outcome | AnswerReader:
         waiter = _ThreadWaiter()
-        if (closed := self._room.enter(key, waiter, pump)) is not None:
-            return closed
-        overdue_at = time.monotonic() + self._patience_s(event)
-        overdue = "deadline_exceeded" if isinstance(key, str) else "router_unavailable"
+        if (close_error := self._room.enter(key, waiter, pump)) is not None:
+            return close_error
+        deadline = time.monotonic() + self._patience_s(event)
+        timeout_code = "deadline_exceeded" if isinstance(key, str) else "router_unavailable"
         try:
             self._tell(event)
             while not waiter.done.acquire(timeout=SIGNAL_S if cancel is None else CANCEL_S):
@@ -171,10 +171,10 @@ class BlockingTransport(RouterQueries, Transport):
                     cancel = None
                     assert isinstance(key, str)
                     self._tell(CancelAsked(key))
-                    overdue_at = time.monotonic() + CANCELLED_S
-                    overdue = "cancelled"
-                if time.monotonic() >= overdue_at:
-                    return Error(code=overdue, message="no answer came over the connection in time")
+                    deadline = time.monotonic() + CANCELLED_S
+                    timeout_code = "cancelled"
+                if time.monotonic() >= deadline:
+                    return Error(code=timeout_code, message="timed out waiting for a response")
         finally:
             self._room.leave(key)
         return waiter.outcome

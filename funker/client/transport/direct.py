@@ -70,21 +70,21 @@ class Direct:
         call = call.replace(max_answer=call.max_answer or self.max_body, stream=0)
         now = time.monotonic()
         name = call.function
-        own = () if self.address else direct_call.names_in_stack(name, call.service)
-        meant, until = self._meant.get(name, ("", now))
-        if own and now < until:
-            call = call.replace(function=meant, service="")
-            own = ()
+        stack_names = () if self.address else direct_call.names_in_stack(name, call.service)
+        cached_name, expires_at = self._meant.get(name, ("", now))
+        if stack_names and now < expires_at:
+            call = call.replace(function=cached_name, service="")
+            stack_names = ()
         machine = direct_call.DirectCall(
             call, now=now, jitter=random.random, fixed=bool(self.address)
         )
-        with self._links(call.function, own) as links:
+        with self._links(call.function, stack_names) as links:
             try:
                 outcome = self._drive(machine, links, cancel)
             except KeyboardInterrupt:
                 self._act(machine.on(direct_call.CallerCancelled(), time.monotonic()), links)
                 raise
-        if own and machine.function:
+        if stack_names and machine.function:
             self._meant[name] = machine.function, time.monotonic() + MEANT_S
         elif not machine.function:
             self._meant.pop(name, None)  # the function may be gone
@@ -115,8 +115,8 @@ class Direct:
                 actions = machine.on(event, time.monotonic())
                 if (outcome := self._act(actions, links)) is not None:
                     return outcome
-            wait = machine.wakeup() - time.monotonic()
-            events = links.poll(wait if cancel is None else min(wait, CANCEL_POLL_S))
+            wait_s = machine.wakeup() - time.monotonic()
+            events = links.poll(wait_s if cancel is None else min(wait_s, CANCEL_POLL_S))
             events = events or [direct_call.Tick()]
 
     def _act(self, actions: list[direct_call.Action], links: _Links) -> Result | Error | None:
@@ -139,13 +139,13 @@ class Direct:
 
         Waits at most `timeout_s`. The state is `absent` if no replica replies.
         """
-        give_up = time.monotonic() + patience
+        deadline = time.monotonic() + patience
         with self._links(function) as links:
             best = Pong(number=0, function=function, state="absent")
             pending = {""}  # first the DNS lookup, then the addresses that haven't replied
             links.resolve()
-            while pending and time.monotonic() < give_up:
-                for event in links.poll(give_up - time.monotonic()):
+            while pending and time.monotonic() < deadline:
+                for event in links.poll(deadline - time.monotonic()):
                     match event:
                         case direct_call.Resolved(addresses):
                             pending = set(addresses)
@@ -167,8 +167,8 @@ class Direct:
         """Flush and close. All calls must have finished."""
         self.context.term()
 
-    def _links(self, function: str, own: Sequence[str] = ()) -> contextlib.closing[_Links]:
-        return contextlib.closing(_Links(self, function, own))
+    def _links(self, function: str, stack_names: Sequence[str] = ()) -> contextlib.closing[_Links]:
+        return contextlib.closing(_Links(self, function, stack_names))
 
 
 def _rank(pong: Pong) -> int:
@@ -181,10 +181,10 @@ class _Links:
     `stack_names` are the function's possible full names in the caller's stack, and are tried first.
     """
 
-    def __init__(self, direct: Direct, function: str, own: Sequence[str]) -> None:
+    def __init__(self, direct: Direct, function: str, stack_names: Sequence[str]) -> None:
         self._direct = direct
         self._function = function
-        self._own = own
+        self._own = stack_names
         self._poller = zmq.Poller()
         self._dealers: dict[str, zmq.Socket[bytes]] = {}
         self._monitors: dict[str, zmq.Socket[bytes]] = {}
@@ -200,18 +200,18 @@ class _Links:
     def _look_up(self) -> None:
         name = next(filter(dns.addresses, self._own), self._function)
         address = self._direct.address
-        found = _addresses(address or name)
-        self._answer(found)
+        addresses = _addresses(address or name)
+        self._answer(addresses)
         # A single address may be a service's virtual IP, in which case `tasks.NAME` resolves to its
         # tasks. Try that name second, because Docker's DNS forwards unknown names to upstream
         # servers, which may be slow.
-        if len(found) == 1 and not address:
+        if len(addresses) == 1 and not address:
             tasks = _addresses(f"tasks.{name}")
-            if tasks and tasks != found:
+            if tasks and tasks != addresses:
                 self._answer(tasks)
 
-    def _answer(self, found: tuple[str, ...]) -> None:
-        self._answers.append(found)
+    def _answer(self, addresses: tuple[str, ...]) -> None:
+        self._answers.append(addresses)
         with contextlib.suppress(OSError):  # the call has ended
             self._waker.send(b"x")
 
@@ -227,7 +227,8 @@ class _Links:
         )
         for sock in (dealer, monitor):
             self._poller.register(sock, zmq.POLLIN)
-        self._dealers[address], self._monitors[address] = dealer, monitor
+        self._dealers[address] = dealer
+        self._monitors[address] = monitor
         dealer.connect(f"tcp://{address}")
 
     def disconnect(self, address: str, *, linger: int = LINGER_MS) -> None:
@@ -285,12 +286,12 @@ class _Links:
 
 def _addresses(name: str) -> tuple[str, ...]:
     """Resolve a name to a shuffled tuple of `host:port` addresses, empty if it is unknown."""
-    host, _, explicit = name.rpartition(":") if ":" in name else (name, "", "")
+    host, _, port_text = name.rpartition(":") if ":" in name else (name, "", "")
     try:
-        port = int(explicit) if explicit else REPLICA_PORT
-        found = socket.getaddrinfo(host, port, socket.AF_INET, socket.SOCK_STREAM)
+        port = int(port_text) if port_text else REPLICA_PORT
+        address_infos = socket.getaddrinfo(host, port, socket.AF_INET, socket.SOCK_STREAM)
     except (OSError, ValueError):  # ValueError: an invalid host name or port
         return ()
-    addresses = list({f"{info[4][0]!s}:{port}" for info in found})
+    addresses = list({f"{info[4][0]!s}:{port}" for info in address_infos})
     random.shuffle(addresses)
     return tuple(addresses)

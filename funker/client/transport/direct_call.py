@@ -40,28 +40,32 @@ from funker.protocol.messages import (
 )
 from funker.util.frozen_record import Record
 
-#: Seconds after which a name without an address is unknown. Longer than the replacement of a
-#: function's only replica takes.
+#: How long a name may have no address before the function counts as not found. Longer than it takes
+#: to replace a function's only replica.
 NAME_S = 10.0
-#: Seconds after which a short name may mean another stack's function.
+#: How long to wait for the caller's own stack before a short name may match another stack.
 OWN_S = 3.0
-#: How many stacks are derived from the name of a service at most.
+#: Maximum number of candidate stacks derived from a service name.
 STACKS = 3
-#: Seconds between look-ups of the name: at first, and later.
-LOOKUP_S, LOOKUP_MAX_S = 0.03, 0.25
-#: Seconds before the next try at an address that refused: the replica may be about to listen.
+#: Initial interval between DNS lookups. It grows with exponential backoff.
+LOOKUP_S = 0.03
+#: Maximum interval between DNS lookups.
+LOOKUP_MAX_S = 0.25
+#: Delay before retrying an address that refused the connection. The replica may still be starting.
 RETRY_S = 0.03
-#: Seconds before the next try at an address where another function answered.
+#: Delay before retrying an address that belongs to another function, or whose replica failed.
 STRANGER_S = 1.0
-#: Seconds to connect and get the first PONG.
+#: Timeout for connecting, and for the PONG to a probe.
 CONNECT_S = 1.0
-#: Seconds between probes of a replica that is loading, and of one that is busy.
-BOOT_PROBE_S, BUSY_PROBE_S = 0.03, 0.25
-#: Seconds for which the caller asks a replica about the call after a lost connection.
+#: Interval between probes of a replica that is starting.
+BOOT_PROBE_S = 0.03
+#: Interval between probes of a replica that is busy or has failed.
+BUSY_PROBE_S = 0.25
+#: How long to try to reconnect to the replica that has the call.
 ASK_S = 1.5
-#: Seconds without a message from the replica after which the replica is lost.
+#: A replica that sends no message for this long counts as lost.
 SILENCE_S = 8.0
-#: Seconds for the router or the replica to end a call after the deadline or a cancellation.
+#: Grace period for the router or replica to end a call after its deadline or cancellation.
 GRACE_S = 0.5
 
 # Events
@@ -74,13 +78,13 @@ def patience(call: Call) -> float:
 
 def after(call: Call, spent_s: float) -> Call | None:
     """Return the call with `spent_s` deducted from its deadline, or None if no time is left."""
-    left = round((patience(call) - spent_s) * 1000)
-    return call.replace(deadline_ms=left) if left > 0 else None
+    remaining_ms = round((patience(call) - spent_s) * 1000)
+    return call.replace(deadline_ms=remaining_ms) if remaining_ms > 0 else None
 
 
 def stacks_of(service: str) -> tuple[str, ...]:
     """Return the possible stacks of a service, likeliest first: `a_b_` and `a_` for `a_b_c`."""
-    stacks = [service[: at + 1] for at, letter in enumerate(service) if letter == "_" and at]
+    stacks = [service[: index + 1] for index, char in enumerate(service) if char == "_" and index]
     return tuple(stacks[: -STACKS - 1 : -1])
 
 
@@ -195,10 +199,10 @@ class DirectCall:
         self.function = ""
         # The full names that the caller may mean, likeliest first. Any other function that replies
         # has the name only as an alias.
-        own = () if fixed else names_in_stack(call.function, call.service)
-        self._names = (*own, call.function)
+        stack_names = () if fixed else names_in_stack(call.function, call.service)
+        self._names = (*stack_names, call.function)
         self._stacks = stacks_of(call.service)
-        self._own_until = now + min(OWN_S, patience(call) / 2) if own else NEVER
+        self._own_until = now + min(OWN_S, patience(call) / 2) if stack_names else NEVER
         self._actions: list[Action] = []
         self._started_at = now
         self._deadline = now + patience(call)
@@ -242,9 +246,9 @@ class DirectCall:
     def wakeup(self) -> float:
         """Return the latest time at which to call `on(Tick(), …)`."""
         if self.state is DirectCallState.SEEKING:
-            name_by = NEVER if self._known else self._started_at + NAME_S
+            name_deadline = NEVER if self._known else self._started_at + NAME_S
             probes = (peer.since + _PATIENCE[peer.state] for peer in self._peers.values())
-            due = min(self._deadline, self._lookup_at, name_by, self._own_until, *probes)
+            due = min(self._deadline, self._lookup_at, name_deadline, self._own_until, *probes)
         elif self.state is DirectCallState.ASKING:
             due = min(self._deadline + GRACE_S, self._ask_until, self._reconnect_at)
         else:
@@ -301,16 +305,26 @@ class DirectCall:
     def _choose(self, now: float) -> None:
         if now >= self._deadline:
             return
-        pongs = {a: peer.pong for a, peer in self._peers.items() if peer.pong is not None}
-        known = {pong.function for pong in pongs.values()}
-        unheard = any(peer.pong is None for peer in self._peers.values())
-        meant = set(next(([name] for name in self._names if name in known), []))
-        if not meant:
-            own = {function for function in known if function.startswith(self._stacks)}
-            if unheard or (self._own_until < NEVER and not own):
+        pongs = {
+            peer_address: peer.pong
+            for peer_address, peer in self._peers.items()
+            if peer.pong is not None
+        }
+        responders = {pong.function for pong in pongs.values()}
+        awaiting_pong = any(peer.pong is None for peer in self._peers.values())
+        candidates = set(next(([name] for name in self._names if name in responders), []))
+        if not candidates:
+            in_own_stack = {
+                function for function in responders if function.startswith(self._stacks)
+            }
+            if awaiting_pong or (self._own_until < NEVER and not in_own_stack):
                 return  # a function that hasn't replied yet may have the same alias
-            meant = own or known
-        pongs = {a: pong for a, pong in pongs.items() if pong.function in meant}
+            candidates = in_own_stack or responders
+        pongs = {
+            peer_address: pong
+            for peer_address, pong in pongs.items()
+            if pong.function in candidates
+        }
         functions = sorted({pong.function for pong in pongs.values()})
         if len(functions) > 1:
             message = f"{self._call.function!r} may be {' or '.join(functions)}"
@@ -337,8 +351,12 @@ class DirectCall:
                 self.state = DirectCallState.SENT
                 self._send_call(now, resend=False)
                 return
-        failed = [pong for a, pong in pongs.items() if self._peers[a].state == "failed"]
-        if failed and not (unheard or self._silent) and len(failed) == len(pongs):
+        failed = [
+            pong
+            for peer_address, pong in pongs.items()
+            if self._peers[peer_address].state == "failed"
+        ]
+        if failed and not (awaiting_pong or self._silent) and len(failed) == len(pongs):
             self._finish(
                 Error(
                     id=self._call.id,
@@ -352,15 +370,15 @@ class DirectCall:
             )
 
     def _send_call(self, now: float, *, resend: bool) -> None:
-        patience = max(1, round((self._deadline - now) * 1000))
-        message = self._call.replace(session=self._session, deadline_ms=patience, resend=resend)
+        remaining_ms = max(1, round((self._deadline - now) * 1000))
+        message = self._call.replace(session=self._session, deadline_ms=remaining_ms, resend=resend)
         self._actions.append(SendTo(self._address, message))
 
     # While a replica has the call
 
     def _on_heard(self, address: str, message: Message, now: float) -> None:
-        ours = address == self._address and self.state in _WITH_REPLICA
-        if ours:
+        is_from_holder = address == self._address and self.state in _WITH_REPLICA
+        if is_from_holder:
             self._heard_at = now
             self._ask_until = NEVER
         match message:
@@ -370,29 +388,31 @@ class DirectCall:
                 # Keep the connection: its closing signals that another replica may get the address.
                 self._actions.append(SendTo(address, Ack(id=session)))
                 self._mark_busy(address, now)
-                if ours and session == self._session and not self._accepted:
+                if is_from_holder and session == self._session and not self._accepted:
                     self._seek(now)
-                elif ours:
+                elif is_from_holder:
                     self._lost(f"{address} doesn't know the call", now)
                 elif self.state is DirectCallState.SEEKING:
                     self._choose(now)
-            case Accept(id=id) if ours and id == self._call.id:
+            case Accept(id=id) if is_from_holder and id == self._call.id:
                 self.state = DirectCallState.RUNNING
                 self._accepted = True
-                for other in [a for a in self._peers if a != address]:
+                for other in [
+                    peer_address for peer_address in self._peers if peer_address != address
+                ]:
                     self._drop(other, now)
-            case Busy(id=id, session=session) if ours and id == self._call.id:
+            case Busy(id=id, session=session) if is_from_holder and id == self._call.id:
                 if session == self._session and not self._accepted:
                     self._mark_busy(address, now)
                     self._seek(now)
                 else:
                     self._lost(f"another replica has its address {address}", now)
             case Error(id=id, code="init_failed" | "function_not_found") if (
-                ours and id == self._call.id and not self._accepted
+                is_from_holder and id == self._call.id and not self._accepted
             ):  # the replica compares sessions first, so the call didn't start
                 self._drop(address, now + STRANGER_S)
                 self._seek(now)
-            case Result(id=id) | Error(id=id) if ours and id in (self._call.id, None):
+            case Result(id=id) | Error(id=id) if is_from_holder and id in (self._call.id, None):
                 self._actions.append(SendTo(address, Ack(id=self._call.id)))
                 self._finish(message)
             case _:
@@ -437,13 +457,13 @@ class DirectCall:
 
     # Failures, timeouts and completion
 
-    def _lost(self, why: str, now: float) -> None:
+    def _lost(self, reason: str, now: float) -> None:
         self._drop(self._address, now + STRANGER_S)
         if self._call.idempotent:
             self._call = self._call.replace(attempt=self._call.attempt + 1)
             self._seek(now)
         else:
-            self._fail("replica_lost", f"the replica is gone ({why}); the call may have run")
+            self._fail("replica_lost", f"the replica is gone ({reason}); the call may have run")
 
     def _on_cancel(self, now: float) -> None:
         if self.state in (DirectCallState.SENT, DirectCallState.RUNNING):
@@ -486,10 +506,10 @@ class DirectCall:
         if now >= self._deadline:
             # Report the last known state of a replica with an outstanding probe.
             states = sorted(peer.said or peer.state for peer in self._peers.values())
-            seen = f"; its replicas: {', '.join(states)}" if states else ""
+            details = f"; its replicas: {', '.join(states)}" if states else ""
             self._fail(
                 "deadline_exceeded",
-                f"no replica of {name!r} was free before the deadline{seen}",
+                f"no replica of {name!r} was free before the deadline{details}",
                 hint="raise the deadline, or the number of replicas",
                 safe=True,
             )

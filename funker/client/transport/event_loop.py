@@ -115,16 +115,16 @@ class LoopTransport:
         if isinstance(outcome, LoopAnswerReader):
             return outcome
         spent_s = time.monotonic() - started
-        if (rest := call_to_wait(call, outcome, spent_s, router=self._address)) is not None:
-            return await self.begin_routed(rest, body=body, waits=True)
+        if (retry := call_to_wait(call, outcome, spent_s, router=self._address)) is not None:
+            return await self.begin_routed(retry, body=body, waits=True)
         if body is not None:
             return outcome
-        if (rest := call_for_replicas(call, outcome, spent_s)) is None:
+        if (retry := call_for_replicas(call, outcome, spent_s)) is None:
             return outcome
-        direct = await run_directly(rest)
-        if (rest := call_for_router(call, direct, time.monotonic() - started)) is None:
-            return explained(direct, outcome)
-        return await self.begin_routed(rest, waits=True)
+        direct_outcome = await run_directly(retry)
+        if (retry := call_for_router(call, direct_outcome, time.monotonic() - started)) is None:
+            return explained(direct_outcome, outcome)
+        return await self.begin_routed(retry, waits=True)
 
     async def run_routed(self, call: Call, *, waits: bool = False) -> Result | Error:
         """Like `run`, but without the direct fallback, so the router always checks permissions."""
@@ -208,7 +208,7 @@ class LoopTransport:
 
     async def report_facts(self, facts: Iterable[Fact]) -> None:
         """Send the job service's health reports to the router. An empty list means healthy."""
-        text = json.dumps([each.to_json() for each in facts])
+        text = json.dumps([report.to_json() for report in facts])
         await self._ask(Query(number=0, what="controller", facts=text))
 
     async def news(self, what: str, *, function: str = "", limit: int = 0) -> AsyncIterator[Any]:
@@ -259,8 +259,8 @@ class LoopTransport:
     ) -> Any:
         """Wait for the outcome of a call or query, or for the reader of a streamed result."""
         waiter = _LoopWaiter(self._loop)
-        if (closed := self._room.enter(key, waiter, pump)) is not None:
-            return closed
+        if (close_error := self._room.enter(key, waiter, pump)) is not None:
+            return close_error
         try:
             self._on(event)
             return await waiter.future
@@ -285,23 +285,24 @@ class LoopTransport:
         if due < self._due:
             if self._timer is not None:
                 self._timer.cancel()
-            self._due, self._timer = due, self._loop.call_at(due, self._on_time)
+            self._due = due
+            self._timer = self._loop.call_at(due, self._on_time)
 
     def _on_time(self) -> None:
         self._due = math.inf
         self._timer = None
         self._on(Tick())
 
-    def _end(self, why: str) -> None:
+    def _end(self, reason: str) -> None:
         if self.is_closed:
             return
-        closed = Error(**RouterUnavailable(why).fields())
+        close_error = Error(**RouterUnavailable(reason).fields())
         if self._timer is not None:
             self._timer.cancel()
         if self._loop.is_closed():  # no coroutines are left to wake
-            self._room.closed = closed
+            self._room.closed = close_error
         else:
-            self._room.close(closed)
+            self._room.close(close_error)
         self._session.close()
 
 
@@ -360,16 +361,16 @@ class _LoopBodyPump:
         self._task.cancel()
 
     async def _run(self) -> None:
-        room = await self._rooms.get()
-        at = 0
+        window_end = await self._rooms.get()
+        offset = 0
         chunks = self._chunks
         try:
             async for chunk in chunks if isinstance(chunks, AsyncIterable) else _read(chunks):
                 for data in pieces([chunk]):
-                    while at >= room:
-                        room = await self._rooms.get()
+                    while offset >= window_end:
+                        window_end = await self._rooms.get()
                     self._give(data, False)
-                    at += len(data)
+                    offset += len(data)
             self._give(b"", True)
         except Exception as error:  # noqa: BLE001 - re-raised to the caller
             self.error = error
@@ -384,8 +385,8 @@ async def empty_until(end: asyncio.Event) -> AsyncIterator[bytes]:
 
 async def _read(chunks: Iterable[bytes]) -> AsyncIterator[bytes]:
     """Read a blocking iterable in a thread."""
-    found = iter(chunks)
-    while (chunk := await asyncio.to_thread(next, found, None)) is not None:
+    iterator = iter(chunks)
+    while (chunk := await asyncio.to_thread(next, iterator, None)) is not None:
         yield chunk
 
 
@@ -394,14 +395,14 @@ async def run_directly(
 ) -> Result | Error:
     """Make a call to the function's replicas, or to the replica at `address`, in a thread."""
     cancel = threading.Event()
-    running = pool.threads().submit(
+    future = pool.threads().submit(
         pool.direct(address).begin,
         call,
         body=None if body is None else (),
         cancel=cancel,
     )
     try:
-        return await asyncio.wrap_future(running)
+        return await asyncio.wrap_future(future)
     except asyncio.CancelledError:
         cancel.set()
         raise
@@ -429,12 +430,12 @@ async def begin(call: Call, *, body: Chunks | None = None) -> Result | Error | L
     if key not in _transports:
         for old in [old for old in _transports if old[0].is_closed()]:
             _close(old)  # the loop was closed without finalizing its async generators
-        made = _transports[key] = LoopTransport() if router_address(os.environ) else None
-        if made is not None:
-            made.end = _close_with_the_loop(key)
-            await anext(made.end)
-    found = _transports[key]
-    return await (run_directly if found is None else found.begin)(call, body=body)
+        new_transport = _transports[key] = LoopTransport() if router_address(os.environ) else None
+        if new_transport is not None:
+            new_transport.end = _close_with_the_loop(key)
+            await anext(new_transport.end)
+    transport = _transports[key]
+    return await (run_directly if transport is None else transport.begin)(call, body=body)
 
 
 async def _close_with_the_loop(key: _Key) -> AsyncGenerator[None]:
@@ -446,5 +447,5 @@ async def _close_with_the_loop(key: _Key) -> AsyncGenerator[None]:
 
 
 def _close(key: _Key) -> None:
-    if (made := _transports.pop(key, None)) is not None:
-        made.close()
+    if (transport := _transports.pop(key, None)) is not None:
+        transport.close()

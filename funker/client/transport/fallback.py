@@ -49,12 +49,12 @@ class RoutedOrDirect(RouterQueries, Transport):
         outcome = self._routed.begin(call, body=body, cancel=cancel)
         if isinstance(outcome, AnswerReader) or body is not None:
             return outcome
-        if (rest := call_for_replicas(call, outcome, time.monotonic() - started)) is None:
+        if (retry := call_for_replicas(call, outcome, time.monotonic() - started)) is None:
             return outcome
-        direct = self._replicas().run(rest, cancel=cancel)
-        if (rest := call_for_router(call, direct, time.monotonic() - started)) is None:
-            return explained(direct, outcome)
-        return self._routed.begin(rest, cancel=cancel, waits=True)
+        direct_outcome = self._replicas().run(retry, cancel=cancel)
+        if (retry := call_for_router(call, direct_outcome, time.monotonic() - started)) is None:
+            return explained(direct_outcome, outcome)
+        return self._routed.begin(retry, cancel=cancel, waits=True)
 
     def ask(self, query: Query) -> Reply:
         return self._routed.ask(query)
@@ -110,16 +110,22 @@ def call_for_router(call: Call, outcome: Result | Error, spent_s: float) -> Call
     return after(call, spent_s)
 
 
-def explained(outcome: Result | Error, first: Result | Error) -> Result | Error:
+def explained(outcome: Result | Error, router_outcome: Result | Error) -> Result | Error:
     """Return a direct call's outcome, adding the router's error if that is the root cause."""
-    if not isinstance(outcome, Error) or not isinstance(first, Error) or not outcome.retry_safe:
+    if (
+        not isinstance(outcome, Error)
+        or not isinstance(router_outcome, Error)
+        or not outcome.retry_safe
+    ):
         return outcome
     if outcome.code == "function_not_found":
         # A router could have found the function, so report that the router is unavailable.
-        return first.replace(
-            message=f"{first.message}; and directly: {outcome.message}",
-            hint="; ".join(filter(None, [first.hint, outcome.hint])),
+        return router_outcome.replace(
+            message=f"{router_outcome.message}; and directly: {outcome.message}",
+            hint="; ".join(filter(None, [router_outcome.hint, outcome.hint])),
         )
     if outcome.code == "deadline_exceeded":
-        return outcome.replace(message=f"{outcome.message} (called directly: {first.message})")
+        return outcome.replace(
+            message=f"{outcome.message} (called directly: {router_outcome.message})"
+        )
     return outcome

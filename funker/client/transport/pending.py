@@ -75,7 +75,9 @@ class WaitingRoom:
         if (reader := self._readers.get(id)) is None:
             if (waiter := self._waiters.pop(id, None)) is None:
                 return  # the caller is no longer waiting
-            reader = self._readers[id] = self._reader(part, lambda room: self._read_on(id, room))
+            reader = self._readers[id] = self._reader(
+                part, lambda window_end: self._read_on(id, window_end)
+            )
             waiter.end(reader)
         reader.end(part)
 
@@ -87,12 +89,12 @@ class WaitingRoom:
         elif (waiter := self._waiters.pop(key, None)) is not None:
             waiter.end(outcome)
 
-    def close(self, why: Error) -> None:
+    def close(self, error: Error) -> None:
         """Fail all pending calls and queries with this error, and reject new ones."""
-        self.closed = why
+        self.closed = error
         for key in [*self._waiters, *self._readers, *self._uploads]:
-            self.finish(key, why)
+            self.finish(key, error)
 
-    def _read_on(self, id: str, room: int | None) -> None:
+    def _read_on(self, id: str, window_end: int | None) -> None:
         if self.closed is None:
-            self._tell(CancelAsked(id) if room is None else AnswerRead(id, room))
+            self._tell(CancelAsked(id) if window_end is None else AnswerRead(id, window_end))

@@ -54,10 +54,10 @@ def threads() -> ThreadPoolExecutor:
     )
 
 
-def _kept(key: tuple[object, ...], make: Callable[[], T]) -> T:
+def _kept(key: tuple[object, ...], factory: Callable[[], T]) -> T:
     key = (os.getpid(), *key)
     with _making:
         if key not in _made:
-            _made[key] = make()
-        found: T = _made[key]
-        return found
+            _made[key] = factory()
+        instance: T = _made[key]
+        return instance

@@ -56,39 +56,44 @@ from funker.protocol.messages import (
     Served,
 )
 
-#: Seconds for which PINGs continue after the last call, and between these PINGs. The router can
-#: then hand out the next call at once.
-KEEP_S, KEEP_PING_S = 5.0, 0.4
-#: Seconds between a router's last PONG and sending its calls to another router.
+#: How long PINGs continue after the last call, so that the router can dispatch the next call
+#: without waiting for a fresh echo.
+KEEP_S = 5.0
+#: Interval between PINGs during that time.
+KEEP_PING_S = 0.4
+#: Minimum time between a router's last PONG and resending its calls to another router.
 ELSEWHERE_S = 2.0
-#: Seconds after which an echo is too old for the router to hand calls out.
+#: Age at which an echoed stamp is too old for the router to dispatch this session's calls.
 STALE_S = 1.0
-#: Seconds between acknowledgements while calls are open, and how many one ACK carries at most. The
-#: first goes at once, because a replica with a container for each call waits for it. The last also
-#: goes at once, because the process may exit.
-TOGETHER_S, TOGETHER = 0.005, 32
-#: Seconds for which an acknowledged outcome is remembered, and how many are. The ACK may be lost
-#: with the router.
-ACKED_S, ACKED = 5.0, 1024
-#: How many earlier routers are remembered, in case one comes back.
+#: Interval between batched ACKs while calls are open. The first ACK is sent immediately, because a
+#: replica with one container per call waits for it. So is the last, because the process may exit.
+TOGETHER_S = 0.005
+#: Maximum number of calls that one ACK acknowledges.
+TOGETHER = 32
+#: How long a sent ACK is remembered for resending, because it can be lost if the router fails.
+ACKED_S = 5.0
+#: Maximum number of sent ACKs that are remembered.
+ACKED = 1024
+#: How many previous routers are remembered, in case the session reconnects to one of them.
 VISITED = 16
-#: Seconds to read messages that arrived while this process was too busy.
+#: Extra time to read queued messages when a timer fires late because this process was busy.
 READING_S = 0.01
-#: Seconds without a router after which unsent calls end. A call with a short deadline
-#: waits half of its time, to leave some for another way.
+#: How long unsent calls wait for a router. A call with a short deadline waits for half of it, to
+#: leave time for a direct call.
 ROUTER_WAIT_S = 3.0
-#: The same for callers without another way, which need the next router.
+#: How long unsent calls wait for a router in callers that have no fallback. Covers a failover.
 TAKEOVER_WAIT_S = 8.0
-#: The shortest wait for a router in seconds, even after a long time without one: the next router
-#: may be a moment away.
+#: Minimum wait for a router, even after a long outage, because one may be about to start.
 RETURN_S = 1.0
-#: Seconds for the answer to a QUERY, in addition to the wait for news.
+#: Timeout for the reply to a QUERY, in addition to the duration of its long poll.
 QUERY_S = 5.0
-#: Seconds without a router after which a stream breaks off.
+#: A stream fails if there is no router for this long.
 BROKEN_S = 60.0
-#: How many connections in a row must break off in the handshake before the session blames the keys,
-#: and the seconds between two of them at most. A dying router also breaks off a few.
-HANG_UPS, HANG_UP_S = 3, 2.5
+#: This many consecutive aborted handshakes are reported as a key mismatch. A dying router also
+#: aborts a few.
+HANG_UPS = 3
+#: Maximum gap between two aborted handshakes that count as consecutive.
+HANG_UP_S = 2.5
 
 HINT = "is the control plane up? `funker up`; `docker service ls`"
 KEY_HINT = "`funker up` creates the keys; give this process the current funker-client-key"
@@ -241,8 +246,10 @@ class _PendingCall:
         self.cancelled = False
         # Whether the last timeout check fired late because this process was busy.
         self.was_late = False
-        # A streamed answer: what has arrived, and how far the caller takes it.
-        self.answer, self.room = Inflow(), call.stream
+        # The receiving side of a streamed result.
+        self.answer = Inflow()
+        # The byte offset up to which the caller accepts the streamed result.
+        self.room = call.stream
         # The body of an upload.
         self.body = Outflow(Part(id=call.id), 0) if call.upload else None
 
@@ -357,23 +364,23 @@ class RouterSession:
                 self._ping(now)
             case Disconnected():
                 self._detach(now)
-            case Refused(why):
+            case Refused(reason):
                 self._detach(now)
-                self._on_refused(why)
+                self._on_refused(reason)
             case HungUp():
                 self._hang_ups = 1 + (self._hang_ups if now < self._hung_up_at + HANG_UP_S else 0)
                 self._hung_up_at = now
-            case Unsendable(Call(id=id, resend=resend), why) if id in self._open:
-                self._fail(id, "payload_too_large", why, safe=not resend)
-            case Unsendable(Query(number=number), why) if number in self._asked:
-                self._give_up(number, Error(code="payload_too_large", message=why))
+            case Unsendable(Call(id=id, resend=resend), reason) if id in self._open:
+                self._fail(id, "payload_too_large", reason, safe=not resend)
+            case Unsendable(Query(number=number), reason) if number in self._asked:
+                self._give_up(number, Error(code="payload_too_large", message=reason))
             case CancelAsked(id):
                 self._on_cancel(id, now)
             case BodyRead(id, data, last) if id in self._open:
                 if (body := self._open[id].body) is not None:
                     self._actions.append(SendToRouter(body.add(data, last=last)))
-            case AnswerRead(id, room) if id in self._open:
-                self._open[id].room = max(self._open[id].room, room)
+            case AnswerRead(id, window_end) if id in self._open:
+                self._open[id].room = max(self._open[id].room, window_end)
                 self._ask_for_more(self._open[id])
             case Settled(id):
                 self._unsettled.discard(id)
@@ -432,8 +439,8 @@ class RouterSession:
         elif waits:
             self._check_at(pending, pending.deadline)
         else:
-            half = now + (pending.deadline - now) / 2
-            self._check_at(pending, min(self._give_up_at(now), half))
+            halfway = now + (pending.deadline - now) / 2
+            self._check_at(pending, min(self._give_up_at(now), halfway))
 
     def _on_asked(self, query: Query, now: float) -> None:
         self._wake_up(now)
@@ -475,9 +482,9 @@ class RouterSession:
         self._first_ping = self._last_ping + 1  # a late PONG must not reattach the session
         self._ping_at = self._resend_at = float("inf")
 
-    def _on_refused(self, why: str) -> None:
-        self._refused = why
-        message = f"{self._router} refuses this process: {why}"
+    def _on_refused(self, reason: str) -> None:
+        self._refused = reason
+        message = f"{self._router} refuses this process: {reason}"
         for id in [id for id, pending in self._open.items() if not pending.sent]:
             self._fail(id, "unauthorized", message, hint=KEY_HINT, safe=True)
         for number in list(self._asked):
@@ -491,7 +498,7 @@ class RouterSession:
         pending.check_at = at
         heapq.heappush(self._checks, (at, pending.call.id))
         if len(self._checks) > 2 * len(self._open) + 64:  # compact: most entries are stale
-            self._checks = [(one.check_at, id) for id, one in self._open.items()]
+            self._checks = [(open_call.check_at, id) for id, open_call in self._open.items()]
             heapq.heapify(self._checks)
 
     def _on_heard(self, message: Message, now: float) -> None:
@@ -503,8 +510,8 @@ class RouterSession:
                 | Part(id=id, replica=replica)
                 | Result(id=id, replica=replica)
             ) if id in self._open and self._open[id].is_of_another(replica):
-                why = f"{replica} has the call now, and can't continue another replica's answer"
-                self._fail(id, "replica_lost", why)
+                reason = f"{replica} has the call now, and can't resume another replica's stream"
+                self._fail(id, "replica_lost", reason)
                 self._acknowledge(id, now)
             case Accept(id=id, replica=replica) if id in self._open:
                 pending = self._open[id]
@@ -530,18 +537,20 @@ class RouterSession:
                 if self._parts:
                     self._ask_for_lost(self._open[id])
                 else:
-                    why = f"{self._router} is an earlier release, which can't stream answers"
-                    self._fail(id, "router_unavailable", why)
+                    reason = f"{self._router} is an earlier release, which can't stream results"
+                    self._fail(id, "router_unavailable", reason)
                     self._acknowledge(id, now)
             case Result(id=id) | Error(id=id) if id is not None:
-                if (over := self._close(id)) is not None:
+                if (finished := self._close(id)) is not None:
                     if isinstance(message, Result):
-                        message = self._within_limit(message, over.call)
-                    if isinstance(message, Error) and (over.is_under_way or len(over.routers) > 1):
+                        message = self._within_limit(message, finished.call)
+                    if isinstance(message, Error) and (
+                        finished.is_under_way or len(finished.routers) > 1
+                    ):
                         message = message.replace(retry_safe=False)
                     self._actions.append(EndCall(id, message))
                     self._in_touch_until = now + KEEP_S
-                    if over.call.keep_ms:
+                    if finished.call.keep_ms:
                         self._unsettled.add(id)
                 # Acknowledge duplicate outcomes too, because the replica waits for the ACK.
                 if id not in self._unsettled:
@@ -567,16 +576,16 @@ class RouterSession:
         self._fail(id, "replica_lost", "the replica shut down before the lease started", safe=True)
 
     def _on_part(self, pending: _PendingCall, part: Part, now: float) -> None:
-        was_under_way = pending.is_under_way
-        at = pending.answer.seen
-        if (new := pending.answer.take(part)) is None:
+        was_streaming = pending.is_under_way
+        offset = pending.answer.seen
+        if (new_bytes := pending.answer.take(part)) is None:
             self._ask_for_lost(pending)
-        elif new:
+        elif new_bytes:
             # Only the first chunk names the replica.
             pending.accepted_by = part.replica or pending.accepted_by
-            if not was_under_way:
+            if not was_streaming:
                 self._note_progress(pending, now)
-            self._actions.append(Deliver(part.replace(at=at, body=new)))
+            self._actions.append(Deliver(part.replace(at=offset, body=new_bytes)))
             if pending.answer.seen >= pending.room:  # let the replica discard the delivered chunks
                 self._ask_for_more(pending)
 
@@ -651,12 +660,12 @@ class RouterSession:
         else:
             self._actions.append(SendToRouter(Ack(id=id)))
         self._acked[id] = now
-        heard_by = (now if self._attached else self._detached_since) - ACKED_S
-        while len(self._acked) > ACKED or next(iter(self._acked.values())) < heard_by:
+        cutoff = (now if self._attached else self._detached_since) - ACKED_S
+        while len(self._acked) > ACKED or next(iter(self._acked.values())) < cutoff:
             self._acked.popitem(last=False)
 
     def _on_pong(self, pong: Pong, now: float) -> None:
-        before = self._pong_at
+        previous_pong_at = self._pong_at
         self._pong_at = now
         if pong.number < self._first_ping:
             return  # from an earlier connection
@@ -664,7 +673,7 @@ class RouterSession:
         self._parts = pong.parts
         moved = pong.epoch != self._epoch
         if moved:
-            self._move(pong.epoch, before, now)
+            self._move(pong.epoch, previous_pong_at, now)
         if moved or not pong.known or not self._attached:
             self._resend_at = max(now, self._elsewhere_at)
             self._resend_below = pong.number
@@ -679,15 +688,18 @@ class RouterSession:
         if not self.idle and now - self._echoed_at > STALE_S and self._resend_at > now:
             self._ping(now)
 
-    def _move(self, epoch: str, last_word_at: float, now: float) -> None:
+    def _move(self, epoch: str, last_pong_at: float, now: float) -> None:
         if self._epoch:
-            self._elsewhere_at = max(self._elsewhere_at, last_word_at + ELSEWHERE_S)
+            self._elsewhere_at = max(self._elsewhere_at, last_pong_at + ELSEWHERE_S)
         for pending in self._open.values():
             if pending.sent:
                 pending.left |= {self._epoch}
-        self._epoch, self._many_acks = epoch, False  # only sent to new clients
+        self._epoch = epoch
+        self._many_acks = False  # a router advertises this only to clients that it doesn't know
         self._returned = epoch in self._visited
-        self._visited = [*(e for e in self._visited if e != epoch), epoch][-VISITED:]
+        self._visited = [*(previous for previous in self._visited if previous != epoch), epoch][
+            -VISITED:
+        ]
         for id in self._owed.pop(epoch, ()):
             self._acknowledge(id, now)
         self._owed = {epoch: ids for epoch, ids in self._owed.items() if epoch in self._visited}
@@ -725,19 +737,19 @@ class RouterSession:
             message = f"{self._router} is an earlier release, which can't stream bodies"
             self._fail(pending.call.id, "payload_too_large", message, safe=not pending.sent)
             return
-        patience = max(1, round((pending.deadline - now) * 1000))
-        served = now - self._detached_s  # a clock that stops while there is no router
+        remaining_ms = max(1, round((pending.deadline - now) * 1000))
+        attached_time = now - self._detached_s  # a clock that stops while there is no router
         if pending.sent and pending.missing_since is None:
-            pending.missing_since = served
-        missing = 0.0 if pending.missing_since is None else served - pending.missing_since
+            pending.missing_since = attached_time
+        missing_s = 0.0 if pending.missing_since is None else attached_time - pending.missing_since
         self._actions.append(
             SendToRouter(
                 pending.call.replace(
                     session=self._epoch,
-                    deadline_ms=patience,
+                    deadline_ms=remaining_ms,
                     resend=pending.sent,
                     accepted_by=pending.accepted_by,
-                    missing_ms=max(0, round(missing * 1000)),  # since the silence began
+                    missing_ms=max(0, round(missing_s * 1000)),  # since the silence began
                     routers=dict(pending.routers),
                     stream=pending.room if self._parts else 0,
                     seen=pending.answer.seen or int(pending.is_under_way),
@@ -823,8 +835,8 @@ class RouterSession:
             message = f"{self._router} had the call, but no router responded before the deadline"
             self._fail(id, "router_unavailable", message, hint=HINT)
         else:
-            absent = self._no_router(now)
-            self._fail(id, absent.code, absent.message, hint=absent.hint, safe=True)
+            error = self._no_router(now)
+            self._fail(id, error.code, error.message, hint=error.hint, safe=True)
 
     def _no_router(self, now: float) -> Error:
         if self._hang_ups >= HANG_UPS and now < self._hung_up_at + HANG_UP_S:

@@ -23,8 +23,8 @@ class PartDecoder:
     def __init__(self, head: Part) -> None:
         self._reader = PartReader()
         self._has_items = head.items
-        kind = media_type(head.content_type)
-        self._is_text = kind.startswith("text/") or kind == JSON
+        mime_type = media_type(head.content_type)
+        self._is_text = mime_type.startswith("text/") or mime_type == JSON
         self._text = codecs.getincrementaldecoder("utf-8")()  # a chunk may end mid-character
 
     def feed(self, data: bytes) -> list[Any]:
@@ -41,13 +41,13 @@ class PartDecoder:
         except ValueError as error:
             raise _unreadable(error) from None
 
-    def _decoded(self, parts: list[bytes]) -> Iterator[Any]:
-        for part in parts:
+    def _decoded(self, chunks: list[bytes]) -> Iterator[Any]:
+        for chunk in chunks:
             if self._has_items:
-                yield json.loads(part)
+                yield json.loads(chunk)
             elif not self._is_text:
-                yield part
-            elif (text := self._text.decode(part)) or not part:
+                yield chunk
+            elif (text := self._text.decode(chunk)) or not chunk:
                 yield text
 
 
@@ -83,14 +83,14 @@ class Stream:
     async def __aiter__(self) -> AsyncIterator[Any]:
         outcome = await self._begin_in_loop()
         if isinstance(outcome, Result | Error):
-            for part in _at_once(outcome):
-                yield part
+            for chunk in _at_once(outcome):
+                yield chunk
             return
         decoder = PartDecoder(outcome.head)
         try:
             async for data in outcome:
-                for part in decoder.feed(data):
-                    yield part
+                for chunk in decoder.feed(data):
+                    yield chunk
             decoder.end()
         finally:
             outcome.close()

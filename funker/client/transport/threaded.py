@@ -94,8 +94,8 @@ class SessionConnection:
                             self.on([Unsendable(message, error.message)])
                     case Deliver(part):
                         self._room.deliver(part)
-                    case AdmitBody(id, room):
-                        self._room.admit(id, room)
+                    case AdmitBody(id, window_end):
+                        self._room.admit(id, window_end)
                     case AskBack(id):
                         self._room.ask_back(id)
                     case EndCall(key, outcome) | EndQuery(key, outcome):
@@ -159,10 +159,10 @@ class Routed(BlockingTransport):
         outcome = super().begin(call, body=body, cancel=cancel, waits=waits)
         if not isinstance(outcome, Error):
             return outcome
-        rest = call_to_wait(call, outcome, time.monotonic() - started, router=self._address)
-        if rest is None:
+        retry = call_to_wait(call, outcome, time.monotonic() - started, router=self._address)
+        if retry is None:
             return outcome
-        return super().begin(rest, body=body, cancel=cancel, waits=True)
+        return super().begin(retry, body=body, cancel=cancel, waits=True)
 
     def close(self) -> None:
         """Flush and close. Open calls fail with `router_unavailable`."""
@@ -191,13 +191,13 @@ class Routed(BlockingTransport):
     # In the I/O thread
 
     def _live(self) -> None:
-        why = "the connection was closed"
+        reason = "the connection was closed"
         try:
             self._serve()
         except (OSError, zmq.ZMQError, FunkerError) as error:  # too many open files, for example
-            why = f"the connection to {self._address} can't be kept: {error}"
+            reason = f"the connection to {self._address} failed: {error}"
         finally:
-            self._room.close(Error(**RouterUnavailable(why).fields()))
+            self._room.close(Error(**RouterUnavailable(reason).fields()))
             self._session.close()
 
     def _serve(self) -> None:
@@ -207,10 +207,10 @@ class Routed(BlockingTransport):
         poller.register(self._wake, zmq.POLLIN)
         connection.watch(poller)
         while True:
-            wait = session.wait_s()
-            ready = dict(poller.poll(None if wait > 3600 else int(max(wait, 0) * 1000) + 1))
+            wait_s = session.wait_s()
+            ready = dict(poller.poll(None if wait_s > 3600 else int(max(wait_s, 0) * 1000) + 1))
             events: list[Event] = []
-            sent: list[threading.Event] = []
+            flush_markers: list[threading.Event] = []
             # Handle the router's events first, so that a new call sees the current connection
             # state.
             for sock in (connection.monitor, connection.dealer):
@@ -220,11 +220,11 @@ class Routed(BlockingTransport):
                 self._wake.recv(4096)
                 while self._inbox:
                     if isinstance(event := self._inbox.popleft(), threading.Event):
-                        sent.append(event)
+                        flush_markers.append(event)
                     else:
                         events.append(event)
             session.on(events or [Tick()])
-            for each in sent:
-                each.set()
+            for marker in flush_markers:
+                marker.set()
             if self._is_closing and not self._inbox:
                 return

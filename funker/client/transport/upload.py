@@ -49,15 +49,15 @@ class BodyPump:
             self._changed.notify()
 
     def _run(self) -> None:
-        at = 0
+        offset = 0
         try:
             for data in pieces(self._chunks):
                 with self._changed:
-                    self._changed.wait_for(lambda at=at: at < self._room or self._is_over)  # type: ignore[misc]
+                    self._changed.wait_for(lambda at=offset: at < self._room or self._is_over)  # type: ignore[misc]
                 if self._is_over:
                     return
                 self._give(data, False)
-                at += len(data)
+                offset += len(data)
             self._give(b"", True)
         except Exception as error:  # noqa: BLE001 - re-raised to the caller
             self.error = error
@@ -78,20 +78,20 @@ def read(value: Any, limit: int) -> tuple[bytes, Iterator[bytes] | None]:
     its chunks).
     """
     chunks = iter(lambda: value.read(CHUNK), b"") if hasattr(value, "read") else iter(value)
-    parts: list[bytes] = []
+    buffered: list[bytes] = []
     size = 0
     for chunk in chunks:
         if not isinstance(chunk, bytes | bytearray | memoryview):
-            kind = type(chunk).__name__
-            raise TypeError(f"a body is made of bytes, not of {kind}: open the file with 'rb'")
-        parts.append(bytes(chunk))
+            type_name = type(chunk).__name__
+            raise TypeError(f"a body must be bytes, not {type_name}: open the file with 'rb'")
+        buffered.append(bytes(chunk))
         size += len(chunk)
         if size > limit:
-            return b"", itertools.chain(_emptied(parts), chunks)
-    return b"".join(parts), None
+            return b"", itertools.chain(_emptied(buffered), chunks)
+    return b"".join(buffered), None
 
 
-def _emptied(parts: list[bytes]) -> Iterator[bytes]:
-    parts.reverse()
-    while parts:
-        yield parts.pop()
+def _emptied(chunks: list[bytes]) -> Iterator[bytes]:
+    chunks.reverse()
+    while chunks:
+        yield chunks.pop()
