@@ -256,7 +256,7 @@ class Function(NamedTuple):
         return call.replace(firm=self.deadline is not None, **fields)
 
     def upload(self, value: Any, kwargs: Mapping[str, Any]) -> tuple[Call, Iterator[bytes] | None]:
-        """Build a call like `request`. A body too large for one message is returned as an iterator."""
+        """Like `request`, but return a body too large for one message as a separate iterator."""
         if not is_read(value):
             return self.request(value, kwargs), None
         from funker.client.transport.upload import read
