@@ -274,7 +274,7 @@ class RouterSession:
         wait_s: float = ROUTER_WAIT_S,
         max_answer: int = MAX_BODY,
     ) -> None:
-        """`max_answer` is the maximum result size in bytes, for calls that don't set one."""
+        """`max_result_bytes` applies to calls that do not set their own `max_answer`."""
         self._router = router
         self._max_answer = max_answer
         # The router's maximum body size in bytes, from its PONG.
