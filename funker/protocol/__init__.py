@@ -1,1 +1,21 @@
-"""The wire protocol between callers, routers and replicas, and its keys. Needs only pyzmq."""
+"""The wire protocol between callers, routers and replicas, and its keys. Depends only on pyzmq.
+
+messages          message types and their codec
+errors            the exception class of each error code
+status            router and function status, as sent in replies to queries
+call_record       the record of one call
+framing           length-prefix framing for the chunks of a streamed result
+flow_control      window-based flow control and retransmission for streams
+arguments         parses call arguments from command lines, query strings and forms
+call_ledger       a replica's admission checks and duplicate detection
+retry_policy      per-function call policy, retries and exponential backoff
+defaults          defaults and limits that several processes share
+connection        a client's ZeroMQ connection to the router
+heartbeat         a client's heartbeat and liveness tracking of the router
+router_discovery  finds the active router among several
+dns               a minimal client for Docker's embedded DNS server
+key_files         CURVE keys and their file format
+key_permissions   which functions a key may call and serve
+http_tokens       bearer tokens derived from keys
+debug_log         debug logging of state machine events and actions
+"""

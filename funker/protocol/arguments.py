@@ -1,4 +1,4 @@
-"""Parses arguments from text: `x=1` on a command line, `?x=1` in a URL, or a form. Pure."""
+"""Parses call arguments from text: `x=1` on a command line, `?x=1` in a URL, or a form. Pure."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from urllib.parse import parse_qsl
 
 
 def value(text: str, largest: int | None = None) -> Any:
-    """Parse a text as JSON, or return the text itself if it isn't JSON.
+    """Parse `text` as JSON, or return it unchanged if it isn't valid JSON.
 
-    Numbers that would lose digits stay text, such as long ids. `largest` is the largest integer
-    that the receiver can hold.
+    Numbers that would lose precision, such as long ids, remain strings. `largest` is the largest
+    integer that the receiver can represent.
     """
     try:
         return parse_json(text, largest)
@@ -22,7 +22,7 @@ def value(text: str, largest: int | None = None) -> Any:
 
 
 def from_form(form: str, largest: int | None = None) -> dict[str, Any]:
-    """Parse `x=1&y=2` into arguments by name. Raises `ValueError` if the form isn't UTF-8."""
+    """Parse `x=1&y=2` into keyword arguments. Raises `ValueError` if the form isn't UTF-8."""
     try:
         fields = parse_qsl(form, keep_blank_values=True, errors="strict")
     except UnicodeDecodeError as error:
@@ -32,7 +32,7 @@ def from_form(form: str, largest: int | None = None) -> dict[str, Any]:
 
 
 def by_name(fields: Iterable[tuple[str, Any]]) -> dict[str, Any]:
-    """Return the values by name. A repeated name gets a list of its values."""
+    """Group values by name. A repeated name maps to the list of its values."""
     found: dict[str, list[Any]] = {}
     for name, each in fields:
         found.setdefault(name, []).append(each)
@@ -40,9 +40,9 @@ def by_name(fields: Iterable[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def parse_json(text: str, largest: int | None = None) -> Any:
-    """Parse standard JSON, unlike Python's parser, which accepts NaN and Infinity.
+    """Parse strict JSON. Unlike `json.loads`, this rejects NaN and Infinity.
 
-    Raises `ValueError`, also for numbers that are too large or too small.
+    Raises `ValueError` for invalid JSON, and for numbers that overflow or underflow.
     """
 
     def whole(digits: str) -> int:

@@ -1,7 +1,7 @@
-"""Decides which calls a replica takes, and remembers them, so that no call starts twice. Pure.
+"""A replica's admission checks and duplicate detection, so that no call starts twice. Pure.
 
-Replicas and platform functions each have a ledger. Its answers must be right: to the router, BUSY
-proves that the call didn't run here.
+Every replica and built-in function has a ledger. At-most-once execution depends on it: the router
+treats BUSY as proof that the call did not run here.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from typing import Any
 from funker.protocol.messages import Accept, Busy, Bye, Call, Error, Failed, Message, Pong, Ready
 from funker.util.frozen_record import Record
 
-#: Seconds for which a replica keeps an outcome that no caller has acknowledged: an outage of 30 s,
-#: and the time for router and callers to find each other again.
+#: How long a replica retains an unacknowledged outcome. Covers a 30 s outage, plus the time for the
+#: router and callers to reconnect.
 HOLD_S = 40.0
 
 
 class Identity(Record):
-    """A replica. `names` are all names of its function; `session` is new with each start."""
+    """A replica's identity. `names` are its function's names. `session` changes on every start."""
 
     function: str
     names: tuple[str, ...]
@@ -29,14 +29,14 @@ class Identity(Record):
     node: str = ""
     version: str = ""
     image: str = ""
-    #: The SHA-256 of the token that stands for the replica's key over HTTP. Empty: no token.
+    #: The SHA-256 of the HTTP token derived from the replica's key. Empty if there is no token.
     credential: str = ""
 
     def accept(self, id: str) -> Accept:
         return Accept(id=id, replica=self.replica)
 
     def ready(self, **state: Any) -> Ready:
-        """Return a READY. `state` has the fields that aren't about the identity."""
+        """Build a READY. `state` supplies the fields that aren't part of the identity."""
         return Ready(
             function=self.function,
             replica=self.replica,
@@ -70,26 +70,26 @@ class Identity(Record):
         )
 
     def bye(self, held: Iterable[str]) -> Bye:
-        """Say that the replica takes no more calls, except for `held`."""
+        """Build a BYE: the replica accepts no calls other than those in `held`."""
         return Bye(replica=self.replica, session=self.session, held=tuple(held))
 
 
 class Verdict(Enum):
-    """What to do with a CALL that gets no answer yet."""
+    """What to do with a CALL that needs no immediate response."""
 
     TAKE = "take it"
-    #: A READY with the current state is on its way. The router then asks again.
+    #: A READY with the current state is in flight. The router resends the call on receiving it.
     SAY_NOTHING = "say nothing"
 
 
 class CallLedger:
-    """`max_body` is in bytes, `remembered` is the number of ended calls to remember."""
+    """`max_body` is in bytes. `history_size` is the number of finished calls to remember."""
 
     def __init__(self, identity: Identity, *, max_body: int, remembered: int) -> None:
         self.identity = identity
         self._max_body = max_body
         self._remembered = remembered
-        # The last attempt of each call whose outcome is forgotten, oldest first.
+        # Last attempt number of each call whose outcome has been discarded, oldest first.
         self._over: OrderedDict[str, int] = OrderedDict()
 
     def judge(
@@ -101,18 +101,18 @@ class CallLedger:
         is_closed: bool,
         failure: Error | None = None,
     ) -> Message | Verdict:
-        """Return the answer to a new CALL, or what to do with it.
+        """Return the message that rejects a new CALL, or a `Verdict`.
 
-        `link` is the number of the current connection. `is_closed`: the replica takes no more
-        calls. `failure` is the reason if the handler can't be loaded.
+        `link` is the number of the current connection. `is_closed` means that the replica is
+        draining. `failure` is the error if the handler failed to load.
         """
         identity = self.identity
         if call.attempt <= self._over.get(call.id, 0):
-            # Another router got the outcome. BUSY would claim that the call didn't run.
+            # Another router received the outcome. BUSY would imply that the call never ran.
             message = "the call ran, but its outcome is no longer kept"
             return self.signed(Error(id=call.id, code="replica_lost", message=message))
         if call.session != identity.session:
-            # The call is for the replica that had this address before, so no other check applies.
+            # The call is meant for the previous owner of this address, so no other check applies.
             return self.busy(call)
         if call.function not in identity.names:
             message = f"this replica serves {identity.function}, not {call.function}"
@@ -122,7 +122,7 @@ class CallLedger:
         if call.link not in (0, link) and not is_closed:
             return Verdict.SAY_NOTHING
         if not is_free or (call.resend and call.body is None):
-            # Without a body, the router only asks what became of the call.
+            # A resend without a body only queries the outcome, and must not start the call.
             return self.busy(call)
         if call.deadline_ms == 0:
             message = "the deadline passed before the call arrived"
@@ -144,15 +144,15 @@ class CallLedger:
         return self.signed(error)
 
     def is_over(self, call: Call) -> None:
-        """Remember a call whose outcome is acknowledged or expired."""
+        """Remember a call whose outcome was acknowledged or has expired."""
         self._over[call.id] = call.attempt
         if len(self._over) > self._remembered:
             self._over.popitem(last=False)
 
-    # Messages in the replica's name
+    # Messages that carry the replica's identity
 
     def busy(self, call: Call) -> Busy:
-        """Say that the call isn't here, and didn't run here."""
+        """Build a BUSY, which guarantees that the call is not running and did not run here."""
         return Busy(id=call.id, session=self.identity.session)
 
     def refusal(self, call: Call, code: str, message: str) -> Error:

@@ -7,40 +7,46 @@ from typing import Any, NamedTuple
 
 
 class CallRecord(NamedTuple):
-    """The history of one call. `outcome` is the phase if the call hasn't ended."""
+    """The record of one call. For an unfinished call, `outcome` is its current phase."""
 
     id: str
     function: str
-    #: "ok", the code of an error, or a phase.
+    #: "ok", an error code, or a phase.
     outcome: str
-    #: The replica behind the outcome. Empty: the router decided.
+    #: The replica that produced the outcome. Empty if the router did.
     replica: str | None = None
-    #: When the call ended, in seconds since 1970.
+    #: When the call finished, as a Unix timestamp.
     at: float | None = None
-    #: Milliseconds in the queue, until ACCEPT, and running.
+    #: Time spent in the queue.
     queue_ms: int | None = None
+    #: Time from dispatch to ACCEPT.
     start_ms: int | None = None
+    #: Time from ACCEPT to the outcome.
     run_ms: int | None = None
     attempt: int | None = None
-    #: The message of the error, and the last output of the call.
+    #: The error message.
     message: str | None = None
+    #: The tail of the call's output.
     output: str | None = None
-    #: The name of the caller's key, and the origin of the call: `call`, `http`, or the kind and id
-    #: of a job, as in `schedule:4f0b…`.
+    #: The name of the caller's key.
     caller: str | None = None
+    #: What triggered the call: `call`, `http`, or a job's kind and id, such as `schedule:4f0b…`.
     source: str | None = None
     #: The replica's version: a digest, an ID or a hash.
     image: str | None = None
-    #: Bytes of the body and of the answer.
+    #: Size of the request body in bytes.
     body_size: int | None = None
+    #: Size of the result in bytes.
     answer_size: int | None = None
-    #: CPU time (microseconds) and memory (bytes) of the process, and the exit status if it died.
+    #: CPU time of the process, in microseconds.
     cpu_us: int | None = None
+    #: Peak memory of the process, in bytes.
     memory: int | None = None
+    #: Exit status of the process, if it died.
     exit: int | None = None
-    #: The id of the call whose function made this call.
+    #: The id of the call whose handler made this call.
     parent: str | None = None
-    #: The part of `queue_ms` in which the function's first replica started.
+    #: The portion of `queue_ms` spent waiting for a cold start.
     cold_ms: int | None = None
 
     @property
@@ -53,5 +59,5 @@ class CallRecord(NamedTuple):
         return cls(**{name: fields[name] for name in cls._fields if name in fields})
 
     def to_json(self) -> dict[str, Any]:
-        """Return the known fields only."""
+        """Return the fields that aren't None."""
         return {name: value for name, value in self._asdict().items() if value is not None}

@@ -1,7 +1,7 @@
 """The connection of a caller, a replica or the reconciler to a router.
 
-ZeroMQ connects and reconnects silently. The socket's monitor reports each `ConnectionChange`, and
-so whether messages get through, whether the router refuses the key, and when to retry less often.
+ZeroMQ connects and reconnects silently. A socket monitor reports each `ConnectionChange`, which
+shows whether messages can be delivered, whether the router rejects the key, and when to back off.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ CONNECT_MS = 1000
 #: Seconds for trying one of several routers before another one may be chosen.
 CHOSEN_S = 0.3
 
-#: Failed handshakes after which ZeroMQ doesn't reconnect, with the reason.
+#: Handshake failures after which ZeroMQ doesn't reconnect, each with its explanation for users.
 REFUSALS: dict[int, str] = {
     zmq.EVENT_HANDSHAKE_FAILED_AUTH: "it doesn't know the key",
     zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL: "one side has keys and the other has none",
@@ -57,15 +57,15 @@ WATCHED = (
     | zmq.EVENT_DISCONNECTED
 )
 
-_EVENT = struct.Struct("=H")  # a value follows, which isn't needed
-# Plain numbers, because pyzmq combines its enumerations anew for each frame.
+_EVENT = struct.Struct("=H")  # the event number; the value that follows is unused
+# Plain ints, because combining pyzmq's enum flags for every frame is slow.
 _NOBLOCK = int(zmq.NOBLOCK)
 _MORE = int(zmq.NOBLOCK | zmq.SNDMORE)
 _POLLIN = int(zmq.POLLIN)
 
 
 class Watcher(Protocol):
-    """Watches sockets for messages: a `zmq.Poller`, or the readers of an event loop."""
+    """Polls sockets for messages: a `zmq.Poller`, or an adapter for an event loop."""
 
     def register(self, socket: zmq.Socket[bytes], flags: int, /) -> None: ...
     def unregister(self, socket: zmq.Socket[bytes], /) -> None: ...
@@ -74,11 +74,12 @@ class Watcher(Protocol):
 class Connection:
     """A DEALER socket that stays connected to a router, and its monitor.
 
-    Each connection has its own ZeroMQ context, because a stalled look-up of a name holds up all
-    connections of a context.
+    Each connection has its own ZeroMQ context, because a stalled DNS lookup blocks every connection
+    of a context.
     """
 
-    #: Frames of this size or more are sent without a copy. That costs a thread and some time.
+    #: Frames of at least this size are sent zero-copy, which costs a thread and some fixed
+    #: overhead.
     shares_from = sys.maxsize
 
     def __init__(
@@ -90,25 +91,26 @@ class Connection:
         reconnect_max_ms: int = RECONNECT_MAX_MS,
         immediate: bool = False,
     ) -> None:
-        """`address` is "host:port" or a ZeroMQ endpoint. By its `name` the router recognises the
-        client on later connections. With `immediate`, messages aren't kept while there is no
-        connection.
+        """Connect to `address`, which is "host:port" or a ZeroMQ endpoint.
 
-        Incoming messages have no size limit here, because ZeroMQ would close the connection for
-        good. The router has a limit, and readers check sizes.
+        `name` is the routing id, which identifies the client across reconnects. With `immediate`,
+        messages aren't queued while the connection is down.
 
-        Raises `FunkerError` for an invalid address, and `zmq.ZMQError` without free descriptors.
+        The socket has no limit on incoming messages, because ZeroMQ never reconnects after a
+        message exceeds it. The router enforces a limit, and readers check sizes.
+
+        Raises `FunkerError` for an invalid address, and `zmq.ZMQError` if out of file descriptors.
         """
         self.address = address
         self._name = name
         self._keys = keys
         self._reconnect_max_ms = reconnect_max_ms
-        # Replaces ZeroMQ's option of the same name. That option drops unread messages when a
-        # connection breaks off, and crashes the process if a message is being read.
+        # Replaces ZeroMQ's IMMEDIATE option, which drops unread messages on disconnect and crashes
+        # the process if a message is being read at that moment.
         self._immediate = immediate
         self._is_up = False
-        # Whether this is one of several routers, their addresses, and since when the client tries
-        # this one.
+        # Whether the endpoint was selected among several routers, the addresses seen so far, and
+        # when the current connection attempt began.
         self._is_chosen = False
         self._routers: list[str] = []
         self._dialled_at = 0.0
@@ -117,7 +119,7 @@ class Connection:
         self.hang_ups = self.refusals = 0
         #: When to call `redial` after a refusal. `RouterSession` has its own times.
         self.dial_at = float("inf")
-        #: Why the router refuses the client. Empty: it doesn't, as far as is known.
+        #: Why the router rejects this client. Empty if no rejection is known.
         self.refusal = ""
         self._context = zmq.Context()
         try:
@@ -127,7 +129,7 @@ class Connection:
             raise
 
     def watch(self, watcher: Watcher) -> None:
-        """Have `watcher` watch `dealer` and `monitor`, also after they are replaced."""
+        """Register `dealer` and `monitor` with `watcher`, now and whenever they are replaced."""
         self._watcher = watcher
         for sock in (self.dealer, self.monitor):
             watcher.register(sock, zmq.POLLIN)
@@ -137,7 +139,7 @@ class Connection:
         changes: list[ConnectionChange] = []
         for event in heard(self.monitor):
             if event == zmq.EVENT_CONNECT_RETRIED:
-                # ZeroMQ would retry this router for ever, but another one may serve by now.
+                # ZeroMQ would retry this router forever, but another one may have taken over.
                 if time.monotonic() >= self._dialled_at + CHOSEN_S:
                     self.redial()
                     break
@@ -167,24 +169,27 @@ class Connection:
         return incoming(self.dealer)
 
     def is_readable(self) -> bool:
-        """Whether messages have arrived. Event loops must check after each `send`, because sending
-        may clear the signal on ZeroMQ's descriptor."""
+        """Return whether messages are waiting.
+
+        Event loops must check this after each `send`: ZeroMQ's file descriptor is edge-triggered,
+        and sending can consume the notification.
+        """
         return bool(int(self.dealer.getsockopt(zmq.EVENTS)) & _POLLIN)
 
     def send(self, message: Message) -> bool:
-        """Send a message now or on the next connection. Returns whether that is possible."""
+        """Send a message, or queue it for the next connection. Return False if it was dropped."""
         if self._immediate and not self._is_up:
             return False
         try:
             send(self.dealer, encode(message), shares_from=self.shares_from)
-        except zmq.Again:  # ZeroMQ keeps no messages for a router that refuses the key
+        except zmq.Again:  # ZeroMQ doesn't queue messages for a router that rejected the key
             return False
         return True
 
     def redial(self) -> None:
-        """Drop the connection and its unsent messages, look the address up again, and connect.
+        """Drop the connection and its unsent messages, resolve the address again, and reconnect.
 
-        Raises `zmq.ZMQError` without free descriptors.
+        Raises `zmq.ZMQError` if out of file descriptors.
         """
         self._hang_up(linger=0)
         self._dial()
@@ -215,7 +220,7 @@ class Connection:
             secure(dealer, self._keys)
             watched = WATCHED | (zmq.EVENT_CONNECT_RETRIED if self._is_chosen else 0)
             self.monitor = dealer.get_monitor_socket(watched)
-        except BaseException:  # no free descriptors, for example
+        except BaseException:  # out of file descriptors, for example
             dealer.close(linger=0)
             raise
         try:
@@ -246,7 +251,7 @@ class Connection:
         hang_up(self.dealer, self.monitor, linger=linger)
 
 
-# For all ZeroMQ sockets of the protocol
+# Helpers for all of the protocol's ZeroMQ sockets
 
 
 def receive(sock: zmq.Socket[bytes]) -> list[bytes]:
@@ -254,8 +259,8 @@ def receive(sock: zmq.Socket[bytes]) -> list[bytes]:
     frames = []
     more = True
     while more:
-        # Ask the frame whether another one follows. `recv_multipart` asks the socket, which takes
-        # longer than everything else here.
+        # Read the "more" flag from the frame. `recv_multipart` reads it from the socket, which
+        # costs more than the rest of this function.
         frame = sock.recv(_NOBLOCK, False, False)
         frames.append(frame.bytes)
         more = frame.more
@@ -265,8 +270,9 @@ def receive(sock: zmq.Socket[bytes]) -> list[bytes]:
 def send(
     sock: zmq.Socket[bytes], frames: Sequence[bytes], *, shares_from: int = sys.maxsize
 ) -> None:
-    """Send a message without waiting. Raises `zmq.Again`, or `zmq.ZMQError` if the peer is gone."""
-    # Skip pyzmq's `Socket.send`: its options for draft sockets double the cost of each frame.
+    """Send a message without blocking. Raises `zmq.Again`, or `zmq.ZMQError` if the peer is gone."""
+    # Bypass pyzmq's `Socket.send`, whose handling of draft socket options doubles the cost per
+    # frame.
     send_frame: Callable[..., object] = super(zmq.Socket, sock).send
     for frame in frames[:-1]:
         send_frame(frame, _MORE)
@@ -274,19 +280,19 @@ def send(
 
 
 def guard(sock: zmq.Socket[bytes], max_body: int) -> None:
-    """Limit what a socket receives to bodies of `max_body` bytes, and detect silent peers."""
+    """Limit incoming bodies to `max_body` bytes, and enable heartbeats."""
     sock.setsockopt(zmq.MAXMSGSIZE, max_body + SPARE)
     notice_silence(sock)
 
 
 def notice_silence(sock: zmq.Socket[bytes]) -> None:
-    """Have the socket detect a peer that is gone without closing the connection."""
+    """Enable ZMTP heartbeats, to detect peers that vanish without closing the connection."""
     sock.setsockopt(zmq.HEARTBEAT_IVL, HEARTBEAT_MS)
     sock.setsockopt(zmq.HEARTBEAT_TIMEOUT, HEARTBEAT_TIMEOUT_MS)
 
 
 def heard(monitor: zmq.Socket[bytes]) -> list[int]:
-    """Return the events that a monitor has reported."""
+    """Return the pending events of a socket monitor."""
     # Parsed here, because importing zmq.utils.monitor takes 25 ms.
     events = []
     while True:
@@ -297,8 +303,10 @@ def heard(monitor: zmq.Socket[bytes]) -> list[int]:
 
 
 def incoming(dealer: zmq.Socket[bytes]) -> Iterator[Message]:
-    """Return the messages that have arrived. Skips unreadable messages: their sender speaks another
-    version of the protocol, or none."""
+    """Yield the pending messages.
+
+    Skips messages that can't be decoded, such as those of another protocol version.
+    """
     while True:
         try:
             frames = receive(dealer)

@@ -1,6 +1,6 @@
-"""Logs each event and action of callers and replicas, with FUNKER_LOG_LEVEL=debug.
+"""Logs each state machine event and action of callers and replicas, with FUNKER_LOG_LEVEL=debug.
 
-All callers and replicas import this module, so it imports `logging` only on demand.
+Every caller and replica imports this module, so `logging` is imported lazily to keep startup fast.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from typing import Any
 
 from funker.protocol.messages import Message, short
 
-#: The variable with the log level.
+#: The environment variable that sets the log level.
 VARIABLE = "FUNKER_LOG_LEVEL"
-#: Frequent messages that concern no call.
+#: Frequent message kinds that don't belong to a call, and aren't logged.
 _ROUTINE = frozenset({"PING", "PONG", "QUERY", "REPLY"})
-#: The fields of events, actions and messages that are logged. Never bodies, headers or tokens.
+#: Allowlist of the fields to log. Never includes bodies, headers or tokens.
 _SHOWN = (
     "function", "replica", "attempt", "link", "free", "slot", "status", "how", "why", "code",
     "message", "retry_safe",
@@ -23,7 +23,7 @@ _SHOWN = (
 
 
 def step_log(process: str, environ: Mapping[str, str] = os.environ) -> Callable[[Any], None] | None:
-    """Return a function that logs an event or action. None: another log level is set."""
+    """Return a function that logs an event or action, or None if the log level isn't `debug`."""
     if environ.get(VARIABLE, "").lower() != "debug":
         return None
     from funker.util import process_log

@@ -1,7 +1,7 @@
-"""Asks Docker's DNS for names and addresses of containers (RFC 1035).
+"""A minimal DNS client (RFC 1035) for looking up containers in Docker's embedded DNS server.
 
-The resolver library wouldn't do: for the container's own address it returns the container's ID from
-/etc/hosts, and for unknown names it may wait for seconds.
+The system resolver is unsuitable: a reverse lookup of the container's own address returns the
+container ID from /etc/hosts, and a lookup of an unknown name can block for seconds.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ import struct
 import time
 from collections.abc import Iterator, Sequence
 
-#: The address of Docker's DNS server in each container on a user-defined network.
+#: The address of Docker's DNS server in every container on a user-defined network.
 SERVER = "127.0.0.11"
-#: Seconds. Docker's DNS answers within a millisecond, unless it has to ask other servers.
+#: Timeout for reverse lookups. Docker responds within a millisecond unless it forwards the query.
 PATIENCE_S = 1.0
-#: Seconds for names that may be unknown. Each call of such a name waits this long.
+#: Timeout for forward lookups. Short, because every call to an unknown name waits this long.
 KNOWN_S = 0.1
 #: Seconds for which a new task asks for its name, and between two questions. The engine names a
 #: task only after its container has started and is healthy.
@@ -25,24 +25,24 @@ NAMED_S, AGAIN_S = 10.0, 0.02
 _A = 1
 _PTR = 12
 _IN = 1
-#: The exceptions of parsing an incomplete answer.
+#: The exceptions raised when parsing a truncated or malformed response.
 _MALFORMED = (IndexError, ValueError, struct.error)
 _RECURSION_DESIRED = 0x0100
 
 
 def own_name() -> str:
-    """Return this container's name: `service.slot.task.network`, or `container.network`.
+    """Return this container's DNS name: `service.slot.task.network`, or `container.network`.
 
-    Empty without Docker's DNS: on the default bridge, and outside of containers.
+    Empty if Docker's DNS is unavailable, as on the default bridge network or outside a container.
     """
     try:
         return name_of(socket.gethostbyname(socket.gethostname())) if _is_in_use() else ""
-    except (OSError, UnicodeError):  # UnicodeError: the host name is invalid in DNS
+    except (OSError, UnicodeError):  # UnicodeError if the hostname isn't a valid DNS name
         return ""
 
 
 def await_own_name() -> str:
-    """Return `own_name` in a container that has just started."""
+    """Return `container_name()`, waiting for a newly started container to be registered."""
     give_up = time.monotonic() + NAMED_S
     while not (name := own_name()) and _is_in_use() and time.monotonic() < give_up:
         time.sleep(AGAIN_S)
@@ -50,19 +50,18 @@ def await_own_name() -> str:
 
 
 def own_service() -> str:
-    """Return the service of this container. Empty: none."""
+    """Return the name of this container's swarm service, or an empty string if it has none."""
     service, _, task = own_name().partition(".")
     return service if task.count(".") > 1 else ""
 
 
 def addresses(name: str, *, server: str = SERVER, port: int = 53) -> list[str]:
-    """Return the IPv4 addresses of a name. Empty: Docker's DNS knows none, or doesn't answer at
-    once."""
+    """Return the IPv4 addresses of `name`. Empty if the name is unknown or the lookup fails."""
     return look_up(name, server=server, port=port) or []
 
 
 def look_up(name: str, *, server: str = SERVER, port: int = 53) -> list[str] | None:
-    """Return the IPv4 addresses of a name. None: Docker's DNS doesn't answer at once."""
+    """Return the IPv4 addresses of `name`, or None if the lookup fails or times out."""
     try:
         labels = name.encode("ascii").split(b".")
         if not _is_in_use() or not all(0 < len(label) < 64 for label in labels):
@@ -88,7 +87,7 @@ def _is_in_use() -> bool:
 
 
 def name_of(address: str, *, server: str = SERVER, port: int = 53) -> str:
-    """Return the name of an IPv4 address. Empty: none. Raises `OSError`, also after a timeout."""
+    """Return the name of an IPv4 address, or "". Raises `OSError`, including on timeout."""
     labels = [label.encode() for label in (*reversed(address.split(".")), "in-addr", "arpa")]
     answer, skip = _ask(labels, _PTR, PATIENCE_S, server, port)
     return _first_name(answer, skip)
@@ -97,7 +96,7 @@ def name_of(address: str, *, server: str = SERVER, port: int = 53) -> str:
 def _ask(
     labels: Sequence[bytes], kind: int, patience: float, server: str, port: int
 ) -> tuple[bytes, int]:
-    """Return the answer and the position of its records. Empty if it answers another question."""
+    """Send a query. Return the response, empty if its id differs, and the offset of its records."""
     number = os.urandom(2)
     name = b"".join(bytes([len(label)]) + label for label in labels) + b"\0"
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
@@ -113,14 +112,14 @@ def _records(answer: bytes, at: int) -> Iterator[tuple[int, int, int]]:
     """Yield the type, begin and end of each record. Raises an exception of `_MALFORMED`."""
     (count,) = struct.unpack_from(">H", answer, 6)
     for _ in range(count):
-        # The record's name is a pointer to the question (2 bytes), or a full name.
+        # The record's name is either a 2-byte compression pointer or a full name.
         at = at + 2 if answer[at] >= 0xC0 else answer.index(b"\0", at) + 1
         kind, _, _, size = struct.unpack_from(">2HIH", answer, at)
         yield kind, at + 10, (at := at + 10 + size)
 
 
 def _first_name(answer: bytes, skip: int) -> str:
-    """Return the name in the first record. Empty: none."""
+    """Return the name in the first record, or an empty string unless that is a PTR record."""
     try:
         kind, begin, _ = next(_records(answer, skip), (0, 0, 0))
         return _name(answer, begin) if kind == _PTR else ""
@@ -130,11 +129,11 @@ def _first_name(answer: bytes, skip: int) -> str:
 
 def _name(answer: bytes, at: int) -> str:
     labels: list[str] = []
-    for _ in range(64):  # longer than any name, but it ends circular pointers
+    for _ in range(64):  # more than any real name needs; guards against pointer loops
         length = answer[at]
         if length == 0:
             break
-        if length >= 0xC0:  # a pointer to the rest of the name
+        if length >= 0xC0:  # a compression pointer to the rest of the name
             at = struct.unpack_from(">H", answer, at)[0] & 0x3FFF
         else:
             labels.append(answer[at + 1 : at + 1 + length].decode("ascii", "replace"))

@@ -1,7 +1,7 @@
-"""The exceptions in which a call can end.
+"""The exceptions that a call can fail with.
 
-A failed call has exactly one of these codes. The class of a code says who is at fault, and whether
-calling again is safe because the function certainly didn't start:
+A failed call has exactly one of these codes. Each code's class specifies who is at fault, and
+whether retrying is always safe because the function never started:
 
     at fault       code
     the caller     payload_too_large, unauthorized, function_not_found, ambiguous_function,
@@ -9,8 +9,8 @@ calling again is safe because the function certainly didn't start:
     the function   function_error, function_timeout, function_crashed, init_failed
     the platform   replica_lost, queue_full, deadline_exceeded, protocol_error, router_unavailable
 
-ERROR messages carry the same errors: `CallError.fields()` returns the fields of the message, and
-`call_error(...)` makes the exception again on the other side.
+ERROR messages carry the same errors. `CallError.fields()` returns the fields of the message, and
+`call_error(...)` rebuilds the exception on the receiving side.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from typing import Any, ClassVar
 class FunkerError(Exception):
     """The base class of all errors that Funker raises.
 
-    `message` says what is wrong, and names the file, field or function. `hint` says how to fix the
-    problem, or is empty.
+    `message` describes the problem, and names the file, field or function. `hint` suggests a fix,
+    or is empty.
     """
 
-    # The exit status of the command `funker`. `funker.cli.exit_codes` names them all.
+    # The exit status of the `funker` command. `funker.cli.exit_codes` lists them all.
     exit_code: ClassVar[int] = 125
 
     def __init__(self, message: str, *, hint: str = "") -> None:
@@ -41,13 +41,13 @@ class FunkerError(Exception):
 class CallError(FunkerError):
     """A call failed. Each code has a subclass."""
 
-    #: The code of the error, such as `function_error`.
+    #: The error code, such as `function_error`.
     code: ClassVar[str] = ""
     #: The HTTP status of responses with this error.
     status: ClassVar[int] = 500
     #: Who is at fault: `caller`, `function` or `platform`.
     fault: ClassVar[str] = "platform"
-    #: Whether every error with this code means that the function didn't start.
+    #: Whether this code always implies that the function didn't start.
     safe: ClassVar[bool] = False
 
     def __init__(
@@ -71,10 +71,10 @@ class CallError(FunkerError):
         self.function = function
         #: The replica that ran the call, if known.
         self.replica = replica
-        #: Whether the function certainly didn't start, so that you can call again safely.
+        #: Whether the function is guaranteed not to have started, so that retrying is safe.
         self.retry_safe = self.safe if retry_safe is None else retry_safe
-        #: Whether calling again would certainly fail in the same way, for example because the
-        #: function returns a value that can't be sent.
+        #: Whether a retry is certain to fail in the same way, for example because the function's
+        #: return value can't be serialized.
         self.permanent = permanent
         #: The type of the exception that the handler raised.
         self.exception_type = exception_type
@@ -101,9 +101,9 @@ class CallError(FunkerError):
 
 
 class FunctionError(CallError):
-    """Raised when the handler raised an exception, or returned a value that can't be sent.
+    """Raised when the handler raised an exception, or returned a value that can't be serialized.
 
-    Correct the handler. The error has its traceback.
+    Fix the handler. The error includes its traceback.
     """
 
     code = "function_error"
@@ -112,9 +112,9 @@ class FunctionError(CallError):
 
 
 class BadRequest(FunctionError):
-    """Raised when the body of an HTTP request contradicts its content type, like invalid JSON.
+    """Raised when an HTTP request's body doesn't match its content type, such as invalid JSON.
 
-    Correct the request. The handler didn't run.
+    Fix the request. The handler didn't run.
     """
 
     code = "bad_request"
@@ -135,9 +135,9 @@ class FunctionTimeout(CallError):
 
 
 class FunctionCrashed(CallError):
-    """Raised when the handler's process died before answering: exit, abort or out of memory.
+    """Raised when the handler's process died before returning: exit, abort or out of memory.
 
-    See the last output. After SIGKILL, raise `--limit-memory`.
+    Check the last output. After SIGKILL, raise `--limit-memory`.
     """
 
     code = "function_crashed"
@@ -160,7 +160,7 @@ class FunctionNotFound(CallError):
 
 
 class AmbiguousFunction(CallError):
-    """Raised when a short name fits several functions. The message lists them.
+    """Raised when a short name matches several functions. The message lists them.
 
     Use the full name, such as `shop_add`.
     """
@@ -186,9 +186,9 @@ class InitFailed(CallError):
 
 
 class ReplicaLost(CallError):
-    """Raised when the replica vanished during the call. The function may have run.
+    """Raised when the replica was lost during the call. The function may have run.
 
-    Check the node. If calls may run twice, deploy with `--idempotent`.
+    Check the node. If calls can safely run twice, deploy with `--idempotent`.
     """
 
     code = "replica_lost"
@@ -196,9 +196,9 @@ class ReplicaLost(CallError):
 
 
 class QueueFull(CallError):
-    """Raised when too many calls of the function wait, or functions wait for each other.
+    """Raised when too many calls are queued, or functions that call each other are deadlocked.
 
-    Call more slowly, or allow more replicas or a longer deadline.
+    Reduce the call rate, or allow more replicas or a longer deadline.
     """
 
     code = "queue_full"
@@ -252,7 +252,7 @@ class Unauthorized(CallError):
 
 
 class ProtocolError(CallError):
-    """Raised when a message breaks the rules of the wire protocol. The function didn't start."""
+    """Raised when a message violates the wire protocol. The function didn't start."""
 
     code = "protocol_error"
     status = 502
@@ -261,24 +261,24 @@ class ProtocolError(CallError):
 class RouterUnavailable(CallError):
     """Raised when no router can be reached.
 
-    `funker up`, or check the address and the firewall.
+    Run `funker up`, or check the address and the firewall.
     """
 
     code = "router_unavailable"
     status = 503
 
 
-#: The class of each code.
+#: The exception class of each error code.
 CODES: dict[str, type[CallError]] = {cls.code: cls for cls in CallError.__subclasses__()}
 CODES[BadRequest.code] = BadRequest
 
 
 def call_error(code: str, message: str, **details: Any) -> CallError:
-    """Return the exception for the fields of an ERROR message.
+    """Build the exception for the fields of an ERROR message.
 
-    A newer peer may send an unknown code. The result is then a plain `CallError` with this code.
+    An unknown code, which a newer peer may send, results in a plain `CallError` with that code.
     """
-    details.pop("process", None)  # only for the history of calls
+    details.pop("process", None)  # used only for call records
     cls = CODES.get(code)
     if cls is None:
         cls = type("CallError", (CallError,), {"code": code})

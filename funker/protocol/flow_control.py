@@ -1,9 +1,9 @@
-"""Flow control for streams: one peer sends PARTs, the other says with MORE how much it accepts.
-Pure.
+"""Window-based flow control (backpressure) and retransmission for streams. Pure.
 
-Answers flow to callers and uploads flow to replicas this way. Positions count bytes from the
-beginning. The sender keeps each PART until the receiver has it, and sends it again if a router was
-lost on the way. The receiver drops what comes twice.
+The sender sends PART messages, and the receiver acknowledges them and extends the window with MORE.
+This applies both to streamed results and to uploads. Offsets count bytes from the start of the
+stream. The sender buffers each PART until it is acknowledged, and retransmits it after a router
+failure. The receiver discards duplicates.
 """
 
 from __future__ import annotations
@@ -12,25 +12,25 @@ from collections import deque
 
 from funker.protocol.messages import Part
 
-#: Bytes that the receiver takes ahead of what was used. With a quarter of it a large file takes
-#: nearly twice as long, because both sides wait for each other.
+#: Receive window: how far the sender may run ahead of the consumer. With a quarter of this size, a
+#: large file takes nearly twice as long, because each side keeps waiting for the other.
 WINDOW = 1024 * 1024
 
 
 class Outflow:
-    """The sending side. `first` has the fields of the first PART, except the body."""
+    """The sending side of a stream. `first` supplies the header fields of the first PART."""
 
     def __init__(self, first: Part, room: int) -> None:
-        #: How many bytes the receiver accepts in total.
+        #: The offset up to which the receiver accepts data.
         self.room = room
-        #: How many bytes were sent.
+        #: Total bytes sent.
         self.sent = 0
         self._next = first
         self._kept: deque[Part] = deque()
 
     @property
     def is_full(self) -> bool:
-        """Whether to wait until the receiver accepts more."""
+        """Whether the window is exhausted, so that the sender must wait for a MORE."""
         return self.sent >= self.room
 
     def add(self, data: bytes, *, last: bool = False) -> Part:
@@ -41,7 +41,7 @@ class Outflow:
         return part
 
     def more(self, seen: int, room: int) -> bool:
-        """Note that the receiver has `seen` bytes. Returns whether it accepts more than before."""
+        """Process a MORE, which acknowledges `seen` bytes. Return whether the window grew."""
         while self._kept and not (first := self._kept[0]).last:  # the last one may be empty
             if first.at + len(first.body or b"") > seen:
                 break
@@ -51,19 +51,19 @@ class Outflow:
         return has_grown
 
     def again(self) -> list[Part]:
-        """Return the PARTs that the receiver may lack."""
+        """Return the unacknowledged PART messages, for retransmission."""
         return [*self._kept]
 
 
 class Inflow:
-    """The receiving side."""
+    """The receiving side of a stream."""
 
     def __init__(self) -> None:
-        #: How many bytes have arrived without a gap.
+        #: Number of contiguous bytes received.
         self.seen = 0
         #: Whether the last PART has arrived.
         self.is_whole = False
-        # The position of the last gap.
+        # The offset of the last detected gap.
         self._gap_at = -1
 
     def is_new_gap(self) -> bool:
@@ -72,7 +72,7 @@ class Inflow:
         return is_new
 
     def take(self, part: Part) -> bytes | None:
-        """Return the new bytes of a PART, or None if bytes before it are missing."""
+        """Return the bytes of a PART that aren't duplicates, or None if a gap precedes it."""
         known = self.seen - part.at
         body = part.body or b""
         if known < 0:

@@ -1,7 +1,7 @@
-"""Frames the parts of an answer: each part follows its own length. Pure.
+"""Length-prefix framing for the chunks of a streamed result. Pure.
 
-Messages can cut the framed bytes anywhere, so a process that passes an answer on needn't know where
-a part begins.
+Message boundaries may fall anywhere in the framed stream, so a process that forwards a result
+doesn't have to parse it.
 """
 
 from __future__ import annotations
@@ -12,21 +12,21 @@ _LENGTH = struct.Struct(">I")
 
 
 def framed(part: bytes) -> bytes:
-    """Return a part with its length in front."""
+    """Return the chunk, prefixed with its length."""
     return _LENGTH.pack(len(part)) + part
 
 
 class PartReader:
-    """Finds the parts in framed bytes, wherever messages cut them."""
+    """Incrementally splits a framed stream into chunks."""
 
     def __init__(self) -> None:
         self._head = b""
-        # How many bytes of the current part are missing, and the pieces so far.
+        # The bytes still missing from the current chunk, and its fragments so far.
         self._left = 0
         self._pieces: list[bytes] = []
 
     def pieces(self, data: bytes) -> list[tuple[bytes, bool]]:
-        """Return the new bytes, in pieces of one part each, and whether a piece ends its part."""
+        """Split `data` at chunk boundaries. Return each fragment and whether it ends its chunk."""
         found: list[tuple[bytes, bool]] = []
         data = self._head + data
         self._head = b""
@@ -50,7 +50,7 @@ class PartReader:
         return found
 
     def parts(self, data: bytes) -> list[bytes]:
-        """Return the parts that are now complete."""
+        """Return the chunks that `data` completes."""
         whole = []
         for piece, is_last in self.pieces(data):
             self._pieces.append(piece)

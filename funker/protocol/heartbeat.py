@@ -1,5 +1,4 @@
-"""What a client knows about its router: whether it is there, which one it is, when to ping.
-Pure."""
+"""A client's heartbeat: tracks the router's liveness and identity, and when to ping. Pure."""
 
 from __future__ import annotations
 
@@ -7,51 +6,53 @@ from funker.protocol.call_ledger import HOLD_S
 from funker.protocol.messages import Ping, Pong
 from funker.util.frozen_record import Record
 
-#: Seconds between two PINGs.
+#: Interval between PINGs.
 PING_S = 0.5
 #: Seconds of silence after which a client looks the router's name up and connects again: at first,
 #: and at most.
 SILENCE_S, LONGEST_SILENCE_S = 2.0, 16.0
 #: By how much each PONG shortens a longer patience. From the longest, this takes a minute.
 _FADING = 0.98
-#: Seconds after which the replica sends ACCEPT. For a shorter call, an additional message would
-#: only delay the outcome.
+#: A replica sends ACCEPT only for calls that run longer than this. For shorter calls, the extra
+#: message would only delay the outcome.
 ACCEPT_S = 0.002
-#: Seconds for which callers ask a new router for the calls of the router before.
+#: After a failover, how long callers may take to resend their calls to the new router.
 ASKED_S = 5.0
-#: Seconds to wait for the ACK of a BYE.
+#: How long to wait for the ACK of a BYE.
 BYE_S = 0.3
 
 NEVER = float("inf")
 
 
 class Connected(Record):
-    """A connection is open. A router may or may not be at the other end."""
+    """A connection was established. The peer isn't necessarily a router."""
 
 
 class Disconnected(Record):
-    """The connection is gone. ZeroMQ makes another one."""
+    """The connection was lost. ZeroMQ reconnects automatically."""
 
 
 class Refused(Record):
-    """The router refuses this process because of a key. ZeroMQ makes no other connection."""
+    """The router rejected this process's key. ZeroMQ does not reconnect."""
 
     why: str
 
 
 class HungUp(Record):
-    """The other end broke off the handshake. The router has another key, or is dying. ZeroMQ makes
-    another connection."""
+    """The peer aborted the handshake. ZeroMQ reconnects automatically.
+
+    Either the router's key differs from the expected one, or the router is exiting.
+    """
 
 
 ConnectionChange = Connected | Disconnected | Refused | HungUp
 
 
 class Patience:
-    """How many seconds a client waits for a silent router.
+    """The adaptive timeout after which a client reconnects to a silent router.
 
-    Each vain wait doubles them. Otherwise a router on a busy machine would lose all its clients
-    before it can answer them, again and again.
+    The timeout doubles each time it expires. Otherwise a router on an overloaded machine would
+    repeatedly lose all its clients before it could reply to them.
     """
 
     seconds = SILENCE_S
@@ -67,58 +68,62 @@ class RouterPresence:
     """A replica's view of its router. Times are seconds on a monotonic clock."""
 
     def __init__(self) -> None:
-        #: Whether the connection works.
+        #: Whether the connection is up.
         self.is_up = False
-        #: The number of the current connection. Messages for an earlier one come too late.
+        #: Sequence number of the current connection. Messages for an earlier one are stale.
         self.link = 0
-        #: Whether a router counts on this replica: got a READY, and hasn't acknowledged a BYE.
+        #: Whether the replica is registered: a router received READY, and hasn't acknowledged BYE.
         self.has_ready = False
-        # The id of the router, new with each start.
+        # The router's id, which changes on every start.
         self._epoch = ""
         self._stamp = 0
         self._heard_at = 0.0
         self._patience = Patience()
         self._ping_at = 0.0
-        # Until when callers ask this router for the calls of the router before.
+        # End of the period in which callers may resend the previous router's calls to this one.
         self._asked_until = 0.0
 
     def connected(self, now: float) -> None:
-        """Note a new connection. Any router may be at the other end."""
+        """Record a new connection, which may lead to a different router."""
         self.is_up = True
         self._heard_at = now
         self.link += 1
-        if self._epoch:  # the next PONG says whether the router is another one
+        if self._epoch:  # the next PONG shows whether the router has changed
             self._asked_until = NEVER
 
     def disconnected(self) -> None:
-        """Note a failed send, or a dropped connection."""
+        """Record a failed send or a dropped connection."""
         self.is_up = False
 
     def gave_up(self) -> None:
-        """Note that the replica drops a connection whose router `is_silent`."""
+        """Record that the replica dropped the connection because the router `is_silent`."""
         self._patience.note_silence()
         self.is_up = False
 
     @property
     def is_new(self) -> bool:
-        """Whether callers may still ask this router for an earlier router's calls to this replica.
-        If this router dies too, callers ask the next."""
+        """Whether callers may still resend a previous router's calls to this router.
+
+        If this router also dies during that period, callers resend them to the next one.
+        """
         return self._heard_at < self._asked_until
 
     def relies(self, now: float) -> bool:
-        """Whether a router may still count on this replica for a call."""
+        """Return whether a router may still depend on this replica for a call."""
         return self.has_ready and not self.is_gone(now)
 
     def is_gone(self, now: float) -> bool:
-        """Whether no router has spoken for so long that waiting has no use."""
+        """Return whether routers have been silent for too long to keep waiting for one."""
         return now >= self._heard_at + HOLD_S
 
     def note_heard(self, now: float) -> None:
         self._heard_at = now
 
     def note_pong(self, pong: Pong, now: float) -> bool:
-        """Note a PONG. Returns whether the router needs a READY after a restart, or because the
-        router has forgotten the replica."""
+        """Record a PONG. Return whether READY must be sent again.
+
+        That is the case if the router has restarted, or no longer has the replica registered.
+        """
         self._patience.note_pong()
         if is_another := self._epoch not in ("", pong.epoch):
             self.has_ready = True
@@ -134,7 +139,7 @@ class RouterPresence:
         return Ping(number=0, echo=self._stamp)
 
     def due(self) -> float:
-        """When `is_silent` or `is_to_be_asked` changes without further events."""
+        """Return when `is_silent` or `is_ping_due` becomes true if nothing else happens."""
         silent_at = self._heard_at + self._patience.seconds
         return min(self._ping_at, silent_at) if self.is_up else NEVER
 

@@ -1,6 +1,6 @@
-"""The tokens that stand for keys over HTTP. Pure.
+"""Bearer tokens, which represent keys over HTTP. Pure.
 
-Avoids `hashlib`, because loading OpenSSL adds 6 ms to the start of each replica.
+Avoids `hashlib`, because loading OpenSSL adds 6 ms to replica startup.
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ except ImportError:  # before Python 3.12
     from _sha256 import sha256  # type: ignore[import-not-found]
 
 
-#: Begins each token, so that a gateway can tell tokens of Funker from those of web apps.
-TOKEN_PREFIX = "funker_"  # noqa: S105 - no secret
-#: Begins what a code for an app stands for. The SHA-256 of a token follows.
+#: Lets the gateway distinguish Funker's tokens from those of web apps.
+TOKEN_PREFIX = "funker_"  # noqa: S105 - not a secret
+#: Prefix of the value that a web app's sign-in code is exchanged for. A token's SHA-256 follows.
 FOR_APP = "app:"
 
 
 def http_token(secret: str) -> str:
-    """Return the token for a secret key. The token doesn't reveal the key."""
+    """Derive the token for a secret key. The key can't be recovered from the token."""
     digest = blake2b(secret.encode(), digest_size=24, person=b"funker http").digest()
     return f"{TOKEN_PREFIX}{b2a_base64(digest, newline=False).translate(_FOR_URLS).decode()}"
 
 
 def credential(token: str) -> str:
-    """Return the SHA-256 of a token in hexadecimal digits. Routers know only this."""
+    """Return the hex SHA-256 of a token. Routers see only this hash, never the token."""
     return str(sha256(token.encode()).hexdigest())
 
 

@@ -1,18 +1,18 @@
-"""The CURVE keys of routers, callers and replicas, and the files that have them.
+"""The CURVE keys of routers, callers and replicas, and the files that store them.
 
-The router has a key pair. Stack files and the command line share another one, and each further key
-has its own. Keys are swarm secrets, or files with lines `NAME=value` (keys in Z85):
+The router has one key pair, stack files and the CLI share a second, and every additional key is a
+pair of its own. Keys are stored in swarm secrets or files, as `NAME=value` lines (keys in Z85):
 
     funker-router-key    ROUTER_PUBLIC, ROUTER_SECRET, CLIENT_PUBLIC
     funker-client-key    ROUTER_PUBLIC, CLIENT_PUBLIC, CLIENT_SECRET; ROUTER_ADDRESS is optional;
                          DIRECT_CALLS=no if replicas with the key refuse direct calls
 
-VERSION is the version of the format, 1 if missing. Unknown lines are ignored.
+VERSION is the format version, and defaults to 1. Unknown lines are ignored.
 
 Callers and replicas use the first of these files that exists:
 
     FUNKER_KEY_FILE                    if it is set
-    /run/secrets/funker-client-key     where swarm puts the secret
+    /run/secrets/funker-client-key     where swarm mounts the secret
     client-key                         in the local controller's directory: FUNKER_STATE_DIR,
                                        else $XDG_STATE_HOME/funker, else ~/.local/state/funker
 """
@@ -32,21 +32,22 @@ if TYPE_CHECKING:
 ROUTER_NAME, ROUTER_PORT, CONTROL_PORT = "funker-router", 5571, 5572
 #: The length of a key in Z85.
 KEY_LENGTH = 40
-#: Where swarm puts the router's secret, and the secret of callers and replicas.
+#: Where swarm mounts the router's secret.
 ROUTER_FILE = "/run/secrets/funker-router-key"
+#: Where swarm mounts the secret of callers and replicas.
 CLIENT_FILE = "/run/secrets/funker-client-key"
-#: The same file in the local controller's directory.
+#: The name of the client key file in the local controller's state directory.
 LOCAL_FILE = "client-key"
 
 _Z85 = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ.-:+=^!/*?&<>()[]{}@%$#"
-#: The version of key files. Raised when older programs would misread new files.
+#: The key file format version. Increment it if older releases would misread new files.
 VERSION = "1"
-#: The keys in a client's file.
+#: The required fields of a client key file.
 CLIENT_FIELDS = ("ROUTER_PUBLIC", "CLIENT_PUBLIC", "CLIENT_SECRET")
 
 
 class Keys(NamedTuple):
-    """A client's own key pair, and the router's public key."""
+    """A client's key pair, and the router's public key."""
 
     router: bytes
     public: bytes
@@ -54,7 +55,7 @@ class Keys(NamedTuple):
 
 
 class RouterKeys(NamedTuple):
-    """The router's own key pair, and the public key that callers and replicas share."""
+    """The router's key pair, and the public key that callers and replicas share."""
 
     public: bytes
     secret: bytes
@@ -62,19 +63,19 @@ class RouterKeys(NamedTuple):
 
     @property
     def as_client(self) -> Keys:
-        """The keys with which other processes of the control plane connect to the router."""
+        """The keys that other control plane processes use to connect to the router."""
         return Keys(router=self.public, public=self.public, secret=self.secret)
 
 
 class KeyFile(NamedTuple):
-    """A client's key file, and when it was written (ns), to notice changes."""
+    """A client key file and its modification time in nanoseconds, for detecting changes."""
 
     path: str
     written: int
 
 
 def find_client_file(environ: Mapping[str, str]) -> KeyFile | None:
-    """Return the key file of a caller or replica, or None. Takes two calls of stat at most."""
+    """Return the key file of a caller or replica, or None. Makes at most two `stat` calls."""
     if path := environ.get("FUNKER_KEY_FILE"):
         return _existing(path)
     return _existing(CLIENT_FILE) or ((path := _local_file(environ)) and _existing(path)) or None
@@ -83,7 +84,7 @@ def find_client_file(environ: Mapping[str, str]) -> KeyFile | None:
 def _local_file(environ: Mapping[str, str]) -> str:
     if directory := environ.get("FUNKER_STATE_DIR"):
         return f"{directory}/{LOCAL_FILE}"
-    if (directory := environ.get("XDG_STATE_HOME", "")).startswith("/"):  # as its standard demands
+    if (directory := environ.get("XDG_STATE_HOME", "")).startswith("/"):  # XDG: absolute only
         return f"{directory}/funker/{LOCAL_FILE}"
     home = environ.get("HOME")
     return f"{home}/.local/state/funker/{LOCAL_FILE}" if home else ""
@@ -92,12 +93,12 @@ def _local_file(environ: Mapping[str, str]) -> str:
 def _existing(path: str) -> KeyFile | None:
     try:
         return KeyFile(path, os.stat(path).st_mtime_ns)  # noqa: PTH116 - pathlib costs 5 ms
-    except OSError:  # missing, or in a directory of another user
+    except OSError:  # missing, or in another user's directory
         return None
 
 
 def client_keys(environ: Mapping[str, str]) -> Keys | None:
-    """Return the keys of a caller or replica, or None without a file.
+    """Return the keys of a caller or replica, or None if there is no key file.
 
     Raises `Unauthorized` for an invalid file.
     """
@@ -106,15 +107,15 @@ def client_keys(environ: Mapping[str, str]) -> Keys | None:
 
 
 def keys_in(path: str) -> Keys:
-    """Return the keys in a client's file. Raises `Unauthorized` for an invalid file."""
+    """Read a client key file. Raises `Unauthorized` if the file is invalid."""
     fields = read(path, *CLIENT_FIELDS)
     return Keys(*(fields[name].encode() for name in CLIENT_FIELDS))
 
 
 def takes_direct_calls(environ: Mapping[str, str]) -> bool:
-    """Whether a replica accepts calls from others than its router.
+    """Return whether a replica accepts calls that bypass its router.
 
-    A function with its own key refuses them, because only the router knows who may call it.
+    A function with its own key refuses them, because only the router can check permissions.
     """
     try:
         file = find_client_file(environ)
@@ -124,7 +125,7 @@ def takes_direct_calls(environ: Mapping[str, str]) -> bool:
 
 
 def read(path: str, *names: str) -> dict[str, str]:
-    """Return the fields of a key file. Each field in `names` must be a key.
+    """Return the fields of a key file. Each field in `names` must hold a valid key.
 
     Raises `Unauthorized` if the file is unreadable or a key is missing or invalid.
     """
@@ -155,7 +156,7 @@ def parse(text: str) -> dict[str, str]:
 
 
 def _is_key(text: str) -> bool:
-    """Whether ZeroMQ accepts the key: groups of five digits in base 85, each of 32 bits."""
+    """Return whether `text` is a valid Z85 key: groups of five base-85 digits that fit 32 bits."""
     if len(text) != KEY_LENGTH or not set(text) <= set(_Z85):
         return False
     groups = [text[at : at + 5] for at in range(0, KEY_LENGTH, 5)]
@@ -166,9 +167,9 @@ def _is_key(text: str) -> bool:
 
 
 def make_keys(*, address: str = "", router: RouterKeys | None = None) -> tuple[str, str]:
-    """Make new keys. Returns the texts of the router's file and of its clients' file.
+    """Generate keys. Return the contents of the router's key file and of the client key file.
 
-    `router` has the router's pair, to keep it. `address` is that of `make_client_key`.
+    Pass `router` to keep an existing router key pair. For `address`, see `make_client_key`.
     """
     import zmq
 
@@ -183,10 +184,10 @@ def make_keys(*, address: str = "", router: RouterKeys | None = None) -> tuple[s
 
 
 def make_client_key(router: str, *, address: str = "", serves: bool = False) -> str:
-    """Return the text of a new key file, for the router with this public key.
+    """Generate a client key file for the router whose public key is `router`.
 
-    With `address`, the owner finds the router there, unless FUNKER_ROUTER is set. With `serves`,
-    the key is for replicas that accept calls only from the router.
+    `address` is the router address that the client uses unless FUNKER_ROUTER is set. `serves` marks
+    a key for replicas that accept calls only through the router.
     """
     import zmq
 
@@ -209,9 +210,9 @@ def _text(fields: Mapping[str, str]) -> str:
 
 
 def secure(sock: Socket[bytes], keys: Keys | None) -> None:
-    """Encrypt a connecting socket, and authenticate both sides."""
+    """Enable CURVE encryption and mutual authentication on a client socket, if there are keys."""
     if keys is not None:
-        import zmq  # here, because replicas read their settings before they import it
+        import zmq  # lazy, because replicas read their settings before importing ZeroMQ
 
         sock.setsockopt(zmq.CURVE_SERVERKEY, keys.router)
         sock.setsockopt(zmq.CURVE_PUBLICKEY, keys.public)
@@ -219,7 +220,7 @@ def secure(sock: Socket[bytes], keys: Keys | None) -> None:
 
 
 def router_keys(path: str) -> RouterKeys:
-    """Return the keys in the router's secret. Raises `FunkerError`."""
+    """Read the router's key file. Raises `FunkerError`."""
     names = ("ROUTER_PUBLIC", "ROUTER_SECRET", "CLIENT_PUBLIC")
     try:
         fields = read(path, *names)

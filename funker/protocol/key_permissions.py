@@ -1,9 +1,9 @@
-"""What a key allows: which functions its owner may call, and which it may serve. Pure.
+"""Key permissions: which functions a key's owner may call, and which it may serve. Pure.
 
-A grant is a pattern for full names of functions: `add`, `shop_*` or `*`. Names that begin with
-`funker.` belong to the platform, and only patterns with the same beginning match them: `*` doesn't.
-A platform function may have parts with names such as `funker.fleet:deploy`. A grant for the
-function includes its parts.
+A grant is a glob pattern over full function names: `add`, `shop_*` or `*`. Names that start with
+`funker.` are reserved for built-in functions, and match only patterns with the same prefix, so `*`
+doesn't match them. A built-in function may have scopes, such as `funker.fleet:deploy`. A grant for
+the function includes all its scopes.
 """
 
 from __future__ import annotations
@@ -12,52 +12,52 @@ from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
-#: The beginning of the platform's own functions.
+#: The name prefix of built-in functions.
 RESERVED = "funker."
-#: Manages functions, for callers without access to the engine. DEPLOY is the part that only
-#: deploys.
+#: The admin API, which manages functions for callers without access to the engine.
 FLEET = f"{RESERVED}fleet"
+#: The scope of the admin API that can only deploy.
 DEPLOY = f"{FLEET}:deploy"
-#: The part that only deploys and removes previews: of all projects, or with `:shop` of one.
+#: The scope that can only deploy and remove previews. A suffix like `:shop` limits it to a project.
 PREVIEW = f"{FLEET}:preview"
 #: Stores and runs jobs.
 JOBS = f"{RESERVED}jobs"
-#: Stores jobs from HTTP. Open to all, because a job may do no more than its caller.
+#: Submits jobs over HTTP. Needs no grant, because a job has only its submitter's permissions.
 ASYNC = f"{RESERVED}async"
-#: Says how functions are, for the page and `funker ls`. Open to all keys, because the answers have
-#: only what a key may call.
+#: Function status for the dashboard and `funker ls`. Any key may call it, because results are
+#: filtered to the functions that the key may call.
 PAGE = f"{RESERVED}page"
-#: Gives the token of a key for a code that works once. Open to all.
+#: Exchanges a single-use sign-in code for a key's token. Needs no grant.
 SIGN_IN = f"{RESERVED}sign-in"
-#: Sends the results of jobs to URLs. Only the jobs' process may call this function.
+#: Delivers job results to webhook URLs. Only the job service may call it.
 CALLBACK = f"{RESERVED}callback"
-#: The functions of the jobs' process.
+#: The built-in functions that the job service provides.
 OF_JOBS = (JOBS, ASYNC, PAGE, SIGN_IN, CALLBACK)
-#: The owner of jobs from HTTP requests without a token.
+#: The owner of jobs that were submitted over HTTP without a token.
 ANYBODY = f"{RESERVED}anybody"
-#: What a function may call by default. Its jobs may call the same.
+#: The default call grants of a function, which also apply to its jobs.
 ALL = ("*", JOBS)
-#: The name of the router's own key, which all processes of the control plane share.
+#: The name of the router's key, which all control plane processes share.
 CONTROL = "funker"
 #: The name of the gateway's key.
 GATEWAY = "funker-gateway"
 
 
 class Key(NamedTuple):
-    """The public half of a key pair, and the rights of its owner."""
+    """A public key and the permissions of its owner."""
 
-    #: The owner in functions and logs. Empty for the key that stack files share.
+    #: The owner's name, as shown to functions and in logs. Empty for the key that stack files
+    #: share.
     name: str
     #: 40 characters in Z85.
     public: str
     call: Sequence[str] = ()
     serve: Sequence[str] = ()
-    #: The SHA-256 of the token that stands for the key over HTTP, in hexadecimal digits. Empty:
-    #: none.
+    #: The hex SHA-256 of the key's HTTP token. Empty if there is no token.
     token: str = ""
-    #: Whether the owner is a gateway, and calls on behalf of others with their tokens.
+    #: Whether the owner is a gateway, which calls on behalf of clients using their tokens.
     for_others: bool = False
-    #: The Unix time at which the key expires. 0: never.
+    #: The Unix time at which the key expires. 0 if it never does.
     expires: float = 0.0
 
     def may_call(self, function: str) -> bool:
@@ -85,29 +85,31 @@ class Key(NamedTuple):
         return self._asdict()
 
     def is_expired(self, now: float) -> bool:
-        """Whether the key has expired. `now` is a Unix time.
+        """Return whether the key has expired. `now` is a Unix time.
 
-        Routers don't get expired keys, and refuse them like unknown ones.
+        Expired keys aren't sent to routers, which therefore reject them as unknown.
         """
         return 0 < self.expires <= now
 
 
 def is_reserved(function: str) -> bool:
-    """Whether this is the name of a platform function, like `funker.fleet`.
+    """Return whether the name is reserved for built-in functions, such as `funker.fleet`.
 
-    Only the control plane serves such names. No deployed function has one, not even as an alias.
+    Only the control plane serves these names. Deployed functions can't use them, even as aliases.
     """
     return function.startswith(RESERVED)
 
 
 def covers(patterns: Sequence[str], function: str) -> bool:
-    """Whether a pattern matches the function, or the whole for a part like
-    `funker.fleet:deploy`."""
+    """Return whether a pattern matches `function`.
+
+    A scope such as `funker.fleet:deploy` is also matched by patterns for its function.
+    """
     whole = function.partition(":")[0]
     if function == PREVIEW and any(
         each == DEPLOY or each.startswith(f"{PREVIEW}:") for each in patterns
     ):
-        return True  # the reconciler asks `covers_previews`
+        return True  # the reconciler checks the project with `covers_previews`
     return any(
         fnmatchcase(function, pattern) or fnmatchcase(whole, pattern)
         for pattern in patterns
@@ -127,5 +129,5 @@ def function_key(name: str, public: str, may_call: Sequence[str]) -> Key:
 
 
 def gateway_key(public: str) -> Key:
-    """Return the key of the gateway, which calls for others and may list all functions."""
+    """Return the gateway's key, which calls on behalf of clients and may list all functions."""
     return Key(GATEWAY, public, call=("*",), for_others=True)

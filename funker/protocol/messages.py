@@ -3,10 +3,10 @@
 A message is a list of frames: `kind` (ASCII), `header` (a JSON object of at most 64 KiB), and for
 some kinds a `body` of opaque bytes.
 
-- Each class below is one kind. Its annotations are the schema of the header.
-- Fields with their default value aren't sent. Readers drop unknown fields, so that newer peers can
-  add some.
-- `decode` returns a `Message` or raises `ProtocolError`, whatever the frames are.
+- Each class below defines one message kind. Its annotations are the schema of the header.
+- Fields that have their default value are omitted. Decoding ignores unknown fields, so newer peers
+  can add fields.
+- For any input, `decode` either returns a `Message` or raises `ProtocolError`.
 - An absent body (`None`) differs from an empty body (`b""`).
 
 `tests/vectors/messages.json` has examples for implementations in other languages.
@@ -22,11 +22,11 @@ from typing import Any, ClassVar, NoReturn, Self, dataclass_transform
 from funker.protocol.errors import CallError, PayloadTooLarge, ProtocolError, call_error
 from funker.util.fast_json import dumps
 
-#: The version of the protocol.
+#: The protocol version.
 PROTOCOL = 1
-#: Bytes. Router and replicas parse each header, so headers stay small.
+#: Maximum header size. Kept small because routers and replicas parse every header.
 MAX_HEADER = 64 * 1024
-#: Bytes. The default of `FUNKER_MAX_BODY`.
+#: The default of `FUNKER_MAX_BODY`.
 MAX_BODY = 16 * 1024 * 1024
 #: The port on which replicas accept direct calls.
 REPLICA_PORT = 5570
@@ -34,10 +34,10 @@ REPLICA_PORT = 5570
 JSON = "application/json"
 TEXT = "text/plain; charset=utf-8"
 BYTES = "application/octet-stream"
-#: The answer of a job's call that has only paused: a line for each step that the job waits for.
+#: Content type of the result of a suspended job: one line per step that the job is waiting for.
 PAUSE = "text/vnd.funker.pause"
 
-#: Bytes of JSON to which `encode` shortens a text if the header is too large.
+#: If a header is too large, `encode` truncates these fields to this many bytes of JSON.
 _CLIPPED = {
     "message": 4096,
     "hint": 1024,
@@ -47,13 +47,13 @@ _CLIPPED = {
     "output_tail": 24 * 1024,
 }
 
-# The types of header fields. _CHECKS has a check for each, by name.
+# Header field types. `_VALIDATORS` has a validator for each, keyed by the text of the annotation.
 Id = str  # 32 lower-case hexadecimal digits: 128 bits
-Count = int  # 0 … 2**53 - 1, so that JSON numbers hold it in every language
+Count = int  # 0 … 2**53 - 1, the range that JSON numbers represent exactly in every language
 Strings = Sequence[str]
 Times = Mapping[str, Count]  # milliseconds by phase
-Stamps = Mapping[str, Count]  # by epoch of a router
-Figures = Mapping[str, Count]  # of a process, by name
+Stamps = Mapping[str, Count]  # PONG stamps by router epoch
+Figures = Mapping[str, Count]  # resource usage of a process, by name
 HttpRequest = Mapping[str, Any]  # method, path, query: str; headers: pairs of name and value
 HttpResponse = Mapping[str, Any]  # status: Count; headers: pairs of name and value
 
@@ -90,7 +90,7 @@ def _is_strs(value: object) -> bool:
 def _are_headers(value: object) -> bool:
     if type(value) is not list:
         return False
-    for pair in value:  # runs for each request: `all` takes four times as long
+    for pair in value:  # hot path: `all` takes four times as long
         if type(pair) not in _PAIRS or len(pair) != 2:
             return False
         name, text = pair
@@ -131,20 +131,20 @@ _CHECKS: dict[str, Callable[[object], bool]] = {
 }
 
 
-#: Equals no field's value.
+#: Sentinel for required fields. Compares unequal to every value.
 _NO_DEFAULT = object()
 
 
 @dataclass_transform(kw_only_default=True, frozen_default=True)
 class Message:
-    """A frozen record. Written by hand, because importing `dataclasses` costs a replica 10 ms."""
+    """A frozen record. Not a dataclass, because that import adds 10 ms to replica startup."""
 
     kind: ClassVar[str]
     _carries_body: ClassVar[bool]
     _checks: ClassVar[dict[str, Callable[[object], bool]]]
     _names: ClassVar[frozenset[str]]
     _defaults: ClassVar[dict[str, Any]]
-    #: The fields of the header, each with the value that isn't sent.
+    #: Header fields with their defaults. `encode` omits a field that has its default value.
     _sent: ClassVar[dict[str, Any]]
 
     def __init_subclass__(cls, kind: str) -> None:
@@ -184,7 +184,7 @@ class Message:
         copy = type(self).__new__(type(self))
         copy.__dict__.update(self.__dict__, **changes)
         if len(copy.__dict__) != len(self._names):
-            return type(self)(**copy.__dict__)  # raises an error that names the field
+            return type(self)(**copy.__dict__)  # raises a TypeError that names the unknown field
         return copy
 
 
@@ -192,69 +192,70 @@ KINDS: dict[bytes, type[Message]] = {}
 
 
 class Call(Message, kind="CALL"):
-    """Run `function` once. A replica that knows the `id` repeats its answer."""
+    """Run `function` once. A replica that has already seen the `id` repeats its response."""
 
     id: Id
     function: str
-    #: How long the handler may run after ACCEPT. null: as long as the function's own limit allows.
+    #: Handler timeout, measured from ACCEPT. None applies the function's own timeout.
     timeout_ms: Count | None = None
-    #: How long the caller waits, from the moment of sending.
+    #: Time left until the caller's deadline when the message was sent.
     deadline_ms: Count | None = None
-    #: The session of the replica that shall run the call, because addresses are reused.
+    #: Session of the target replica. Needed because IP addresses are reused.
     session: str = ""
-    #: The `link` of the replica's last READY. A replica ignores calls from before its return.
+    #: The `link` of the replica's last READY. Replicas ignore calls for an earlier connection.
     link: Count = 0
     attempt: Count = 1
     idempotent: bool = False
     content_type: str = JSON
     traceparent: str = ""
-    #: The call whose function makes this call.
+    #: The id of the call whose handler makes this call.
     parent: Id | None = None
-    #: The HTTP request that made the call.
+    #: The originating HTTP request, if any.
     http: HttpRequest | None = None
-    #: From a gateway: the SHA-256 of the caller's token, in hexadecimal digits. Empty: no token.
+    #: Set by gateways: the hex SHA-256 of the client's token. Empty if there is no token.
     credential: str = ""
-    #: The name of the caller's key. Written by the router, except for calls of the jobs' process.
+    #: Name of the caller's key. The router overwrites it, except in calls from the job service.
     caller: str = ""
-    #: The caller's own service. Short names mean functions of the same stack first.
+    #: The caller's swarm service. Short names resolve to functions in the same stack first.
     service: str = ""
-    #: Why the jobs' process makes the call: `schedule:JOB`, `event:JOB` or `job:JOB`. Or `mcp`.
+    #: What triggered the call: `schedule:JOB`, `event:JOB` or `job:JOB` (job service), or `mcp`.
     source: str = ""
-    #: How long the call goes on without its caller, and how long its outcome is kept.
+    #: How long the call continues, and its outcome is retained, while the caller is disconnected.
     keep_ms: Count = 0
-    #: The largest answer, in bytes. 0: the function's own limit.
+    #: Maximum result size in bytes. 0 applies the function's own limit.
     max_answer: Count = 0
-    #: The answer may be streamed: up to this many bytes before the first MORE. 0: not streamed.
+    #: Initial flow control window for a streamed result, in bytes. 0 disables streaming.
     stream: Count = 0
-    #: Bytes of the answer that the caller has, or 1 if part of an upload was sent. If not 0, the
-    #: call can't start again.
+    #: Bytes of the result that the caller has received, or 1 if an upload has begun. If nonzero,
+    #: the call can't be restarted.
     seen: Count = 0
-    #: The body follows in PARTs, for which the replica asks with MORE.
+    #: The body follows in PART messages, which the replica requests with MORE.
     upload: bool = False
-    #: A gateway uses a slot of a web server for requests of its own, until it ends the body. The
-    #: answer begins with the server's address.
+    #: Requests a lease: the gateway holds a slot and proxies requests to the replica's web server
+    #: until it ends the call's body. The first chunk of the result is the server's address.
     visit: bool = False
-    #: The deadline covers the whole stream, not only its start.
+    #: The deadline applies to the entire stream, not only to the first chunk.
     firm: bool = False
-    #: The call was sent before. Without a body, the message asks what became of the call.
+    #: The call was sent before. A resend without a body only queries the call's outcome.
     resend: bool = False
+    #: In a resend, the replica that sent ACCEPT, if any.
     accepted_by: str = ""
-    #: How long routers have looked for the replica since the call was first sent again.
+    #: How long routers have been waiting for the call's replica since the first resend.
     missing_ms: Count = 0
-    #: The routers that may have the call, each with the stamp of an earlier PONG.
+    #: Epochs of the routers that may have received the call, each with an earlier PONG's stamp.
     routers: Stamps = {}  # noqa: RUF012 - frozen like the message
     body: bytes | None = None
 
 
 class Accept(Message, kind="ACCEPT"):
-    """The handler starts. From here on the call may have effects."""
+    """The handler is starting. From this point on, the call may have side effects."""
 
     id: Id
     replica: str = ""
 
 
 class Busy(Message, kind="BUSY"):
-    """The replica didn't take the call. `session` is the replica's own."""
+    """The replica did not accept the call. `session` is the sender's session."""
 
     id: Id
     session: str = ""
@@ -265,27 +266,28 @@ class Result(Message, kind="RESULT"):
     content_type: str = JSON
     replica: str = ""
     times: Times = {}  # noqa: RUF012 - frozen like the message
-    #: What the process used: `cpu_us`, microseconds of CPU time, and `memory`, the peak in bytes.
+    #: Resource usage of the process: `cpu_us` (CPU time in microseconds) and `memory` (peak bytes).
     process: Figures = {}  # noqa: RUF012
-    #: The HTTP status and headers. null: the status is 200.
+    #: The HTTP status and headers. None means status 200.
     http: HttpResponse | None = None
     #: The body is a JSON array of the values that the handler yielded.
     items: bool = False
-    #: Bytes that were sent before in PARTs. 0: the body is the whole answer.
+    #: Number of bytes already streamed in PART messages. 0 if the body is the complete result.
     end: Count = 0
     body: bytes | None = None
 
 
 class Part(Message, kind="PART"):
-    """The next bytes of a streamed answer, or of an upload. `at` counts the bytes before.
+    """The next bytes of a streamed result or an upload. `at` is their offset in the stream.
 
-    An answer consists of parts as `framed_parts` frames them; messages may cut a part anywhere. The
-    first message also has the fields of the RESULT and ACCEPT.
+    A streamed result is a sequence of length-prefixed chunks (see `framing`), and message
+    boundaries may fall anywhere within a chunk. The first message also carries the fields of RESULT
+    and ACCEPT.
     """
 
     id: Id
     at: Count = 0
-    #: The end of an upload.
+    #: Marks the end of an upload.
     last: bool = False
     content_type: str = JSON
     replica: str = ""
@@ -295,20 +297,23 @@ class Part(Message, kind="PART"):
 
 
 class More(Message, kind="MORE"):
-    """The caller has `seen` bytes of the answer, and accepts up to `room` bytes in total. A replica
-    sends the same for an upload, which implies ACCEPT."""
+    """A flow control window update.
+
+    The receiver has `seen` bytes of the stream, and accepts data up to the offset `room`. Callers
+    send MORE for results. Replicas send it for uploads, where it implies ACCEPT.
+    """
 
     id: Id
     seen: Count = 0
     room: Count
-    #: Send everything after `seen` again, including a RESULT.
+    #: Requests retransmission of everything after `seen`, including the RESULT.
     again: bool = False
 
 
 class Error(Message, kind="ERROR"):
-    """A typed failure (`errors.py`). An ERROR is never answered with an ERROR."""
+    """A typed failure (see `errors`). Peers never respond to an ERROR with another ERROR."""
 
-    #: null if the message with the mistake was unreadable.
+    #: None if the offending message could not be decoded.
     id: Id | None = None
     code: str
     message: str
@@ -318,9 +323,9 @@ class Error(Message, kind="ERROR"):
     exception_type: str = ""
     traceback: str = ""
     output_tail: str = ""
-    #: As in a RESULT, and `exit`, the status of the process as a shell shows it: 137 is SIGKILL.
+    #: As in RESULT, plus `exit`: the exit status in shell convention, where 137 is SIGKILL.
     process: Figures = {}  # noqa: RUF012
-    #: The function certainly didn't start.
+    #: The handler is guaranteed not to have started.
     retry_safe: bool = False
     #: A retry would fail in the same way.
     permanent: bool = False
@@ -330,32 +335,34 @@ class Error(Message, kind="ERROR"):
 
 
 class Ack(Message, kind="ACK"):
-    """The caller has the outcome of call `id`. For BYE and FAILED, `id` is the session."""
+    """The caller has received the outcome of call `id`. For BYE and FAILED, `id` is the session."""
 
     id: Id
-    #: After FAILED: milliseconds to wait before the next try.
+    #: In response to FAILED: how long the replica waits before the next attempt to load.
     wait_ms: Count | None = None
-    #: More calls with outcomes, for peers with `many_acks`.
+    #: Additional calls to acknowledge. Only sent to peers that advertise `many_acks`.
     ids: Strings = ()
 
 
 class Cancel(Message, kind="CANCEL"):
-    """Stop the call. From a router to a gateway: end this visit soon, as the replica leaves."""
+    """Cancel a call. From a router to a gateway: release this lease, the replica is draining."""
 
     id: Id
 
 
 class Served(Message, kind="SERVED"):
-    """From a gateway: the requests during a visit, since the last such message. See
-    `funker.telemetry.proxy_stats`."""
+    """A gateway's report of the requests that it proxied under a lease since its last report.
 
-    #: The visit.
+    `funker.telemetry.proxy_stats` defines the body.
+    """
+
+    #: The id of the lease's call.
     id: Id
     body: bytes | None = None
 
 
 class Ready(Message, kind="READY"):
-    """A replica joins a router, for the first time or again."""
+    """Registers a replica with a router. Repeated after each reconnect."""
 
     function: str
     replica: str
@@ -364,34 +371,36 @@ class Ready(Message, kind="READY"):
     #: The deployed version: a digest, an ID or a hash.
     image: str = ""
     session: Id
-    #: The number of the replica's connection to a router, from 1 on.
+    #: Sequence number of the replica's router connection, starting at 1.
     link: Count = 0
-    #: How many calls the replica runs at once, and how many more it takes now.
+    #: Maximum number of concurrent calls.
     slots: Count = 1
+    #: Number of slots that are currently free.
     free: Count = 1
-    #: Bytes of the largest body. 0: unknown.
+    #: Maximum body size in bytes. 0 if unknown.
     max_body: Count = 0
-    #: The calls that run, and those with an unacknowledged outcome.
+    #: Ids of the calls that are running or have an unacknowledged outcome.
     held: Strings = ()
-    #: The longest `keep_ms` of these calls.
+    #: The largest `keep_ms` among the `held` calls.
     keep_ms: Count = 0
-    #: The replica takes one call in its life, and then leaves without a BYE.
+    #: A one-shot replica: it handles a single call, then exits without sending BYE.
     once: bool = False
-    #: The replica accepts an ACK for several calls, and uploads. Other runtimes may lack both.
+    #: The replica supports batched ACKs. Other runtimes may not.
     many_acks: bool = False
+    #: The replica supports streamed uploads. Other runtimes may not.
     parts: bool = False
-    #: Whether a call can leave anything behind in the replica: "enforced" (nothing), "partial: WHY"
-    #: or "off: WHY". Empty: unknown.
+    #: How well the sandbox keeps calls from leaving state behind in the replica: "enforced",
+    #: "partial: REASON" or "off: REASON". Empty if unknown.
     residue: str = ""
-    #: The replica has a web server, and takes calls with `visit`.
+    #: The replica runs a web server and supports leases (`Call.visit`).
     visits: bool = False
-    #: The SHA-256 of the token that stands for the replica's key over HTTP, in hexadecimal digits.
+    #: The hex SHA-256 of the HTTP token that is derived from the replica's key.
     credential: str = ""
     protocol: Count = PROTOCOL
 
 
 class Failed(Message, kind="FAILED"):
-    """The handler can't be loaded. `killed`: the process was killed, perhaps by accident."""
+    """The handler failed to load. `killed` means by a signal, so the failure may be transient."""
 
     function: str
     replica: str
@@ -403,20 +412,20 @@ class Failed(Message, kind="FAILED"):
 
 
 class Crashed(Message, kind="CRASHED"):
-    """A ready process of the function has ended, and no call was the cause. Not answered."""
+    """A ready process of the function died, and no call caused it. Not acknowledged."""
 
     function: str
     replica: str
-    #: Like "exited with status 1" or "was killed by SIGSEGV".
+    #: For example "exited with status 1" or "was killed by SIGSEGV".
     how: str
-    #: For how long the process was ready.
+    #: How long the process had been ready.
     uptime_ms: Count = 0
-    #: More than 1 if this crash shows that the ones before weren't caused by calls either.
+    #: Greater than 1 if this crash shows that earlier crashes weren't caused by calls either.
     count: Count = 1
 
 
 class Bye(Message, kind="BYE"):
-    """The replica takes no more calls. Answered with an ACK of its session."""
+    """The replica is draining and accepts no new calls. Acknowledged with an ACK of its session."""
 
     replica: str
     session: Id
@@ -424,7 +433,7 @@ class Bye(Message, kind="BYE"):
 
 
 class Ping(Message, kind="PING"):
-    """Ask for a PONG. To a replica: could you take a call of `function`?"""
+    """Request a PONG. Sent to a replica, it probes readiness for a call to `function`."""
 
     number: Count
     function: str = ""
@@ -433,23 +442,24 @@ class Ping(Message, kind="PING"):
 
 
 class Pong(Message, kind="PONG"):
-    """Answers a PING. With number 0, a replica tells a caller that the call still runs."""
+    """The reply to a PING. With number 0, a replica's heartbeat for a call that is running."""
 
     number: Count
-    #: From a router: an id that changes with each start, the stamp for the next PING to echo, and
-    #: whether the router knows the sender.
+    #: From a router: an id that changes on every start.
     epoch: str = ""
+    #: From a router: the value that the next PING must echo.
     stamp: Count = 0
+    #: From a router: whether the client is registered with it.
     known: bool = True
-    #: Bytes of the largest body. 0: unknown.
+    #: Maximum body size in bytes. 0 if unknown.
     max_body: Count = 0
-    # The next two fields are read until 0.3, because routers of 0.1.0 support neither.
-    #: From a router to a new client: accepts an ACK for several calls.
+    # Clients check the next two fields until 0.3, because 0.1.0 routers support neither feature.
+    #: From a router to a new client: batched ACKs are supported.
     many_acks: bool = False
-    #: From a router: supports PARTs.
+    #: From a router: streaming (PART) is supported.
     parts: bool = False
-    #: From a replica: its function, all names of the function, its own name, and its state: boot,
-    #: idle, busy or failed (with the reason).
+    #: From a replica: its function, the function's names, the replica's name and session, and its
+    #: state: boot, idle, busy or failed (with the reason in `message` and `traceback`).
     function: str = ""
     names: Strings = ()
     replica: str = ""
@@ -457,29 +467,37 @@ class Pong(Message, kind="PONG"):
     state: str = ""
     message: str = ""
     traceback: str = ""
-    #: The replica takes calls only from its router.
+    #: The replica accepts calls only through its router.
     routed: bool = False
-    #: The shell command for a container's health check that waits for the handler.
+    #: Shell command for a container health check that waits until the handler is loaded.
     health_check: str = ""
-    #: How a process of the replica last crashed after it was ready. Empty: none has.
+    #: How the last process that crashed after becoming ready ended. Empty if none has crashed.
     crash: str = ""
     protocol: Count = PROTOCOL
 
 
 class Output(Message, kind="OUTPUT"):
-    """The last output of a call, for the router's history. Sent when the worker is dead."""
+    """The tail of a call's output, for the router's call log. Sent after the worker has exited."""
 
     id: Id
     text: str
 
 
 class Query(Message, kind="QUERY"):
-    """A question to a router.
+    """A query to a router.
 
-    `what` is `status`, `calls` (the last `limit` calls of `function`), `call`, `metrics`,
-    `function` (which one the asker, or the service `id`, means by this name), `key` (whether the
-    router accepts the public key `id`), or `controller` (the status without functions). The jobs'
-    process also asks for `receipts`, and for the `grants` of the key with the name `id`.
+    `what` is one of:
+
+    - `status`: the status of the router and its functions
+    - `controller`: the status without the functions
+    - `calls`: the last `limit` calls of `function`
+    - `call`: the record of the call `id`
+    - `metrics`: counters and histograms by function
+    - `function`: what the name `function` resolves to for the sender, or for the service `id`
+    - `key`: whether the router accepts the public key `id`
+
+    The job service also queries `receipts` (call records), `minutes` (rollups), `contents` (payload
+    samples), and the `grants` of the key named `id`.
     """
 
     number: Count
@@ -487,38 +505,41 @@ class Query(Message, kind="QUERY"):
     function: str = ""
     id: str = ""
     limit: Count = 0
-    #: As in a CALL.
+    #: See `Call.credential`.
     credential: str = ""
-    #: The version of the answer that the asker has, and how long to wait for a newer one. For
-    #: `status`, `calls` and `receipts`; of receipts, `seen` is the last one that is stored.
+    #: For long polls of `status` and `calls`: the reply version that the client already has. For
+    #: `receipts`, `minutes` and `contents`: the sequence number of the last stored row.
     seen: Count = 0
+    #: Long poll timeout: how long to wait for a newer version.
     wait_ms: Count = 0
-    #: With `controller`, from the jobs' process: what has stopped there, as a JSON list of
-    #: `funker.protocol.status.Fact`. Empty: this is only a question.
+    #: With `controller`, from the job service: its health reports, as a JSON list of
+    #: `funker.protocol.status.HealthReport`. Empty in a plain query.
     facts: str = ""
 
 
 class Snapshot(Message, kind="SNAPSHOT"):
-    """All functions as the reconciler knows them, as JSON. Answered with a REPLY: the status."""
+    """The reconciler's catalogue of functions, as JSON. The router replies with its status."""
 
     number: Count
     body: bytes | None = None
 
 
 class Demand(Message, kind="DEMAND"):
-    """Calls wait without a free or starting replica. Sent by a router to the reconciler, with the
-    status of these functions as JSON. Not answered."""
+    """Notifies the reconciler that calls are queued with no free or starting replica.
+
+    The body is the status of the affected functions, as JSON. There is no reply.
+    """
 
     body: bytes | None = None
 
 
 class Reply(Message, kind="REPLY"):
-    """A router's answer to a QUERY or SNAPSHOT, as JSON."""
+    """A router's reply to a QUERY or SNAPSHOT. The body is JSON."""
 
     number: Count
-    #: Why the router can't answer. The body is then absent.
+    #: Why the query failed. If set, there is no body.
     error: str = ""
-    #: The version of the answer, for questions that may wait for news.
+    #: The version of the reply, which the next long poll passes as `seen`.
     version: Count = 0
     body: bytes | None = None
 
@@ -526,8 +547,9 @@ class Reply(Message, kind="REPLY"):
 def encode(message: Message) -> list[bytes]:
     """Return the frames of a message.
 
-    If the header exceeds 64 KiB, long texts (messages, tracebacks, output) lose their beginnings.
-    Raises `PayloadTooLarge` if the header is still too large, because of a huge name or list.
+    If the header exceeds 64 KiB, long text fields (messages, tracebacks, output) are truncated at
+    the start. Raises `PayloadTooLarge` if the header is still too large, due to a huge name or
+    list.
     """
     fields = message.__dict__
     header = dumps({k: v for k, d in message._sent.items() if (v := fields[k]) != d})
@@ -545,18 +567,18 @@ def _not_json(constant: str) -> NoReturn:
     raise ValueError(f"{constant} is no JSON")
 
 
-# `json.loads` also accepts UTF-16 and NaN, unlike parsers of other languages.
+# Stricter than `json.loads`, which accepts UTF-16 and NaN, unlike parsers in other languages.
 _parser = json.JSONDecoder(parse_constant=_not_json)
 _scan: Callable[[str, int], tuple[object, int]] = _parser.scan_once  # type: ignore[attr-defined]
 
 
 def _parsed(text: str) -> object:
-    """Parse a text as one JSON value. Raises ValueError, RecursionError."""
+    """Parse `text` as a single JSON value. Raises `ValueError` or `RecursionError`."""
     try:
         value, end = _scan(text, 0)
     except StopIteration:
         end = -1
-    # Only this slower parser skips white space, which peers hardly ever send, and explains errors.
+    # Fall back to the slower parser, which skips whitespace (rarely sent) and has useful errors.
     return value if end == len(text) else _parser.decode(text)
 
 
@@ -565,7 +587,7 @@ def _clipped(header: dict[str, Any]) -> dict[str, Any]:
 
 
 def decode(frames: Sequence[bytes]) -> Message:
-    """Return the message in `frames`. Raises `ProtocolError` for any mistake."""
+    """Decode the message in `frames`. Raises `ProtocolError` if it is malformed."""
     if not 2 <= len(frames) <= 3:
         raise ProtocolError(f"a message has 2 or 3 frames, got {len(frames)}")
     cls = KINDS.get(frames[0])
@@ -580,7 +602,7 @@ def decode(frames: Sequence[bytes]) -> Message:
         missing = [name for name in cls._checks if name not in values]
         raise ProtocolError(f"{cls.kind} lacks {', '.join(missing)}")
     message = cls.__new__(cls)
-    message.__dict__.update(values)  # checked above, so `__init__` needn't check again
+    message.__dict__.update(values)  # already validated, so skip `__init__`
     return message
 
 
@@ -605,19 +627,19 @@ def _header(cls: type[Message], frame: bytes) -> dict[str, Any]:
 
 
 def media_type(content_type: str) -> str:
-    """Return `text/plain` for `Text/Plain; charset=utf-8`. Case doesn't matter (RFC 9110)."""
+    """Return `text/plain` for `Text/Plain; charset=utf-8`. Case-insensitive, per RFC 9110."""
     return content_type.partition(";")[0].strip().lower()
 
 
-#: The bytes of UTF-8 that no character begins with.
+#: UTF-8 continuation bytes, which never start a character.
 _CONTINUATION = bytes(range(0x80, 0xC0))
 
 
 def clip(text: str, limit: int) -> str:
-    """Return the end of a text, with at most `limit` bytes of JSON. Tracebacks and logs say most at
-    the end.
+    """Return the tail of `text` that fits in `limit` bytes when encoded as JSON.
 
-    A character takes 1 to 12 bytes, hence the loop.
+    The end of a traceback or log is the most informative. A character takes 1 to 12 bytes of JSON,
+    hence the loop.
     """
     text = text[-limit:]
     while (size := len(json.dumps(text))) > limit:
@@ -626,10 +648,10 @@ def clip(text: str, limit: int) -> str:
 
 
 def whole_characters(data: bytes) -> bytes:
-    """Return UTF-8 without a character that is cut off at the end. Other bytes stay unchanged."""
+    """Strip an incomplete UTF-8 sequence from the end of `data`, if there is one."""
     for length in range(1, min(len(data), 3) + 1):
         byte = data[-length]
-        if byte < 0x80 or byte >= 0xF8:  # ASCII, or no UTF-8
+        if byte < 0x80 or byte >= 0xF8:  # ASCII, or invalid in UTF-8
             break
         if byte >= 0xC0:  # the first byte of a character says how many follow
             size = 2 + (byte >= 0xE0) + (byte >= 0xF0)
@@ -638,11 +660,11 @@ def whole_characters(data: bytes) -> bytes:
 
 
 def text_of_end(data: bytes) -> str:
-    """Decode the end of an output, which may begin within a character."""
+    """Decode the tail of some output, which may start in the middle of a UTF-8 sequence."""
     return data.lstrip(_CONTINUATION).decode(errors="replace")
 
 
 def short(value: object) -> str:
-    """Return a value as logs and errors show it."""
+    """Return `repr(value)`, truncated to 60 characters for logs and error messages."""
     text = repr(value)
     return text if len(text) <= 60 else text[:57] + "..."

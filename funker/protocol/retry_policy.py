@@ -1,13 +1,14 @@
-"""The policy for a function's calls, and when to retry a failed call. Pure.
+"""A function's call policy, and when to retry a failed call. Pure.
 
-- The policy says how often to retry. Retries follow errors after which the function certainly
-  didn't start, and all failures of idempotent calls. The caller or the function says whether a call
-  is idempotent.
-- No retry follows a `permanent` error: the function did its work, but its answer can't be sent.
-- An idempotent call whose replica was lost is retried in any case, at once, but runs only
-  `LOST_TRIES` times in all, because the call may be what kills the replicas.
+- The policy sets the number of retries. A call is retried if the function is guaranteed not to have
+  started, or after any transient failure if the call is idempotent. Either the caller or the
+  function can declare a call idempotent.
+- A `permanent` error is never retried: the function ran, but its result can't be serialized.
+- An idempotent call whose replica was lost is retried immediately, even if the policy has no
+  retries. It gets only `REPLICA_LOST_MAX_ATTEMPTS` attempts, because the call itself may be killing
+  the replicas.
 
-`funker.spec.CallPolicy` is the checked form that users write.
+`funker.spec.CallPolicy` is the validated, user-facing form.
 """
 
 from __future__ import annotations
@@ -17,14 +18,15 @@ from typing import Any, NamedTuple
 
 from funker.protocol.messages import MAX_BODY, Error
 
-#: Failures that may be temporary. All others would repeat, or are the caller's own doing.
+#: Errors that may be transient. All others would recur, or are the caller's fault.
 FAILURES = frozenset({"function_error", "function_crashed", "function_timeout", "replica_lost"})
+#: Errors that are retried for any call, provided that the function didn't start.
 UNSTARTED = frozenset({"init_failed"}) | FAILURES
-#: How often a call runs in all if its replicas are lost. The policy may allow more.
+#: Total attempts of an idempotent call whose replicas are lost, unless the policy allows more.
 LOST_TRIES = 3
-#: Fields of a policy that JSON leaves out if they are false: only versions on trial have a share.
+#: Policy fields that are left out of the JSON when zero or false. Only canaries have a `share`.
 _RARE = ("share", "record")
-#: The longest pause between two tries, in seconds.
+#: Upper bound of the delay between two attempts.
 BACKOFF_MAX_S = 60.0
 
 
@@ -33,19 +35,19 @@ class CallPolicy(NamedTuple):
     retries: int = 0
     backoff: float = 0.2  # seconds
     max_inflight: int | None = None
-    #: The largest body, in bytes, for replicas that don't say it themselves.
+    #: Maximum body size in bytes, for replicas that don't report their own limit.
     max_body: int = MAX_BODY
-    #: If this is a new version on trial: its share of the function's calls.
+    #: For a canary, its traffic weight: the fraction of the function's calls that it receives.
     share: float = 0.0
-    #: Whether to keep the beginnings of input and answer (`funker.telemetry.payload_samples`).
+    #: Whether to store samples of inputs and results (`funker.telemetry.payload_samples`).
     record: bool = False
 
     def next_try(
         self, error: Error, *, id: str, attempt: int, idempotent: bool = False
     ) -> float | None:
-        """Return the seconds until the next try, after try `attempt` ended with this error.
+        """Return the retry delay in seconds after `attempt` failed, or None if the error is final.
 
-        None: the error is final. `idempotent` is the call's own word.
+        `idempotent` is the caller's declaration for this call.
         """
         if error.permanent:
             return None
@@ -89,11 +91,11 @@ class CallPolicy(NamedTuple):
 
 
 def delay(id: str, attempt: int, backoff: float) -> float:
-    """Return the seconds to wait after a try. The first try has the number 1.
+    """Return the delay in seconds after an attempt: exponential backoff with full jitter.
 
-    The pause is backoff·2^(attempt-1)·u, at most `BACKOFF_MAX_S`, with u in [0, 1): «full jitter»
-    separates calls that failed together. u depends only on the call's id and the attempt, so every
-    process computes the same pause.
+    The delay is min(backoff·2^(attempt-1), `BACKOFF_MAX_S`)·u, with u in [0, 1) and attempts
+    numbered from 1. The jitter spreads out calls that failed together. u is derived from the call
+    id and the attempt, so every process computes the same delay.
     """
     digest = blake2b(f"{id}:{attempt}".encode(), digest_size=8).digest()
     u = int.from_bytes(digest, "big") / 2**64

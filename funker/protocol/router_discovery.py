@@ -1,6 +1,6 @@
-"""Chooses the router that serves, if there are several. The others are on standby.
+"""Finds the active router when there are several. The others are standbys.
 
-If the router's name has one address or none, ZeroMQ looks the name up itself, for each try.
+If the router's name has at most one address, ZeroMQ resolves it itself on each connection attempt.
 """
 
 from __future__ import annotations
@@ -16,24 +16,27 @@ from typing import NamedTuple
 from funker.protocol import dns
 from funker.protocol.key_files import CONTROL_PORT
 
-#: Seconds to connect to a router. The address of a dead node never answers.
+#: Timeout for probing a router's port. The address of a dead node never responds.
 _PATIENCE_S = 0.2
-#: How many addresses a client remembers. Each restart of a router adds one.
+#: Number of router addresses that a client remembers. Each router restart adds one.
 _MOST = 8
 
 
 def chosen(host: str, port: int, seen: list[str]) -> str:
-    """Return the address of the router that serves, or else of one that accepts connections, or of
-    any. Empty: only ZeroMQ can tell, because the name has fewer than two addresses.
+    """Return the address of the router to connect to.
 
-    `seen` has the addresses of earlier look-ups, if there were several routers. After the loss of a
-    node, DNS may name that node's router alone, and leave out the router of a node that is too busy
-    to vouch for its containers.
+    Prefers the active router, then one that accepts connections, then a random one. Returns an
+    empty string, leaving resolution to ZeroMQ, if no active router is found and the name has fewer
+    than two addresses.
+
+    `seen` accumulates the addresses from lookups that returned several routers. After a node
+    failure, DNS may list only the dead node's router, and omit that of a node which is too
+    overloaded to announce its containers.
     """
     found = dns.addresses(host)
     if len(found) > 1:
         seen[:] = [*(address for address in seen if address not in found), *found][-_MOST:]
-    # Only the router that serves listens for the reconciler.
+    # Only the active router listens on the control port.
     serving = first_listening({*found, *seen}, CONTROL_PORT) if seen else ""
     if serving or len(found) < 2:
         return serving
@@ -41,23 +44,23 @@ def chosen(host: str, port: int, seen: list[str]) -> str:
 
 
 def first_listening(addresses: Iterable[str], port: int) -> str:
-    """Return the first address that accepts a connection in time. Empty: none."""
+    """Return the first address that accepts a connection in time, or an empty string."""
     with contextlib.closing(replies(addresses, port, _PATIENCE_S)) as found:
         return next((reply.address for reply in found if reply.is_open), "")
 
 
 class NodeReply(NamedTuple):
-    """The response of a node to a TCP connection."""
+    """The result of a TCP connection attempt that was accepted or refused."""
 
     address: str
     is_open: bool
-    #: This machine's own address on the same network.
+    #: This machine's address on the same network.
     own: str
 
 
 def replies(addresses: Iterable[str], port: int, patience_s: float) -> Generator[NodeReply]:
-    """Connect to all addresses at once, and yield the responses until `patience_s` has passed."""
-    import selectors  # most callers have no choice of routers, and start faster without
+    """Connect to all addresses concurrently, and yield the results until `timeout_s` has passed."""
+    import selectors  # lazy: most callers have a single router, and start faster without it
 
     until = time.monotonic() + patience_s
     with contextlib.ExitStack() as opened, selectors.DefaultSelector() as selector:
@@ -67,14 +70,14 @@ def replies(addresses: Iterable[str], port: int, patience_s: float) -> Generator
             sock.connect_ex((address, port))
             selector.register(sock, selectors.EVENT_WRITE, address)
         while selector.get_map():
-            # Taken before `select`, so that responses still count if this process was held up.
+            # Checked before `select`, so that responses still count if this process was stalled.
             is_late = time.monotonic() >= until
             ready = selector.select(max(0.0, until - time.monotonic()))
             for key, _ in ready:
                 sock = key.fileobj  # type: ignore[assignment]
                 selector.unregister(sock)
                 error = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-                if error in (0, errno.ECONNREFUSED):  # else no node has this address
+                if error in (0, errno.ECONNREFUSED):  # otherwise the address is unreachable
                     yield NodeReply(str(key.data), error == 0, sock.getsockname()[0])
             if is_late and not ready:
                 return

@@ -1,8 +1,8 @@
-"""What a router knows about functions and calls, and its form as JSON. Pure.
+"""The status of a router and its functions, and its JSON form. Pure.
 
-Routers answer a QUERY in this form, and a DEMAND has it as its body (docs/internals/protocol.md).
-Either side may be newer, so `from_json` drops unknown fields and fills in defaults for missing
-ones. A new field needs a line here and a line where the router measures it.
+Routers use this format in replies to a QUERY and in the body of a DEMAND
+(docs/internals/protocol.md). Either peer may be newer, so `from_json` ignores unknown fields and
+fills in defaults for missing ones. To add a field, declare it here and set it in the router.
 """
 
 from __future__ import annotations
@@ -14,24 +14,24 @@ from typing import Any, NamedTuple, Self
 from funker.protocol.messages import PROTOCOL
 from funker.protocol.retry_policy import CallPolicy
 
-#: Upper bounds, in seconds, of the buckets into which the answer to `metrics` sorts durations.
+#: Upper bounds of the latency histogram buckets in the reply to a `metrics` query.
 BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
 
 
 def _reported(missing: object) -> Any:
-    """A field that the reconciler reports. `missing` is the value if a report lacks the field.
+    """Declare a field that the reconciler reports. `missing` is its value if a report omits it.
 
-    The field is None, and not in the JSON, until the first report.
+    Until the first report, the field is None and is left out of the JSON.
     """
     return field(default=None, metadata={"missing": missing})
 
 
-#: The start of `problem` if a function has no replicas because the last one failed to start.
+#: The prefix of `problem` if a function has no replicas because the last one failed to start.
 NO_START = "its last replica couldn't start"
 
 
 class _Part:
-    """A part of a function's status, whose fields are JSON values."""
+    """Base class for nested status objects whose fields are all JSON values."""
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
@@ -43,18 +43,18 @@ class _Part:
 
 @dataclass(kw_only=True)
 class ReplicaStatus(_Part):
-    """A replica with a connection to the router."""
+    """A replica that is connected to the router."""
 
     replica: str = ""
     node: str = ""
     version: str = ""
     session: str = ""
-    #: What earlier calls left behind in the replica. Empty: nothing.
+    #: How well the sandbox keeps calls from leaving state behind. See `Ready.residue`.
     residue: str = ""
     protocol: int = PROTOCOL
-    #: free, busy, leaving, suspect (silent), or refused (another version of the protocol).
+    #: free, busy, leaving (draining), suspect (silent), or refused (incompatible protocol version).
     state: str = ""
-    #: Whether the replica gets no more calls. It may still be busy.
+    #: Whether the replica is draining: it gets no new calls, but may still be busy.
     leaving: bool = False
     #: The ids of the replica's calls.
     calls: list[str] = field(default_factory=list)
@@ -62,24 +62,25 @@ class ReplicaStatus(_Part):
 
 @dataclass(frozen=True, kw_only=True)
 class RecentCalls(_Part):
-    """The ended calls of the last five minutes and this one, for a function's current version."""
+    """Calls to a function's current version that finished in this minute or the previous five."""
 
     calls: int = 0
-    #: How many failed, and the first line of the last failure's message.
+    #: Number of failed calls.
     errors: int = 0
+    #: The first line of the most recent error message.
     error: str = ""
-    #: How many went well since the last failure.
+    #: Number of successful calls since the last failure.
     good: int = 0
-    #: Seconds from a call to its outcome, including time in the queue: the median and the 95th
-    #: percentile. None: no calls.
+    #: Median latency, including time in the queue. None if there were no calls.
     median_s: float | None = None
+    #: 95th percentile of the same latency.
     p95_s: float | None = None
-    #: CPU cores that a running call uses, on average of the last few. None: not measured, because
-    #: no call waits.
+    #: Average CPU cores used by a running call, over the last few calls. Measured only while calls
+    #: are queued, and None otherwise.
     cores: float | None = None
 
     def with_figures(self, counted: Mapping[str, Any]) -> Self:
-        """Take over `calls`, `errors`, `median_ms` and `p95_ms`."""
+        """Return a copy with `calls`, `errors`, `median_ms` and `p95_ms` taken from `stats`."""
         median = counted["median_ms"]
         p95 = counted["p95_ms"]
         return replace(
@@ -93,12 +94,13 @@ class RecentCalls(_Part):
 
 @dataclass(frozen=True, kw_only=True)
 class CrashLoop(_Part):
-    """A function's processes keep ending after they were ready, and no call is the cause."""
+    """A function's processes keep dying after becoming ready, and no call is the cause."""
 
-    #: Crashes in a row.
+    #: Number of consecutive crashes.
     crashes: int = 0
-    #: How the last process ended, like "exited with status 1", and for how long it was ready.
+    #: How the last process ended, such as "exited with status 1".
     how: str = ""
+    #: How long the last process had been ready.
     uptime_s: float = 0.0
 
     def __str__(self) -> str:
@@ -107,87 +109,96 @@ class CrashLoop(_Part):
 
 @dataclass(kw_only=True)
 class FunctionStatus:
-    """A function as the router sees it. Times are in seconds, rates in calls per second."""
+    """The router's view of a function. Times are in seconds, rates in calls per second."""
 
-    #: Waiting calls, their bytes, and the age of the oldest. None: no call waits.
+    #: Number of queued calls.
     queued: int = 0
     queued_bytes: int = 0
+    #: Age of the call at the head of the queue. None if the queue is empty.
     waiting_s: float | None = None
-    #: Running calls, including lost ones that may still run.
+    #: Running calls, including lost ones that may still be running.
     inflight: int = 0
-    #: Replicas by state. `starting` are wanted but not there yet.
+    #: Replica counts by state. `leaving` are draining. `starting` are desired but haven't joined.
     free: int = 0
     busy: int = 0
     leaving: int = 0
     starting: int = 0
-    #: How many calls each replica runs at once.
+    #: Concurrent calls per replica.
     slots: int = 1
-    #: Whether gateways may send requests to the replicas' web servers themselves.
+    #: Whether the replicas support leases, so that gateways can proxy to their web servers.
     visits: bool = False
-    #: λ over the last 60 s and the last 6 s, S and R (`funker.router.core.state.demand`). None: not
-    #: measured yet.
+    #: Arrival rate λ over the last 60 s (`funker.router.core.state.demand`).
     arrivals: float = 0.0
+    #: Arrival rate over the last 6 s.
     arrivals_fast: float = 0.0
+    #: Mean service time S, from dispatch to outcome. None until measured.
     service_s: float | None = None
+    #: Mean time R to replace a one-shot replica. None until measured.
     recycle_s: float | None = None
-    #: How long the first replica took when the function last woke. None: not measured yet.
+    #: Duration of the last cold start. None until measured.
     start_s: float | None = None
-    #: Since the last call. None: never called.
+    #: Time since the last call. None if the function was never called.
     last_call_s: float | None = None
-    #: Why the handler can't be loaded. None: no problem is known.
+    #: Why the handler fails to load. None if no load failure is known.
     failing: str | None = None
-    #: Crashes that no call has caused, and the crash loop that lasts now, if any.
+    #: Number of crashes that no call caused.
     crashes: int = 0
+    #: The ongoing crash loop, if any.
     crash_loop: CrashLoop | None = None
-    #: Functions that wait for each other, so that their calls can't go on: this function and the
-    #: others, by name. Stays for some minutes after the router has ended the standstill. Empty: no
-    #: such functions.
+    #: The functions in this function's deadlock (wait cycle), including itself. Remains set for
+    #: some minutes after the router has broken the deadlock. Empty if there is none.
     circle: Sequence[str] = ()
-    #: Ended calls, and the failures among them.
+    #: Number of finished calls.
     calls: int = 0
+    #: Number of finished calls that failed.
     errors: int = 0
-    #: Failures of the function itself: errors of the handler, and HTTP statuses of 5xx. Lost nodes
-    #: don't count.
+    #: Failures caused by the function itself: handler errors and HTTP 5xx responses. Excludes lost
+    #: nodes.
     faults: int = 0
     recent: RecentCalls = field(default_factory=RecentCalls)
-    #: What the autoscaler says about the number of replicas. None: the function isn't scaled.
+    #: The autoscaler's report on the replica count. None if the function isn't autoscaled.
     scaling: Mapping[str, Any] | None = None
     replicas: list[ReplicaStatus] = field(default_factory=list)
-    #: How many replicas shall run, and how many do.
+    #: The desired replica count.
     wanted: int | None = _reported(0)
+    #: The number of running replicas.
     running: int | None = _reported(0)
     image: str | None = _reported("")
-    #: What replicas of the present version call their image, as in `CallRecord`. Empty: unknown.
+    #: The image identifier that replicas of the current version report (`CallRecord.image`). Empty
+    #: if unknown.
     digest: str | None = _reported("")
-    #: When the function was deployed first, in seconds since 1970. A function that was removed may
-    #: have a namesake. 0: unknown.
+    #: Unix time of the first deploy, which distinguishes the function from a removed one of the
+    #: same name. 0 if unknown.
     created: float | None = _reported(0.0)
-    #: The number of the version that runs, as in `funker versions`. 0: unknown.
+    #: The current version number, as in `funker versions`. 0 if unknown.
     version: int | None = _reported(0)
-    #: Whether a rollout is in progress, so that replicas of another version may run.
+    #: Whether a rollout is in progress, so that replicas of another version may be running.
     updating: bool | None = _reported(False)
-    #: Why the current version replaced a newer one automatically. Empty: it didn't.
+    #: Why a newer version was automatically rolled back to this one. Empty if none was.
     rolled_back: str | None = _reported("")
     #: Whether the replicas can join the router.
     routed: bool | None = _reported(True)
-    #: What is wrong, and how to serve the calls better. Empty: nothing.
+    #: What is wrong with the function. Empty if nothing is.
     problem: str | None = _reported("")
+    #: Advice on how to serve the calls better. Empty if there is none.
     hint: str | None = _reported("")
-    #: Whether `problem` is only about settings, which keep no replica from starting.
+    #: Whether `problem` is only a warning about settings, which doesn't keep replicas from
+    #: starting.
     warned: bool | None = _reported(False)
-    #: Whether the function has no replicas while nobody needs it.
+    #: Whether the function scales to zero when idle.
     sleeps: bool | None = _reported(False)
-    #: The function's labels for HTTP: `public`, `host`, `path`, `port` and `origins`, if set.
+    #: The function's HTTP labels: `public`, `host`, `path`, `port` and `origins`, if set.
     http: Mapping[str, Any] | None = _reported({})
-    #: The function's labels for schedules and events: fields of `Triggers`, if set.
+    #: The function's schedule and event labels: the fields of `Triggers`, if set.
     triggers: Mapping[str, Any] | None = _reported({})
-    #: Short names, and the policy for calls. None: not reported yet.
+    #: The function's short names. None until reported.
     names: Sequence[str] | None = None
+    #: The function's call policy. None until reported.
     policy: CallPolicy | None = None
 
     @property
     def saturated(self) -> str:
-        """Why necessary replicas can't start, and what to do. Empty: they can."""
+        """Why required replicas can't start, and what to do about it. Empty if they can."""
         return str((self.scaling or {}).get("saturated") or "")
 
     @classmethod
@@ -213,7 +224,7 @@ class FunctionStatus:
         return fields
 
 
-#: The fields that come from the reconciler unchanged, with the value if a report lacks the field.
+#: The fields copied unchanged from the reconciler's report, each with its value if omitted.
 REPORTED: Mapping[str, object] = {
     name: each.metadata["missing"]
     for name, each in FunctionStatus.__dataclass_fields__.items()
@@ -223,14 +234,14 @@ _UNREPORTED = {*REPORTED, "names", "policy"}
 
 
 class Fact(NamedTuple):
-    """Something that has stopped, as a part of the controller reports."""
+    """A failure that a controller component reports."""
 
-    #: `store`: the jobs' store fails. `due`: jobs don't start when they are due. `schedule`: a
-    #: schedule has missed its time. `start`: the jobs' process can't start. `node`: a node is down.
+    #: `store` (the job store is failing), `due` (due jobs aren't starting), `schedule` (a schedule
+    #: missed a run), `start` (the job service can't start) or `node` (a node is down).
     kind: str
-    #: Empty: this is about the whole controller.
+    #: The affected function. Empty if the report concerns the entire controller.
     function: str = ""
-    #: The reason, if known, or the node.
+    #: The reason, if known, or the name of the node.
     why: str = ""
     age_s: float = 0.0
 
@@ -247,29 +258,28 @@ class Fact(NamedTuple):
 
 @dataclass(kw_only=True)
 class RouterStatus:
-    """A router's knowledge at one moment."""
+    """A snapshot of a router's state."""
 
     epoch: str = ""
     uptime_s: float = 0.0
-    #: Seconds since the last report of the reconciler. None: no report yet.
+    #: Time since the reconciler's last report. None if there has been none.
     snapshot_age_s: float | None = 0.0
-    #: Seconds since the last question of a gateway; gateways ask every few seconds. None: no
-    #: gateway.
+    #: Time since the last query from a gateway. Gateways query every few seconds. None if no
+    #: gateway has been seen.
     gateway_age_s: float | None = None
-    #: Seconds since the last report of a jobs' process. None: no report yet.
+    #: Time since the job service's last report. None if there has been none.
     jobs_age_s: float | None = 0.0
-    #: What the other parts of the controller report.
+    #: Health reports from the other controller components.
     facts: list[Fact] = field(default_factory=list)
-    #: Refused messages and connections, because of their key.
+    #: Number of messages and connections that were rejected because of their key.
     refused: int = 0
-    #: The functions of each environment, as JSON of `Environment`. Only the
-    #: jobs' process gets this field.
+    #: The functions of each environment, as `Environment` JSON. Sent only to the job service.
     environments: list[Mapping[str, Any]] = field(default_factory=list)
     functions: dict[str, FunctionStatus] = field(default_factory=dict)
 
     @property
     def has_list(self) -> bool:
-        """Whether the router knows the functions. A new one may first have to hear of them."""
+        """Whether the router has a function catalogue. A new router may still be waiting for it."""
         is_told = any(each.wanted is not None for each in self.functions.values())
         return self.snapshot_age_s is not None or is_told
 

@@ -1,1 +1,1 @@
-"""Holds `relay`, whose module path is fixed: the CLI starts it in images of any release."""
+"""Contains `relay`, whose module path must not change: the CLI runs it in images of any release."""

@@ -1,17 +1,17 @@
-"""Carries calls from outside the network, over the stdin and stdout of a container.
+"""Relays calls from outside the overlay network through a container's stdin and stdout.
 
-The command line starts this module (`python3 -m funker.rpc.relay`) in a container on the functions'
-network, and speaks the wire protocol over the stream that the Docker API attaches:
+The CLI runs this module (`python3 -m funker.rpc.relay`) in a container on the functions' network,
+attaches to it through the Docker API, and uses the wire protocol over that stream:
 
     in    CALL, CANCEL, MORE and PART (by id), PING (function), QUERY
-    out   RESULT or ERROR for each CALL, after PARTs if the CALL allows a streamed answer;
+    out   RESULT or ERROR for each CALL, after PARTs if the CALL allows a streamed result;
           MORE for uploads; PONG for each PING and REPLY for each QUERY, by number
 
-Calls go through the router if the container has a key, else directly. PINGs go to the function's
-replicas.
+Calls go through the router if the container has a key, and directly to a replica otherwise. PINGs
+go to the function's replicas.
 
 A message is a 32-bit count of frames, then each frame as a 64-bit length and its bytes, big-endian.
-The end of stdin cancels all open calls and ends the relay.
+EOF on stdin cancels all open calls and stops the relay.
 """
 
 from __future__ import annotations
@@ -55,16 +55,16 @@ from funker.protocol.messages import (
     encode,
 )
 
-#: The most frames of a message. Messages of the protocol have 3.
+#: Maximum number of frames per message. Valid messages have at most 3.
 MAX_FRAMES = 8
-#: The largest frame, in bytes. Bodies have a lower limit elsewhere.
+#: Maximum frame size. A lower limit on bodies is enforced elsewhere.
 MAX_FRAME = 1 << 32
-#: Bytes that an error shows of a stream from another program.
+#: How much of an unrecognized stream is quoted in the error message.
 MAX_TEXT = 2048
-#: Seconds for the answer to a PING.
+#: How long to wait for a replica's reply to a PING.
 PROBE_S = 2.0
 
-#: The bytes of an upload. None: the end.
+#: The chunks of an upload. None marks the end.
 _UploadQueue = queue.SimpleQueue[bytes | Cancelled | None]
 
 _COUNT = struct.Struct(">I")
@@ -72,7 +72,7 @@ _LENGTH = struct.Struct(">Q")
 
 
 def pack(frames: list[bytes]) -> bytes:
-    """Return one message's frames as bytes for the stream."""
+    """Serialize one message's frames for the stream."""
     parts = [_COUNT.pack(len(frames))]
     for frame in frames:
         parts += [_LENGTH.pack(len(frame)), frame]
@@ -80,7 +80,7 @@ def pack(frames: list[bytes]) -> bytes:
 
 
 class Unpacker:
-    """Finds the messages in a stream of bytes."""
+    """Incrementally splits a byte stream into messages."""
 
     def __init__(self) -> None:
         self._chunks = bytearray()
@@ -101,7 +101,7 @@ class Unpacker:
             return None
         (count,) = _COUNT.unpack_from(data)
         if count > MAX_FRAMES:
-            # Docker also writes here if it can't start the relay.
+            # Docker writes its own error to this stream if it can't start the relay.
             text = bytes(data[:MAX_TEXT]).decode(errors="backslashreplace").strip()
             raise ProtocolError(f"this isn't a relay's stream: {text}")
         frames = []
@@ -121,29 +121,29 @@ class Unpacker:
 
 
 class Relay:
-    """Serves one stream, with a thread for each message."""
+    """Serves one stream, with a thread per call, ping or query."""
 
     def __init__(self, stdin: int, stdout: int) -> None:
         self._stdin = stdin
         self._stdout = stdout
         self._writing = threading.Lock()
         self._direct = Direct(max_body=max_body())
-        # Opened by the first call: an invalid key fails the call, not the relay.
+        # Opened lazily, so that an invalid key fails the call rather than the relay.
         self._transport: RoutedOrDirect | Direct | None = None
         self._opening = threading.Lock()
         self._cancels: dict[str, threading.Event] = {}
-        # Streamed answers, and how many bytes of each the caller accepts.
+        # Streamed results by call id, and the end of the caller's flow control window for each.
         self._readers: dict[str, AnswerReader] = {}
         self._rooms: dict[str, int] = {}
         self._has_room = threading.Condition()
-        # Uploads.
+        # Upload queues by call id.
         self._bodies: dict[str, _UploadQueue] = {}
         self._threads: set[threading.Thread] = set()
 
     def run(self) -> None:
-        """Serve until the end of stdin, then cancel all open calls.
+        """Serve until EOF on stdin, then cancel all open calls.
 
-        Raises `ProtocolError` for unreadable messages, after it has cancelled all open calls.
+        Raises `ProtocolError` for a malformed message, after cancelling all open calls.
         """
         unpacker = Unpacker()
         try:
@@ -162,7 +162,7 @@ class Relay:
     def _received(self, message: Message) -> None:
         match message:
             case Call(id=id) if id in self._cancels:
-                pass  # a repeated call has one outcome
+                pass  # ignore the duplicate, so that the call has a single outcome
             case Call():
                 self._cancels[message.id] = threading.Event()
                 if message.upload:
@@ -180,7 +180,7 @@ class Relay:
             case Ping():
                 self._spawn(self._probe, message)
             case Query():
-                # A daemon, because a question may wait for news.
+                # A daemon thread, because the query may be a long poll.
                 threading.Thread(target=self._ask, args=[message], daemon=True).start()
             case _:
                 raise ProtocolError(f"{message.kind} isn't for a relay")
@@ -215,7 +215,7 @@ class Relay:
             outcome = self._pass_on(begun, call) if isinstance(begun, AnswerReader) else begun
         except CallError as error:
             outcome = Error(**(error.fields() | {"id": call.id}))
-        except FunkerError as error:  # an invalid setting of this container
+        except FunkerError as error:  # this container is misconfigured
             outcome = _unavailable(call, error.message).replace(hint=error.hint, retry_safe=True)
         except (OSError, zmq.ZMQError) as error:  # too many open files, for example
             outcome = _unavailable(call, f"the relay can't go on with the call: {error}")
@@ -283,13 +283,13 @@ class Relay:
     def _probe(self, ping: Ping) -> None:
         try:
             pong = self._direct.probe(ping.function, patience=PROBE_S)
-        except (FunkerError, OSError, zmq.ZMQError) as error:  # silence would cost the caller 30 s
+        except (FunkerError, OSError, zmq.ZMQError) as error:  # reply, or the caller waits 30 s
             pong = Pong(number=0, function=ping.function, state="absent", message=str(error))
         self._write(pong.replace(number=ping.number))
 
     def _write(self, message: Message) -> None:
         view = memoryview(pack(encode(message)))
-        # If the other end has closed stdout, stdin ends next.
+        # A broken pipe can be ignored: the peer has gone, so EOF on stdin follows.
         with self._writing, contextlib.suppress(BrokenPipeError):
             while view:
                 view = view[os.write(self._stdout, view) :]

@@ -1,1 +1,1 @@
-"""Small modules that know nothing about Funker. They are part of every function's image."""
+"""Small general-purpose modules, independent of Funker. Included in every function image."""

@@ -1,7 +1,7 @@
-"""Parses and writes JSON in a third of the time that `json` takes, by skipping its wrappers.
+"""JSON encoding and decoding in a third of the time of `json`, by bypassing its Python wrappers.
 
-Freshly forked processes gain most, because they pay for each page of memory that they touch. This
-saves 40 pages, a tenth of the time of a call.
+Freshly forked processes benefit most, because each memory page that they touch causes a page fault.
+This module saves 40 pages, or a tenth of the duration of a call.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ import json
 from typing import Any
 
 _scan = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
-# The encoder that `json.dumps(…, allow_nan=False, separators=(",", ":"))` makes for each value, but
-# without the check for cycles: these end in a `RecursionError`.
+# The encoder that `json.dumps(…, allow_nan=False, separators=(",", ":"))` builds on every call, but
+# without the circular reference check. Cycles raise `RecursionError` instead.
 _encode = json.encoder.c_make_encoder(  # type: ignore[attr-defined]
     None, json.JSONEncoder().default, json.encoder.encode_basestring_ascii, None,
     ":", ",", False, False, False,
@@ -19,7 +19,7 @@ _encode = json.encoder.c_make_encoder(  # type: ignore[attr-defined]
 
 
 def loads(text: bytes) -> Any:
-    """Parse a text, as `json.loads` does. Raises `ValueError`."""
+    """Parse JSON like `json.loads`. Raises `ValueError`."""
     try:
         string = str(text, "utf-8")
         value, end = _scan(string, 0)
@@ -27,9 +27,9 @@ def loads(text: bytes) -> Any:
             return value
     except (ValueError, StopIteration):
         pass
-    return json.loads(text)  # handles white space and other encodings, and explains errors
+    return json.loads(text)  # handles whitespace and other encodings, and has useful errors
 
 
 def dumps(value: object) -> bytes:
-    """Write a value. Raises `TypeError`, `ValueError` (for NaN) and `RecursionError`."""
+    """Serialize to compact JSON. Raises `TypeError`, `ValueError` (NaN) or `RecursionError`."""
     return "".join(_encode(value, 0)).encode()

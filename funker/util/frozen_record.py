@@ -1,6 +1,6 @@
-"""Frozen records for events and actions, like a `dataclass` or `NamedTuple`.
+"""Frozen records for events and actions: a lightweight alternative to `dataclass` or `NamedTuple`.
 
-Defining one of these takes 0.3 ms, at each start of a replica. Defining a `Record` takes no time.
+Each dataclass or named tuple adds 0.3 ms to replica startup. Defining a `Record` is nearly free.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Any, ClassVar, NoReturn, dataclass_transform
 
 @dataclass_transform(frozen_default=True)
 class Record:
-    """Subclasses annotate their fields. Values are given by position or by name."""
+    """Subclasses declare fields as annotations. Values are passed by position or by keyword."""
 
     __match_args__: ClassVar[tuple[str, ...]] = ()
     _fields: ClassVar[frozenset[str]] = frozenset()
@@ -23,7 +23,7 @@ class Record:
         cls._defaults = {name: vars(cls)[name] for name in names if name in vars(cls)}
 
     def __init__(self, *values: Any, **named: Any) -> None:
-        if not named and len(values) == len(self.__match_args__):  # the usual case
+        if not named and len(values) == len(self.__match_args__):  # fast path
             self.__dict__.update(zip(self.__match_args__, values, strict=True))
             return
         given = dict(zip(self.__match_args__, values, strict=False), **named)

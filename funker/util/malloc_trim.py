@@ -1,8 +1,8 @@
-"""Returns freed memory to the system, in processes that pass streams on.
+"""Periodically returns freed memory to the operating system, in processes that forward streams.
 
-glibc only returns the end of its heap, and a single part of a stream there keeps everything before
-it: after 200 streams of 1 MiB, a replica held 300 MB of unused memory. Allocating parts outside the
-heap would help too, but passing them on would take half as long again.
+glibc releases only the top of its heap, so a single live chunk there pins everything below it.
+After 200 streams of 1 MiB, a replica held 300 MB of unused memory. Allocating chunks outside the
+heap would also work, but forwarding them would take 50% longer.
 """
 
 from __future__ import annotations
@@ -10,20 +10,20 @@ from __future__ import annotations
 import threading
 import time
 
-#: Seconds between two times. Returning 300 MB takes 50 ms.
+#: Interval between `malloc_trim` calls. Releasing 300 MB takes 50 ms.
 PAUSE_S = 5.0
 
 
 def give_back() -> None:
-    """Start a thread that returns freed memory for as long as the process lives.
+    """Start a daemon thread that calls `malloc_trim` periodically.
 
-    Only glibc needs this.
+    The thread exits at once if the C library isn't glibc.
     """
     threading.Thread(target=_run, name="funker-memory", daemon=True).start()
 
 
 def _run() -> None:
-    import ctypes  # takes 10 ms, so not in the caller's thread
+    import ctypes  # takes 10 ms, so it is imported in the background thread
 
     libc = ctypes.CDLL(None)
     while hasattr(libc, "malloc_trim"):

@@ -1,4 +1,4 @@
-"""Logs of long-running processes: lines on stderr, through Python's `logging`.
+"""Logging setup for long-running processes: one line per record on stderr.
 
     funker-router: serving tcp://*:5571, the reconciler on tcp://*:5572, epoch 2cd010b6
 
@@ -9,9 +9,9 @@ With FUNKER_LOG=json each line is a JSON object, with the function, replica and 
 
 The fields come from `extra`: `log.info("add is gone", extra={"function": "add"})`.
 
-FUNKER_LOG        the format of the lines: `json` or `plain` (`plain`)
-FUNKER_LOG_LEVEL  what to log: `debug`, `info`, `warning` or `error` (info). `debug` logs each step
-                  of a call, and each start and end of a replica with the reason
+FUNKER_LOG        the log format: `json` or `plain` (`plain`)
+FUNKER_LOG_LEVEL  the log level: `debug`, `info`, `warning` or `error` (info). `debug` logs each step
+                  of a call, and each replica start and exit with its reason
 """
 
 from __future__ import annotations
@@ -22,16 +22,17 @@ import logging
 import os
 import time
 
-#: The values of FUNKER_LOG_LEVEL.
+#: The valid values of FUNKER_LOG_LEVEL.
 LEVELS = ("debug", "info", "warning", "error")
-#: The fields that a line may have.
+#: The optional fields of a JSON line, which are read from a record's `extra`.
 FIELDS = ("function", "replica", "call")
 
 
 def start(process: str) -> None:
-    """Log everything from Funker's modules to stderr, in the name of this process.
+    """Send the logs of Funker's modules to stderr, labelled with the name `process`.
 
-    A crash of Python itself leaves its stack there, too. Does nothing if logging is already set up.
+    Also enables `faulthandler`, so that an interpreter crash prints a stack trace. Does nothing if
+    logging is already set up.
     """
     root = logging.getLogger("funker")
     if root.handlers:
@@ -48,7 +49,7 @@ def start(process: str) -> None:
 
 
 class Line(logging.Formatter):
-    """Formats a record as one line, with its traceback, and the hint of a `FunkerError`."""
+    """Formats a record as one line, including its traceback and the hint of a `FunkerError`."""
 
     def __init__(self, process: str, *, as_json: bool) -> None:
         super().__init__()
