@@ -136,10 +136,10 @@ class CallLedger:
         limit = min(self._max_body, call.max_answer or self._max_body)
         if size <= limit:
             return None
-        message = f"the answer has {size} bytes, the limit is {limit}"
-        hint = "`funker call --stream` and `funker.stream` accept streamed answers of any size"
-        if call.http is not None:  # the gateway accepts streamed answers
-            hint = "stream the answer: a handler yields parts, a program needs `-e FUNKER_STREAM=1`"
+        message = f"the result has {size} bytes, the limit is {limit}"
+        hint = "`funker call --stream` and `funker.stream` accept streamed results of any size"
+        if call.http is not None:  # the gateway accepts streamed results
+            hint = "stream the response: yield chunks, or set `-e FUNKER_STREAM=1` for a program"
         error = Error(id=call.id, code="payload_too_large", message=message, hint=hint)
         return self.signed(error)
 

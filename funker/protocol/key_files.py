@@ -129,7 +129,7 @@ def read(path: str, *names: str) -> dict[str, str]:
 
     Raises `Unauthorized` if the file is unreadable or a key is missing or invalid.
     """
-    hint = "`funker up` makes the key files; FUNKER_KEY_FILE names another one"
+    hint = "`funker up` creates the key files; set FUNKER_KEY_FILE to use a different file"
     try:
         with open(path, encoding="ascii") as file:
             fields = parse(file.read())
@@ -137,9 +137,9 @@ def read(path: str, *names: str) -> dict[str, str]:
         hint = "mount the secret with mode 0444, or run as a user who may read it"
         raise Unauthorized(f"{path} can't be read: {error.strerror}", hint=hint) from None
     except (OSError, UnicodeDecodeError) as error:
-        raise Unauthorized(f"{path} is no key file: {error}", hint=hint) from None
+        raise Unauthorized(f"{path} is not a key file: {error}", hint=hint) from None
     if (version := fields.get("VERSION", VERSION)) != VERSION:
-        hint = "update funker here, or have a key made by the funker that is here"
+        hint = "upgrade funker on this machine, or create a key with the installed release"
         told = f"{path} is a key file of version {version}, and this program knows {VERSION}"
         raise Unauthorized(told, hint=hint)
     wrong = [name for name in names if not _is_key(fields.get(name, ""))]
@@ -227,7 +227,7 @@ def router_keys(path: str) -> RouterKeys:
     except Unauthorized as error:
         raise FunkerError(
             f"no router key in {path}: {error}",
-            hint="`funker up` makes it. For tests alone: FUNKER_INSECURE=1.",
+            hint="`funker up` creates it. For tests only, set FUNKER_INSECURE=1.",
         ) from None
     public, secret, client = (fields[name].encode() for name in names)
     return RouterKeys(public, secret, client)

@@ -73,12 +73,12 @@ class Key(NamedTuple):
         for name in ("call", "serve"):
             patterns = known.get(name, ())
             if isinstance(patterns, str) or not all(type(one) is str for one in patterns):
-                raise TypeError(f"{name}: not a list of texts")
+                raise TypeError(f"{name}: not a list of strings")
             known[name] = tuple(patterns)
         if not all(type(known.get(name, "")) is str for name in ("name", "public", "token")):
-            raise TypeError("name, public and token are texts")
+            raise TypeError("name, public and token must be strings")
         if type(known.get("expires", 0)) not in (int, float):
-            raise TypeError("expires: no number")
+            raise TypeError("expires: not a number")
         return cls(**known)
 
     def to_json(self) -> dict[str, Any]:

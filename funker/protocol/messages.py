@@ -564,7 +564,7 @@ def encode(message: Message) -> list[bytes]:
 
 
 def _not_json(constant: str) -> NoReturn:
-    raise ValueError(f"{constant} is no JSON")
+    raise ValueError(f"{constant} is not valid JSON")
 
 
 # Stricter than `json.loads`, which accepts UTF-16 and NaN, unlike parsers in other languages.

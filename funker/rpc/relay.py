@@ -183,7 +183,7 @@ class Relay:
                 # A daemon thread, because the query may be a long poll.
                 threading.Thread(target=self._ask, args=[message], daemon=True).start()
             case _:
-                raise ProtocolError(f"{message.kind} isn't for a relay")
+                raise ProtocolError(f"the relay doesn't accept {message.kind} messages")
 
     def _spawn(self, serve: Callable[[Any], None], message: Message) -> None:
         def work() -> None:
@@ -218,7 +218,7 @@ class Relay:
         except FunkerError as error:  # this container is misconfigured
             outcome = _unavailable(call, error.message).replace(hint=error.hint, retry_safe=True)
         except (OSError, zmq.ZMQError) as error:  # too many open files, for example
-            outcome = _unavailable(call, f"the relay can't go on with the call: {error}")
+            outcome = _unavailable(call, f"the relay failed during the call: {error}")
         del self._cancels[call.id]
         if (parts := self._bodies.pop(call.id, None)) is not None:
             parts.put(None)  # `_body` may still wait
