@@ -33,10 +33,10 @@ def from_form(form: str, largest: int | None = None) -> dict[str, Any]:
 
 def by_name(fields: Iterable[tuple[str, Any]]) -> dict[str, Any]:
     """Group values by name. A repeated name maps to the list of its values."""
-    found: dict[str, list[Any]] = {}
-    for name, each in fields:
-        found.setdefault(name, []).append(each)
-    return {name: values if len(values) > 1 else values[0] for name, values in found.items()}
+    grouped: dict[str, list[Any]] = {}
+    for name, field_value in fields:
+        grouped.setdefault(name, []).append(field_value)
+    return {name: values if len(values) > 1 else values[0] for name, values in grouped.items()}
 
 
 def parse_json(text: str, largest: int | None = None) -> Any:
@@ -45,20 +45,22 @@ def parse_json(text: str, largest: int | None = None) -> Any:
     Raises `ValueError` for invalid JSON, and for numbers that overflow or underflow.
     """
 
-    def whole(digits: str) -> int:
+    def parse_int(digits: str) -> int:
         number = int(digits)
         if largest is not None and abs(number) > largest:
             raise ValueError(f"{digits} is too large")
         return number
 
     text = text.removeprefix("\ufeff")
-    return json.loads(text, parse_int=whole, parse_float=_finite, parse_constant=_refuse_constant)
+    return json.loads(
+        text, parse_int=parse_int, parse_float=_finite, parse_constant=_refuse_constant
+    )
 
 
 def _finite(digits: str) -> float:
     number = float(digits)
-    is_zero = not number and digits.lower().partition("e")[0].strip("-0.")
-    if math.isinf(number) or is_zero:
+    underflows = not number and digits.lower().partition("e")[0].strip("-0.")
+    if math.isinf(number) or underflows:
         raise ValueError(f"{digits} is a number that can't be represented")
     return number
 

@@ -49,16 +49,16 @@ class Identity(Record):
             **state,
         )
 
-    def failed(self, **why: Any) -> Failed:
+    def failed(self, **fields: Any) -> Failed:
         return Failed(
             function=self.function,
             replica=self.replica,
             version=self.version,
             session=self.session,
-            **why,
+            **fields,
         )
 
-    def pong(self, number: int, state: str, **more: Any) -> Pong:
+    def pong(self, number: int, state: str, **fields: Any) -> Pong:
         return Pong(
             number=number,
             function=self.function,
@@ -66,7 +66,7 @@ class Identity(Record):
             replica=self.replica,
             session=self.session,
             state=state,
-            **more,
+            **fields,
         )
 
     def bye(self, held: Iterable[str]) -> Bye:

@@ -20,26 +20,33 @@ from funker.protocol.heartbeat import Connected, ConnectionChange, Disconnected,
 from funker.protocol.key_files import ROUTER_NAME, Keys, secure
 from funker.protocol.messages import Message, decode, encode
 
-#: Bytes that a message may have in addition to the largest body. Enough for the header, and for
-#: bodies that are slightly too large: these get an error instead of a closed connection.
+#: How far a message may exceed the body limit. Leaves space for the header, and lets slightly
+#: oversized bodies fail with an error instead of a closed connection.
 SPARE = 1024 * 1024
-#: Milliseconds between ZMTP heartbeats, and until a silent connection is closed. Shorter limits
-#: close connections while large bodies cross them.
-HEARTBEAT_MS, HEARTBEAT_TIMEOUT_MS = 5000, 30000
-#: Milliseconds before the next try after a failed connection: at first, and later.
-RECONNECT_MS, RECONNECT_MAX_MS = 10, 250
-#: How many handshakes in a row must break off before the client slows down, and the milliseconds
-#: between tries from then on. ZeroMQ itself would retry at once, so a thousand replicas with
-#: outdated keys would overload a router.
-UNWELCOME, UNWELCOME_MS = 20, 1000
-#: Seconds until another try after the router refused the key. They grow by the first number with
-#: each refusal, up to the second. A router learns a new function's key a moment after the function
-#: starts, and an old router may still answer while a new one starts.
-REFUSED_S, REFUSED_MAX_S = 0.1, 1.0
-#: Milliseconds for the TCP connection to a router. The address of a dead container doesn't answer
-#: at all, and ZeroMQ looks the name up again only for the next try.
+#: Interval between ZMTP heartbeats.
+HEARTBEAT_MS = 5000
+#: A connection that is silent for this long is closed. Shorter timeouts close connections while
+#: large bodies are in transit.
+HEARTBEAT_TIMEOUT_MS = 30000
+#: Initial delay before reconnecting after a failed connection.
+RECONNECT_MS = 10
+#: Upper bound of the exponential reconnect backoff.
+RECONNECT_MAX_MS = 250
+#: Consecutive aborted handshakes after which the client backs off. ZeroMQ itself retries at once,
+#: so a thousand replicas with outdated keys would overload the router.
+UNWELCOME = 20
+#: Reconnect delay after `MAX_ABORTED_HANDSHAKES` aborted handshakes.
+UNWELCOME_MS = 1000
+#: Each rejection of the key adds this much to the retry delay. Rejections can be transient: the
+#: router receives a new function's key shortly after the function starts, and an old router may
+#: still respond while its successor starts.
+REFUSED_S = 0.1
+#: Upper bound of the retry delay after the key was rejected.
+REFUSED_MAX_S = 1.0
+#: TCP connect timeout. The address of a dead container never responds, and ZeroMQ resolves the name
+#: again only on the next attempt.
 CONNECT_MS = 1000
-#: Seconds for trying one of several routers before another one may be chosen.
+#: With several routers, how long to keep trying the selected one before selecting again.
 CHOSEN_S = 0.3
 
 #: Handshake failures after which ZeroMQ doesn't reconnect, each with its explanation for users.
@@ -115,9 +122,11 @@ class Connection:
         self._routers: list[str] = []
         self._dialled_at = 0.0
         self._watcher: Watcher | None = None
-        #: How many handshakes in a row broke off, and how many were refused.
-        self.hang_ups = self.refusals = 0
-        #: When to call `redial` after a refusal. `RouterSession` has its own times.
+        #: Number of consecutive aborted handshakes.
+        self.hang_ups = 0
+        #: Number of consecutive rejections of the key.
+        self.refusals = 0
+        #: When to call `redial` after a rejection. `RouterSession` uses its own schedule instead.
         self.dial_at = float("inf")
         #: Why the router rejects this client. Empty if no rejection is known.
         self.refusal = ""
@@ -206,14 +215,14 @@ class Connection:
         self.dial_at = float("inf")
         endpoint = self._endpoint()
         self._dialled_at = time.monotonic()
-        unwelcome = self.hang_ups >= UNWELCOME
+        backing_off = self.hang_ups >= UNWELCOME
         self.dealer = dealer = self._context.socket(zmq.DEALER)
         try:
             dealer.setsockopt(zmq.ROUTING_ID, self._name)
             dealer.setsockopt(zmq.SNDHWM, 0)
-            dealer.setsockopt(zmq.RECONNECT_IVL, UNWELCOME_MS if unwelcome else RECONNECT_MS)
+            dealer.setsockopt(zmq.RECONNECT_IVL, UNWELCOME_MS if backing_off else RECONNECT_MS)
             dealer.setsockopt(
-                zmq.RECONNECT_IVL_MAX, UNWELCOME_MS if unwelcome else self._reconnect_max_ms
+                zmq.RECONNECT_IVL_MAX, UNWELCOME_MS if backing_off else self._reconnect_max_ms
             )
             dealer.setsockopt(zmq.CONNECT_TIMEOUT, CONNECT_MS)
             notice_silence(dealer)
@@ -270,7 +279,7 @@ def receive(sock: zmq.Socket[bytes]) -> list[bytes]:
 def send(
     sock: zmq.Socket[bytes], frames: Sequence[bytes], *, shares_from: int = sys.maxsize
 ) -> None:
-    """Send a message without blocking. Raises `zmq.Again`, or `zmq.ZMQError` if the peer is gone."""
+    """Send without blocking. Raises `zmq.Again`, or `zmq.ZMQError` if the peer is gone."""
     # Bypass pyzmq's `Socket.send`, whose handling of draft socket options doubles the cost per
     # frame.
     send_frame: Callable[..., object] = super(zmq.Socket, sock).send

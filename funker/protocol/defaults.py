@@ -15,10 +15,11 @@ FAILED_S = 5.0
 #: If a web server hasn't responded after this long, it may be single-threaded and blocked on
 #: another keep-alive connection.
 HELD_UP_S = 0.2
-#: Seconds for which a streamed answer may pause, the default of `max_stream`; and for a whole
-#: stream. Only routers and callers end a stream after this time.
-MAX_STREAM_S, LONGEST_STREAM_S = 900.0, 7 * 86400.0
-#: Bytes of a line in a function's log. Docker's log drivers split longer ones.
+#: Default limit on the pause between two chunks of a streamed result (the `max_stream` setting).
+MAX_STREAM_S = 900.0
+#: Limit on the total duration of a stream. Enforced only by routers and callers.
+LONGEST_STREAM_S = 7 * 86400.0
+#: Maximum length of a line in a function's log. Docker's log drivers split longer lines.
 LOG_LINE = 16 * 1024
 #: Upper bound of `slots`, the number of concurrent calls per replica.
 MAX_SLOTS = 1024

@@ -18,9 +18,11 @@ SERVER = "127.0.0.11"
 PATIENCE_S = 1.0
 #: Timeout for forward lookups. Short, because every call to an unknown name waits this long.
 KNOWN_S = 0.1
-#: Seconds for which a new task asks for its name, and between two questions. The engine names a
-#: task only after its container has started and is healthy.
-NAMED_S, AGAIN_S = 10.0, 0.02
+#: How long a new task waits for its DNS name. The engine registers the name only after the
+#: container has started and is healthy.
+NAMED_S = 10.0
+#: Delay between lookups while a new task waits for its DNS name.
+AGAIN_S = 0.02
 
 _A = 1
 _PTR = 12
@@ -43,8 +45,8 @@ def own_name() -> str:
 
 def await_own_name() -> str:
     """Return `container_name()`, waiting for a newly started container to be registered."""
-    give_up = time.monotonic() + NAMED_S
-    while not (name := own_name()) and _is_in_use() and time.monotonic() < give_up:
+    deadline = time.monotonic() + NAMED_S
+    while not (name := own_name()) and _is_in_use() and time.monotonic() < deadline:
         time.sleep(AGAIN_S)
     return name
 
@@ -66,10 +68,10 @@ def look_up(name: str, *, server: str = SERVER, port: int = 53) -> list[str] | N
         labels = name.encode("ascii").split(b".")
         if not _is_in_use() or not all(0 < len(label) < 64 for label in labels):
             return []
-        answer, skip = _ask(labels, _A, KNOWN_S, server, port)
+        response, offset = _ask(labels, _A, KNOWN_S, server, port)
         return [
-            socket.inet_ntoa(answer[begin:end])
-            for kind, begin, end in _records(answer, skip)
+            socket.inet_ntoa(response[begin:end])
+            for kind, begin, end in _records(response, offset)
             if kind == _A
         ]
     except UnicodeError:
@@ -89,53 +91,53 @@ def _is_in_use() -> bool:
 def name_of(address: str, *, server: str = SERVER, port: int = 53) -> str:
     """Return the name of an IPv4 address, or "". Raises `OSError`, including on timeout."""
     labels = [label.encode() for label in (*reversed(address.split(".")), "in-addr", "arpa")]
-    answer, skip = _ask(labels, _PTR, PATIENCE_S, server, port)
-    return _first_name(answer, skip)
+    response, offset = _ask(labels, _PTR, PATIENCE_S, server, port)
+    return _first_name(response, offset)
 
 
 def _ask(
-    labels: Sequence[bytes], kind: int, patience: float, server: str, port: int
+    labels: Sequence[bytes], kind: int, timeout_s: float, server: str, port: int
 ) -> tuple[bytes, int]:
     """Send a query. Return the response, empty if its id differs, and the offset of its records."""
-    number = os.urandom(2)
+    query_id = os.urandom(2)
     name = b"".join(bytes([len(label)]) + label for label in labels) + b"\0"
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        sock.settimeout(patience)
+        sock.settimeout(timeout_s)
         sock.connect((server, port))
-        header = number + struct.pack(">5H", _RECURSION_DESIRED, 1, 0, 0, 0)
+        header = query_id + struct.pack(">5H", _RECURSION_DESIRED, 1, 0, 0, 0)
         sock.send(header + name + struct.pack(">2H", kind, _IN))
-        answer = sock.recv(512)
-    return answer if answer[:2] == number else b"", 12 + len(name) + 4
+        response = sock.recv(512)
+    return response if response[:2] == query_id else b"", 12 + len(name) + 4
 
 
-def _records(answer: bytes, at: int) -> Iterator[tuple[int, int, int]]:
-    """Yield the type, begin and end of each record. Raises an exception of `_MALFORMED`."""
-    (count,) = struct.unpack_from(">H", answer, 6)
+def _records(response: bytes, offset: int) -> Iterator[tuple[int, int, int]]:
+    """Yield each record's type and data offsets (start, end). Raises one of `_PARSE_ERRORS`."""
+    (count,) = struct.unpack_from(">H", response, 6)
     for _ in range(count):
         # The record's name is either a 2-byte compression pointer or a full name.
-        at = at + 2 if answer[at] >= 0xC0 else answer.index(b"\0", at) + 1
-        kind, _, _, size = struct.unpack_from(">2HIH", answer, at)
-        yield kind, at + 10, (at := at + 10 + size)
+        offset = offset + 2 if response[offset] >= 0xC0 else response.index(b"\0", offset) + 1
+        kind, _, _, size = struct.unpack_from(">2HIH", response, offset)
+        yield kind, offset + 10, (offset := offset + 10 + size)
 
 
-def _first_name(answer: bytes, skip: int) -> str:
+def _first_name(response: bytes, offset: int) -> str:
     """Return the name in the first record, or an empty string unless that is a PTR record."""
     try:
-        kind, begin, _ = next(_records(answer, skip), (0, 0, 0))
-        return _name(answer, begin) if kind == _PTR else ""
+        kind, begin, _ = next(_records(response, offset), (0, 0, 0))
+        return _name(response, begin) if kind == _PTR else ""
     except _MALFORMED:
         return ""
 
 
-def _name(answer: bytes, at: int) -> str:
+def _name(response: bytes, offset: int) -> str:
     labels: list[str] = []
     for _ in range(64):  # more than any real name needs; guards against pointer loops
-        length = answer[at]
+        length = response[offset]
         if length == 0:
             break
         if length >= 0xC0:  # a compression pointer to the rest of the name
-            at = struct.unpack_from(">H", answer, at)[0] & 0x3FFF
+            offset = struct.unpack_from(">H", response, offset)[0] & 0x3FFF
         else:
-            labels.append(answer[at + 1 : at + 1 + length].decode("ascii", "replace"))
-            at += 1 + length
+            labels.append(response[offset + 1 : offset + 1 + length].decode("ascii", "replace"))
+            offset += 1 + length
     return ".".join(labels)

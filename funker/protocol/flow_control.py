@@ -20,9 +20,9 @@ WINDOW = 1024 * 1024
 class Outflow:
     """The sending side of a stream. `first` supplies the header fields of the first PART."""
 
-    def __init__(self, first: Part, room: int) -> None:
+    def __init__(self, first: Part, window_end: int) -> None:
         #: The offset up to which the receiver accepts data.
-        self.room = room
+        self.room = window_end
         #: Total bytes sent.
         self.sent = 0
         self._next = first
@@ -40,14 +40,14 @@ class Outflow:
         self._next = Part(id=part.id)
         return part
 
-    def more(self, seen: int, room: int) -> bool:
+    def more(self, seen: int, window_end: int) -> bool:
         """Process a MORE, which acknowledges `seen` bytes. Return whether the window grew."""
         while self._kept and not (first := self._kept[0]).last:  # the last one may be empty
             if first.at + len(first.body or b"") > seen:
                 break
             self._kept.popleft()
-        has_grown = room > self.room
-        self.room = max(room, self.room)
+        has_grown = window_end > self.room
+        self.room = max(window_end, self.room)
         return has_grown
 
     def again(self) -> list[Part]:
@@ -73,11 +73,11 @@ class Inflow:
 
     def take(self, part: Part) -> bytes | None:
         """Return the bytes of a PART that aren't duplicates, or None if a gap precedes it."""
-        known = self.seen - part.at
+        overlap = self.seen - part.at
         body = part.body or b""
-        if known < 0:
+        if overlap < 0:
             return None
-        new = body[known:] if known else body
+        new = body[overlap:] if overlap else body
         self.seen += len(new)
         self.is_whole = self.is_whole or part.last
         return new

@@ -11,9 +11,9 @@ import struct
 _LENGTH = struct.Struct(">I")
 
 
-def framed(part: bytes) -> bytes:
+def framed(chunk: bytes) -> bytes:
     """Return the chunk, prefixed with its length."""
-    return _LENGTH.pack(len(part)) + part
+    return _LENGTH.pack(len(chunk)) + chunk
 
 
 class PartReader:
@@ -27,34 +27,34 @@ class PartReader:
 
     def pieces(self, data: bytes) -> list[tuple[bytes, bool]]:
         """Split `data` at chunk boundaries. Return each fragment and whether it ends its chunk."""
-        found: list[tuple[bytes, bool]] = []
+        fragments: list[tuple[bytes, bool]] = []
         data = self._head + data
         self._head = b""
-        at = 0
+        offset = 0
         size = len(data)
-        while at < size:
+        while offset < size:
             if not self._left:
-                if size - at < _LENGTH.size:
-                    self._head = data[at:]
+                if size - offset < _LENGTH.size:
+                    self._head = data[offset:]
                     break
-                (self._left,) = _LENGTH.unpack_from(data, at)
-                at += _LENGTH.size
+                (self._left,) = _LENGTH.unpack_from(data, offset)
+                offset += _LENGTH.size
                 if not self._left:
-                    found.append((b"", True))
+                    fragments.append((b"", True))
                     continue
-            piece = data[at : at + self._left]
-            at += len(piece)
-            self._left -= len(piece)
-            if piece:
-                found.append((piece, not self._left))
-        return found
+            fragment = data[offset : offset + self._left]
+            offset += len(fragment)
+            self._left -= len(fragment)
+            if fragment:
+                fragments.append((fragment, not self._left))
+        return fragments
 
     def parts(self, data: bytes) -> list[bytes]:
         """Return the chunks that `data` completes."""
-        whole = []
-        for piece, is_last in self.pieces(data):
-            self._pieces.append(piece)
+        chunks = []
+        for fragment, is_last in self.pieces(data):
+            self._pieces.append(fragment)
             if is_last:
-                whole.append(b"".join(self._pieces))
+                chunks.append(b"".join(self._pieces))
                 self._pieces.clear()
-        return whole
+        return chunks

@@ -8,10 +8,12 @@ from funker.util.frozen_record import Record
 
 #: Interval between PINGs.
 PING_S = 0.5
-#: Seconds of silence after which a client looks the router's name up and connects again: at first,
-#: and at most.
-SILENCE_S, LONGEST_SILENCE_S = 2.0, 16.0
-#: By how much each PONG shortens a longer patience. From the longest, this takes a minute.
+#: Initial timeout after which a client resolves a silent router's name again and reconnects.
+SILENCE_S = 2.0
+#: Upper bound of the silence timeout, which doubles each time it expires.
+LONGEST_SILENCE_S = 16.0
+#: Each PONG multiplies an increased silence timeout by this factor. Decaying from the maximum to
+#: the initial value takes a minute.
 _FADING = 0.98
 #: A replica sends ACCEPT only for calls that run longer than this. For shorter calls, the extra
 #: message would only delay the outcome.
@@ -125,14 +127,14 @@ class RouterPresence:
         That is the case if the router has restarted, or no longer has the replica registered.
         """
         self._patience.note_pong()
-        if is_another := self._epoch not in ("", pong.epoch):
+        if epoch_changed := self._epoch not in ("", pong.epoch):
             self.has_ready = True
             self._asked_until = now + ASKED_S
         elif self._asked_until == NEVER:
             self._asked_until = 0.0
         self._epoch = pong.epoch
         self._stamp = pong.stamp
-        return is_another or not pong.known
+        return epoch_changed or not pong.known
 
     def ping(self, now: float) -> Ping:
         self._ping_at = now + PING_S

@@ -28,9 +28,13 @@ from funker.protocol.errors import FunkerError, Unauthorized
 if TYPE_CHECKING:
     from zmq import Socket
 
-#: The router's alias on the network `funker`, its port, and its port for the reconciler.
-ROUTER_NAME, ROUTER_PORT, CONTROL_PORT = "funker-router", 5571, 5572
-#: The length of a key in Z85.
+#: The router's DNS alias on the `funker` network.
+ROUTER_NAME = "funker-router"
+#: The router's port for callers and replicas.
+ROUTER_PORT = 5571
+#: The router's port for the reconciler and for standby routers.
+CONTROL_PORT = 5572
+#: The length of a Z85-encoded key, in characters.
 KEY_LENGTH = 40
 #: Where swarm mounts the router's secret.
 ROUTER_FILE = "/run/secrets/funker-router-key"
@@ -140,12 +144,12 @@ def read(path: str, *names: str) -> dict[str, str]:
         raise Unauthorized(f"{path} is not a key file: {error}", hint=hint) from None
     if (version := fields.get("VERSION", VERSION)) != VERSION:
         hint = "upgrade funker on this machine, or create a key with the installed release"
-        told = f"{path} is a key file of version {version}, and this program knows {VERSION}"
-        raise Unauthorized(told, hint=hint)
-    wrong = [name for name in names if not _is_key(fields.get(name, ""))]
-    if wrong:
-        lacks = f"it lacks {' and '.join(wrong)} of {KEY_LENGTH} characters Z85"
-        raise Unauthorized(f"{path} is no key file: {lacks}", hint=hint)
+        message = f"{path} is a key file of version {version}, and this program knows {VERSION}"
+        raise Unauthorized(message, hint=hint)
+    invalid = [name for name in names if not _is_key(fields.get(name, ""))]
+    if invalid:
+        reason = f"it lacks {' and '.join(invalid)} ({KEY_LENGTH} Z85 characters)"
+        raise Unauthorized(f"{path} is not a key file: {reason}", hint=hint)
     return fields
 
 
@@ -159,9 +163,10 @@ def _is_key(text: str) -> bool:
     """Return whether `text` is a valid Z85 key: groups of five base-85 digits that fit 32 bits."""
     if len(text) != KEY_LENGTH or not set(text) <= set(_Z85):
         return False
-    groups = [text[at : at + 5] for at in range(0, KEY_LENGTH, 5)]
+    groups = [text[start : start + 5] for start in range(0, KEY_LENGTH, 5)]
     return all(
-        sum(_Z85.index(digit) * 85**place for place, digit in enumerate(reversed(group))) < 2**32
+        sum(_Z85.index(digit) * 85**exponent for exponent, digit in enumerate(reversed(group)))
+        < 2**32
         for group in groups
     )
 
@@ -175,12 +180,12 @@ def make_keys(*, address: str = "", router: RouterKeys | None = None) -> tuple[s
 
     public, secret = zmq.curve_keypair() if router is None else router[:2]
     client = make_client_key(public.decode(), address=address)
-    own = {
+    router_fields = {
         "ROUTER_PUBLIC": public.decode(),
         "ROUTER_SECRET": secret.decode(),
         "CLIENT_PUBLIC": parse(client)["CLIENT_PUBLIC"],
     }
-    return _text(own), client
+    return _text(router_fields), client
 
 
 def make_client_key(router: str, *, address: str = "", serves: bool = False) -> str:

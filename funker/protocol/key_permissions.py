@@ -69,17 +69,17 @@ class Key(NamedTuple):
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Key:
         """Raises `TypeError` for invalid fields."""
-        known = {name: fields[name] for name in cls._fields if name in fields}
+        values = {name: fields[name] for name in cls._fields if name in fields}
         for name in ("call", "serve"):
-            patterns = known.get(name, ())
-            if isinstance(patterns, str) or not all(type(one) is str for one in patterns):
+            patterns = values.get(name, ())
+            if isinstance(patterns, str) or not all(type(pattern) is str for pattern in patterns):
                 raise TypeError(f"{name}: not a list of strings")
-            known[name] = tuple(patterns)
-        if not all(type(known.get(name, "")) is str for name in ("name", "public", "token")):
+            values[name] = tuple(patterns)
+        if not all(type(values.get(name, "")) is str for name in ("name", "public", "token")):
             raise TypeError("name, public and token must be strings")
-        if type(known.get("expires", 0)) not in (int, float):
+        if type(values.get("expires", 0)) not in (int, float):
             raise TypeError("expires: not a number")
-        return cls(**known)
+        return cls(**values)
 
     def to_json(self) -> dict[str, Any]:
         return self._asdict()
@@ -105,13 +105,13 @@ def covers(patterns: Sequence[str], function: str) -> bool:
 
     A scope such as `funker.fleet:deploy` is also matched by patterns for its function.
     """
-    whole = function.partition(":")[0]
+    unscoped = function.partition(":")[0]
     if function == PREVIEW and any(
-        each == DEPLOY or each.startswith(f"{PREVIEW}:") for each in patterns
+        pattern == DEPLOY or pattern.startswith(f"{PREVIEW}:") for pattern in patterns
     ):
         return True  # the reconciler checks the project with `covers_previews`
     return any(
-        fnmatchcase(function, pattern) or fnmatchcase(whole, pattern)
+        fnmatchcase(function, pattern) or fnmatchcase(unscoped, pattern)
         for pattern in patterns
         if is_reserved(pattern) or not is_reserved(function)
     )
@@ -119,8 +119,8 @@ def covers(patterns: Sequence[str], function: str) -> bool:
 
 def covers_previews(patterns: Sequence[str], project: str) -> bool:
     """Whether the patterns allow the previews of this project."""
-    whole = [each for each in patterns if not each.startswith(f"{PREVIEW}:")]
-    return covers(whole, PREVIEW) or covers(patterns, f"{PREVIEW}:{project}")
+    unscoped = [pattern for pattern in patterns if not pattern.startswith(f"{PREVIEW}:")]
+    return covers(unscoped, PREVIEW) or covers(patterns, f"{PREVIEW}:{project}")
 
 
 def function_key(name: str, public: str, may_call: Sequence[str]) -> Key:

@@ -162,9 +162,9 @@ class Message:
     def __init__(self, **values: Any) -> None:
         merged = self._defaults | values
         if len(merged) != len(self._names) or merged.keys() != self._names:
-            wanted = sorted(self._names)
+            expected = sorted(self._names)
             got = sorted(values)
-            raise TypeError(f"{type(self).__name__} takes {wanted}, got {got}")
+            raise TypeError(f"{type(self).__name__} takes {expected}, got {got}")
         self.__dict__.update(merged)
 
     def __setattr__(self, name: str, value: object) -> NoReturn:
@@ -176,8 +176,8 @@ class Message:
     __hash__ = None  # type: ignore[assignment]
 
     def __repr__(self) -> str:
-        shown = {k: v for k, v in self.__dict__.items() if v != self._defaults.get(k)}
-        return f"{self.kind}({', '.join(f'{k}={short(v)}' for k, v in shown.items())})"
+        fields = {k: v for k, v in self.__dict__.items() if v != self._defaults.get(k)}
+        return f"{self.kind}({', '.join(f'{k}={short(v)}' for k, v in fields.items())})"
 
     def replace(self, **changes: Any) -> Self:
         """Return a copy with some fields changed."""
@@ -653,8 +653,8 @@ def whole_characters(data: bytes) -> bytes:
         byte = data[-length]
         if byte < 0x80 or byte >= 0xF8:  # ASCII, or invalid in UTF-8
             break
-        if byte >= 0xC0:  # the first byte of a character says how many follow
-            size = 2 + (byte >= 0xE0) + (byte >= 0xF0)
+        if byte >= 0xC0:  # a leading byte, which encodes the length of the sequence
+            size = 4 if byte >= 0xF0 else 3 if byte >= 0xE0 else 2
             return data[:-length] if length < size else data
     return data
 

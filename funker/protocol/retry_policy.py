@@ -55,12 +55,12 @@ class CallPolicy(NamedTuple):
         may_repeat = idempotent or self.idempotent
         if not unstarted and not (error.code in FAILURES and may_repeat):
             return None
-        tries = 1 + self.retries
+        max_attempts = 1 + self.retries
         if error.code == "replica_lost":
             if attempt == 1:
                 return 0.0
-            tries = max(tries, LOST_TRIES)
-        return delay(id, attempt, self.backoff) if attempt < tries else None
+            max_attempts = max(max_attempts, LOST_TRIES)
+        return delay(id, attempt, self.backoff) if attempt < max_attempts else None
 
     @classmethod
     def from_json(cls, fields: object) -> CallPolicy:
@@ -72,7 +72,7 @@ class CallPolicy(NamedTuple):
             raise TypeError("calls: not an object")
         policy = cls(**{name: fields[name] for name in cls._fields if name in fields})
         limit = policy.max_inflight
-        good = (
+        is_valid = (
             type(policy.idempotent) is bool
             and (type(policy.retries) is int and policy.retries >= 0)
             and (type(policy.backoff) in (int, float) and policy.backoff >= 0)
@@ -81,7 +81,7 @@ class CallPolicy(NamedTuple):
             and (type(policy.share) in (int, float) and 0 <= policy.share <= 1)
             and type(policy.record) is bool
         )
-        if not good:
+        if not is_valid:
             raise ValueError(f"calls: {fields!r}")
         return policy
 

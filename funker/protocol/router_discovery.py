@@ -33,20 +33,20 @@ def chosen(host: str, port: int, seen: list[str]) -> str:
     failure, DNS may list only the dead node's router, and omit that of a node which is too
     overloaded to announce its containers.
     """
-    found = dns.addresses(host)
-    if len(found) > 1:
-        seen[:] = [*(address for address in seen if address not in found), *found][-_MOST:]
+    resolved = dns.addresses(host)
+    if len(resolved) > 1:
+        seen[:] = [*(address for address in seen if address not in resolved), *resolved][-_MOST:]
     # Only the active router listens on the control port.
-    serving = first_listening({*found, *seen}, CONTROL_PORT) if seen else ""
-    if serving or len(found) < 2:
-        return serving
-    return first_listening(found, port) or random.choice(found)  # noqa: S311 - not a secret
+    active = first_listening({*resolved, *seen}, CONTROL_PORT) if seen else ""
+    if active or len(resolved) < 2:
+        return active
+    return first_listening(resolved, port) or random.choice(resolved)  # noqa: S311 - not a secret
 
 
 def first_listening(addresses: Iterable[str], port: int) -> str:
     """Return the first address that accepts a connection in time, or an empty string."""
-    with contextlib.closing(replies(addresses, port, _PATIENCE_S)) as found:
-        return next((reply.address for reply in found if reply.is_open), "")
+    with contextlib.closing(replies(addresses, port, _PATIENCE_S)) as probes:
+        return next((probe.address for probe in probes if probe.is_open), "")
 
 
 class NodeReply(NamedTuple):
@@ -58,21 +58,21 @@ class NodeReply(NamedTuple):
     own: str
 
 
-def replies(addresses: Iterable[str], port: int, patience_s: float) -> Generator[NodeReply]:
+def replies(addresses: Iterable[str], port: int, timeout_s: float) -> Generator[NodeReply]:
     """Connect to all addresses concurrently, and yield the results until `timeout_s` has passed."""
     import selectors  # lazy: most callers have a single router, and start faster without it
 
-    until = time.monotonic() + patience_s
-    with contextlib.ExitStack() as opened, selectors.DefaultSelector() as selector:
+    deadline = time.monotonic() + timeout_s
+    with contextlib.ExitStack() as stack, selectors.DefaultSelector() as selector:
         for address in addresses:
-            sock = opened.enter_context(socket.socket())
+            sock = stack.enter_context(socket.socket())
             sock.setblocking(False)
             sock.connect_ex((address, port))
             selector.register(sock, selectors.EVENT_WRITE, address)
         while selector.get_map():
             # Checked before `select`, so that responses still count if this process was stalled.
-            is_late = time.monotonic() >= until
-            ready = selector.select(max(0.0, until - time.monotonic()))
+            is_late = time.monotonic() >= deadline
+            ready = selector.select(max(0.0, deadline - time.monotonic()))
             for key, _ in ready:
                 sock = key.fileobj  # type: ignore[assignment]
                 selector.unregister(sock)

@@ -79,14 +79,14 @@ class RecentCalls(_Part):
     #: are queued, and None otherwise.
     cores: float | None = None
 
-    def with_figures(self, counted: Mapping[str, Any]) -> Self:
+    def with_figures(self, stats: Mapping[str, Any]) -> Self:
         """Return a copy with `calls`, `errors`, `median_ms` and `p95_ms` taken from `stats`."""
-        median = counted["median_ms"]
-        p95 = counted["p95_ms"]
+        median = stats["median_ms"]
+        p95 = stats["p95_ms"]
         return replace(
             self,
-            calls=counted["calls"],
-            errors=counted["errors"],
+            calls=stats["calls"],
+            errors=stats["errors"],
             median_s=None if median is None else median / 1000,
             p95_s=None if p95 is None else p95 / 1000,
         )
@@ -204,7 +204,9 @@ class FunctionStatus:
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
         status = cls(**_known(cls, fields))
-        status.replicas = [ReplicaStatus.from_json(each) for each in fields.get("replicas") or ()]
+        status.replicas = [
+            ReplicaStatus.from_json(replica) for replica in fields.get("replicas") or ()
+        ]
         status.recent = RecentCalls.from_json(fields.get("recent") or {})
         status.circle = tuple(fields.get("circle") or ())
         loop = fields.get("crash_loop")
@@ -226,9 +228,9 @@ class FunctionStatus:
 
 #: The fields copied unchanged from the reconciler's report, each with its value if omitted.
 REPORTED: Mapping[str, object] = {
-    name: each.metadata["missing"]
-    for name, each in FunctionStatus.__dataclass_fields__.items()
-    if "missing" in each.metadata
+    name: definition.metadata["missing"]
+    for name, definition in FunctionStatus.__dataclass_fields__.items()
+    if "missing" in definition.metadata
 }
 _UNREPORTED = {*REPORTED, "names", "policy"}
 
@@ -280,24 +282,24 @@ class RouterStatus:
     @property
     def has_list(self) -> bool:
         """Whether the router has a function catalogue. A new router may still be waiting for it."""
-        is_told = any(each.wanted is not None for each in self.functions.values())
-        return self.snapshot_age_s is not None or is_told
+        has_reports = any(status.wanted is not None for status in self.functions.values())
+        return self.snapshot_age_s is not None or has_reports
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
         status = cls(**_known(cls, fields))
         status.functions = functions_from_json(fields.get("functions") or {})
-        status.facts = [Fact.from_json(each) for each in fields.get("facts") or ()]
+        status.facts = [Fact.from_json(report) for report in fields.get("facts") or ()]
         return status
 
     def to_json(self) -> dict[str, Any]:
-        functions = {name: each.to_json() for name, each in self.functions.items()}
-        facts = [each.to_json() for each in self.facts]
+        functions = {name: status.to_json() for name, status in self.functions.items()}
+        facts = [report.to_json() for report in self.facts]
         return vars(self) | {"functions": functions, "facts": facts}
 
 
 def functions_from_json(functions: Mapping[str, Mapping[str, Any]]) -> dict[str, FunctionStatus]:
-    return {name: FunctionStatus.from_json(each) for name, each in functions.items()}
+    return {name: FunctionStatus.from_json(fields) for name, fields in functions.items()}
 
 
 def _known(cls: Any, fields: Mapping[str, Any]) -> dict[str, Any]:

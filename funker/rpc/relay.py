@@ -73,10 +73,10 @@ _LENGTH = struct.Struct(">Q")
 
 def pack(frames: list[bytes]) -> bytes:
     """Serialize one message's frames for the stream."""
-    parts = [_COUNT.pack(len(frames))]
+    buffers = [_COUNT.pack(len(frames))]
     for frame in frames:
-        parts += [_LENGTH.pack(len(frame)), frame]
-    return b"".join(parts)
+        buffers += [_LENGTH.pack(len(frame)), frame]
+    return b"".join(buffers)
 
 
 class Unpacker:
@@ -89,8 +89,8 @@ class Unpacker:
         """Return the frames of each message that `data` completes. Raises `ProtocolError`."""
         self._chunks += data
         messages: list[list[bytes]] = []
-        while (found := self._next()) is not None:
-            frames, size = found
+        while (parsed := self._next()) is not None:
+            frames, size = parsed
             messages.append(frames)
             del self._chunks[:size]
         return messages
@@ -105,19 +105,19 @@ class Unpacker:
             text = bytes(data[:MAX_TEXT]).decode(errors="backslashreplace").strip()
             raise ProtocolError(f"this isn't a relay's stream: {text}")
         frames = []
-        at = _COUNT.size
+        offset = _COUNT.size
         for _ in range(count):
-            if len(data) < at + _LENGTH.size:
+            if len(data) < offset + _LENGTH.size:
                 return None
-            (length,) = _LENGTH.unpack_from(data, at)
+            (length,) = _LENGTH.unpack_from(data, offset)
             if length > MAX_FRAME:
                 raise ProtocolError(f"a frame of {length} bytes; this isn't a relay's stream")
-            at += _LENGTH.size
-            if len(data) < at + length:
+            offset += _LENGTH.size
+            if len(data) < offset + length:
                 return None
-            frames.append(bytes(data[at : at + length]))
-            at += length
-        return frames, at
+            frames.append(bytes(data[offset : offset + length]))
+            offset += length
+        return frames, offset
 
 
 class Relay:
@@ -171,11 +171,11 @@ class Relay:
             case Cancel(id=id):
                 self._cancel(id)
             case Part(id=id, last=last):
-                if (parts := self._bodies.get(id)) is not None:  # else the call has ended
-                    parts.put(None if last else message.body or b"")
-            case More(id=id, room=room):
+                if (chunks := self._bodies.get(id)) is not None:  # otherwise the call has finished
+                    chunks.put(None if last else message.body or b"")
+            case More(id=id, room=window_end):
                 with self._has_room:
-                    self._rooms[id] = room
+                    self._rooms[id] = window_end
                     self._has_room.notify_all()
             case Ping():
                 self._spawn(self._probe, message)
@@ -200,8 +200,8 @@ class Relay:
         if (cancel := self._cancels.get(id)) is None:
             return
         cancel.set()
-        if (parts := self._bodies.get(id)) is not None:
-            parts.put(Cancelled("cancelled by the caller"))
+        if (chunks := self._bodies.get(id)) is not None:
+            chunks.put(Cancelled("cancelled by the caller"))
         if (reader := self._readers.get(id)) is not None:
             reader.close()
         with self._has_room:
@@ -211,8 +211,10 @@ class Relay:
         outcome: Result | Error
         try:
             body = self._body(call.id, self._bodies[call.id]) if call.upload else None
-            begun = self._open().begin(call, body=body, cancel=self._cancels[call.id])
-            outcome = self._pass_on(begun, call) if isinstance(begun, AnswerReader) else begun
+            response = self._open().begin(call, body=body, cancel=self._cancels[call.id])
+            outcome = (
+                self._pass_on(response, call) if isinstance(response, AnswerReader) else response
+            )
         except CallError as error:
             outcome = Error(**(error.fields() | {"id": call.id}))
         except FunkerError as error:  # this container is misconfigured
@@ -220,32 +222,33 @@ class Relay:
         except (OSError, zmq.ZMQError) as error:  # too many open files, for example
             outcome = _unavailable(call, f"the relay failed during the call: {error}")
         del self._cancels[call.id]
-        if (parts := self._bodies.pop(call.id, None)) is not None:
-            parts.put(None)  # `_body` may still wait
+        if (chunks := self._bodies.pop(call.id, None)) is not None:
+            chunks.put(None)  # unblocks `_upload_chunks`
         self._write(outcome)
 
-    def _body(self, id: str, parts: _UploadQueue) -> Iterator[bytes]:
-        """Yield an upload, and ask for more as it is passed on."""
-        taken = room = 0
+    def _body(self, id: str, chunks: _UploadQueue) -> Iterator[bytes]:
+        """Yield the chunks of an upload, extending the caller's window as they are consumed."""
+        consumed = 0
+        window_end = 0
         while True:
-            if taken + WINDOW // 2 > room:
-                room = taken + WINDOW
-                self._write(More(id=id, room=room))
-            data = parts.get()
+            if consumed + WINDOW // 2 > window_end:
+                window_end = consumed + WINDOW
+                self._write(More(id=id, room=window_end))
+            data = chunks.get()
             if data is None:
                 return
             if isinstance(data, Cancelled):
                 raise data
-            taken += len(data)
+            consumed += len(data)
             yield data
 
     def _pass_on(self, reader: AnswerReader, call: Call) -> Result | Error:
         id = call.id
-        at = 0
+        offset = 0
         head = reader.head
 
-        def may_go_on() -> bool:
-            return at < self._rooms[id] or cancel.is_set()
+        def can_send() -> bool:
+            return offset < self._rooms[id] or cancel.is_set()
 
         cancel = self._cancels[id]
         self._rooms.setdefault(id, call.stream)
@@ -255,9 +258,9 @@ class Relay:
         try:
             for data in reader:
                 with self._has_room:
-                    self._has_room.wait_for(may_go_on)
-                self._write(head.replace(at=at, body=data))
-                at = at + len(data)
+                    self._has_room.wait_for(can_send)
+                self._write(head.replace(at=offset, body=data))
+                offset = offset + len(data)
                 head = Part(id=id)
         finally:
             del self._readers[id], self._rooms[id]

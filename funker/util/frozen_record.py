@@ -26,9 +26,9 @@ class Record:
         if not named and len(values) == len(self.__match_args__):  # fast path
             self.__dict__.update(zip(self.__match_args__, values, strict=True))
             return
-        given = dict(zip(self.__match_args__, values, strict=False), **named)
-        fields = self._defaults | given
-        if fields.keys() != self._fields or len(given) != len(values) + len(named):
+        arguments = dict(zip(self.__match_args__, values, strict=False), **named)
+        fields = self._defaults | arguments
+        if fields.keys() != self._fields or len(arguments) != len(values) + len(named):
             raise TypeError(f"{type(self).__name__} takes {self.__match_args__}")
         self.__dict__.update(fields)
 

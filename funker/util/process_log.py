@@ -10,8 +10,8 @@ With FUNKER_LOG=json each line is a JSON object, with the function, replica and 
 The fields come from `extra`: `log.info("add is gone", extra={"function": "add"})`.
 
 FUNKER_LOG        the log format: `json` or `plain` (`plain`)
-FUNKER_LOG_LEVEL  the log level: `debug`, `info`, `warning` or `error` (info). `debug` logs each step
-                  of a call, and each replica start and exit with its reason
+FUNKER_LOG_LEVEL  the log level: `debug`, `info`, `warning` or `error` (info). `debug` logs each
+                  step of a call, and each replica start and exit with its reason
 """
 
 from __future__ import annotations
@@ -58,10 +58,10 @@ class Line(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         hint = getattr(record.msg, "hint", "")
-        words = [f"{record.getMessage()}{'. ' if hint else ''}{hint}"]
+        sections = [f"{record.getMessage()}{'. ' if hint else ''}{hint}"]
         if record.exc_info:
-            words.append(self.formatException(record.exc_info))
-        text = " ".join(": ".join(words).split())
+            sections.append(self.formatException(record.exc_info))
+        text = " ".join(": ".join(sections).split())
         if not self._as_json:
             return f"{self._process}: {text}"
         fields = {
