@@ -1,56 +1,56 @@
-"""The phases of a call, from CALL to ACK. Pure.
+"""The state machine of a call, from CALL to ACK. Pure.
 
-Only this module changes a call's phase. The phase also says which replica may have the call:
+Only this module changes a call's phase. The phase also determines which replica may hold the call:
 
-    RECOVERING  the replica chosen by an earlier router, if any
-    QUEUED      none: the call waits for a free replica
-    RETRYING    none: the call waits for the time of the next attempt
-    SENT        the replica chosen by this router; after BUSY, the call has not run
-    ASKED       the replica asked for the outcome; after BUSY, the call never arrived
-    RUNNING     the replica, where the handler may have started
-    ANSWERED    the replica, which keeps the outcome until the caller acknowledges it
+    RECOVERING  the replica that a previous router dispatched to, if any
+    QUEUED      none; the call is waiting for a free replica
+    RETRYING    none; the call is waiting for its next attempt
+    SENT        the replica that this router dispatched to; BUSY means that the call has not run
+    QUERIED     the replica that was queried for the outcome; BUSY means the call never arrived
+    RUNNING     the replica on which the handler may have started
+    COMPLETED   the replica, which retains the outcome until the caller acknowledges it
 
-Every phase but ANSWERED may also end the call: by an error of the router, or when the caller
-acknowledges the call or falls silent. ANSWERED ends when the caller acknowledges the outcome.
+In any phase but COMPLETED, the call can also end with a router error, an ACK from the caller, or
+the loss of the caller. COMPLETED ends when the caller acknowledges the outcome.
 
     from        to          when
     RECOVERING  QUEUED      no replica has the call, or the call may run twice
-    RECOVERING  ASKED       the notes of a router name a replica, and the replica is here
+    RECOVERING  QUERIED     a dispatch log names a replica, and that replica is connected
     RECOVERING  RUNNING     a replica reports the call as held, or as possibly run
     RECOVERING  RETRYING    as from QUEUED
     QUEUED      SENT        a replica is free
-    QUEUED      RETRYING    the function can't be loaded now, or the free replicas may not have the
-                            call, or the router doesn't know yet whether the key allows the call
-    QUEUED      RECOVERING  the caller returns from another router, which may have handed out the
+    QUEUED      RETRYING    the handler currently fails to load, no free replica is eligible for the
+                            call, or the router can't check the key's permissions yet
+    QUEUED      RECOVERING  the caller returns from another router, which may have dispatched the
                             call
     QUEUED      RUNNING     a replica reports the call as held
-    RETRYING    QUEUED      the time of the next attempt has come
+    RETRYING    QUEUED      the retry delay has elapsed
     RETRYING    RECOVERING  as from QUEUED
     RETRYING    RUNNING     as from QUEUED
     SENT        RUNNING     ACCEPT
-    SENT        ANSWERED    RESULT, or a final ERROR
+    SENT        COMPLETED   RESULT, or a final ERROR
     SENT        QUEUED      BUSY, or the call could not be sent
-    SENT        RETRYING    an ERROR or the replica's end, and the call has another attempt
-    SENT        ASKED       the replica reconnects without the call
-    SENT        RECOVERING  BUSY, and the caller has returned from another router meanwhile, which
-                            may have handed out the call; as from ASKED
-    ASKED       RUNNING     ACCEPT
-    ASKED       ANSWERED    as from SENT
-    ASKED       QUEUED      BUSY
-    ASKED       RETRYING    as from SENT
-    ASKED       RECOVERING  the replica named by the notes reconnects without the call
-    RUNNING     ANSWERED    as from SENT
+    SENT        RETRYING    an ERROR or the loss of the replica, and the call has attempts left
+    SENT        QUERIED     the replica reconnects without the call
+    SENT        RECOVERING  BUSY, and the caller has meanwhile returned from another router, which
+                            may have dispatched the call; as from QUERIED
+    QUERIED     RUNNING     ACCEPT
+    QUERIED     COMPLETED   as from SENT
+    QUERIED     QUEUED      BUSY
+    QUERIED     RETRYING    as from SENT
+    QUERIED     RECOVERING  the replica named in the dispatch log reconnects without the call
+    RUNNING     COMPLETED   as from SENT
     RUNNING     RETRYING    as from SENT
 
 Invariants:
 
-- At most one replica has a call. Another replica gets the call only if the first replica certainly
-  did not accept or start the call, or if the call may run twice.
-- Each caller hears exactly one outcome of each call, and each replica exactly one ACK.
-- An outcome followed by another attempt counts once, however often the replica repeats it.
-- The router sends, logs and remembers an error of its own once.
-- Once part of the body or of the answer has been passed on, the call ends with the replica, and has
-  no deadline here.
+- At most one replica holds a call. The call moves to another replica only if the first is known not
+  to have accepted or started it, or if the call may run twice.
+- The caller receives exactly one outcome per call, and the replica exactly one ACK.
+- An outcome that leads to a retry is counted once, however often the replica repeats it.
+- An error that the router generates is sent, logged and remembered once.
+- Once a chunk of the body or the result has been forwarded, the call is pinned to its replica and
+  fails with it, and the router no longer enforces the original deadline.
 """
 
 from __future__ import annotations
@@ -92,10 +92,11 @@ from funker.telemetry.payload_samples import BEGINNING
 
 log = logging.getLogger(__name__)
 
-#: Bytes above which the router drops the message of a running call, unless the call may run again.
+#: Once a call is running, the router frees a message larger than this, unless the call may run
+#: again.
 KEPT_BODY = 4096
 
-#: The table above.
+#: The allowed transitions, as in the module docstring.
 NEXT: Mapping[Phase, frozenset[Phase]] = {
     Phase.RECOVERING: frozenset({Phase.QUEUED, Phase.ASKED, Phase.RUNNING, Phase.RETRYING}),
     Phase.QUEUED: frozenset({Phase.SENT, Phase.RETRYING, Phase.RECOVERING, Phase.RUNNING}),
@@ -119,14 +120,14 @@ NEXT: Mapping[Phase, frozenset[Phase]] = {
 
 
 def enter(call: OpenCall, phase: Phase) -> None:
-    """Change the call's phase. Nothing else does."""
+    """Change the call's phase. All transitions go through this function."""
     assert phase in NEXT[call.phase], f"{call.id}: {call.phase.name} → {phase.name}"
     _log_step(call, phase)
     call.phase = phase
 
 
 def _log_step(call: OpenCall, then: Phase | Error | None) -> None:
-    """Log the call's next phase or error; None: the call is over."""
+    """Log the call's next phase or its error. `target` is None if the call has finished."""
     if log.isEnabledFor(logging.DEBUG):
         if isinstance(then, Error):
             step = f"{then.code}: {then.message}"
@@ -137,7 +138,7 @@ def _log_step(call: OpenCall, then: Phase | Error | None) -> None:
 
 
 class CallStates:
-    """Reacts to what callers and replicas say of calls, and to time. Collects `actions`."""
+    """Handles call-related messages and timeouts, and collects the resulting `actions`."""
 
     def __init__(
         self,
@@ -156,7 +157,7 @@ class CallStates:
     ) -> None:
         self.actions: list[Action] = []
         self.ended = EndedCalls()
-        #: Whether this router is ending, and returns waiting calls.
+        #: Whether the router is shutting down, and returns queued calls to their callers.
         self.is_closed = False
         self._open = calls
         self._visits = visits
@@ -171,7 +172,7 @@ class CallStates:
         self._limits = limits
         self._epoch = epoch
 
-    # The caller speaks
+    # Messages from the caller
 
     def on_call(self, peer: bytes, message: Call, frames: Sequence[bytes], now: float) -> None:
         known = self._open.get(message.id)
@@ -192,7 +193,7 @@ class CallStates:
         if ended is not None:
             self.ended.forget(message.id)
         if message.source not in ("", "mcp") and not self._access.may_serve(peer, JOBS):
-            message = message.replace(source="")  # handlers would take the call for a job's
+            message = message.replace(source="")  # prevents a caller from posing as a job
         caller = self._callers.meet(peer, now)
         call = OpenCall(message, caller, sum(map(len, frames[1:])), now)
         holder = self._replicas.orphan_holder(call.id) if message.resend else None
@@ -210,7 +211,7 @@ class CallStates:
             self._locate(call, message, now)
 
     def _on_repeated(self, call: OpenCall, peer: bytes, again: Call, now: float) -> None:
-        """The caller reconnects and asks again. The replica knows best, and repeats the answer."""
+        """Handle a resend of an open call. If a replica holds the call, it repeats its response."""
         if call.caller.peer != peer:
             call.caller.calls.pop(call.id, None)
             stalled = call.caller.stalled.pop(call.id, None)
@@ -229,13 +230,13 @@ class CallStates:
                 call.asked_elsewhere = again
             self._ask_for_outcome(call, now)
         elif again.resend:
-            # Another router may have handed out the call meanwhile.
+            # Another router may have dispatched the call in the meantime.
             self._locate(call, again, now)
 
     def on_cancel(self, peer: bytes, id: str, now: float) -> None:
         call = self._open.get(id)
         if call is None:
-            # The caller has cancelled the call during a change of routers, and sends it no more.
+            # The caller cancelled the call during a failover, and won't resend it.
             holder = self._replicas.orphan_holder(id)
             if holder is not None and self._access.may_see(peer, "", holder.function):
                 self.actions.append(Send(holder.peer, Cancel(id=id)))
@@ -256,11 +257,11 @@ class CallStates:
             self._deadlines.set(call.id, call.give_up_at)
 
     def on_ack(self, peer: bytes, id: str, frames: Sequence[bytes], now: float) -> None:
-        """The caller has the outcome, perhaps from elsewhere: the call is over."""
+        """Finish a call whose outcome the caller has received, possibly by another route."""
         self._on_ack(peer, id, now, lambda replica, _: self.actions.append(Send(replica, frames)))
 
     def on_acks(self, peer: bytes, ids: Sequence[str], now: float) -> None:
-        """The caller has several outcomes. Each replica gets a single ACK."""
+        """Handle a batched ACK. Each replica that supports batching receives a single ACK."""
         acks: dict[bytes, list[str]] = {}
         for id in ids:
             self._on_ack(
@@ -274,7 +275,7 @@ class CallStates:
                 self.actions += [Send(replica, Ack(id=id)) for id in its]
 
     def _on_ack(self, peer: bytes, id: str, now: float, tell: Callable[[bytes, str], None]) -> None:
-        """`tell(replica, id)` is called if a replica holds the outcome."""
+        """Calls `forward_ack(replica, id)` if a replica holds the outcome."""
         call = self._open.get(id)
         if call is None:
             if (holder := self._replicas.orphan_holder(id)) is not None:
@@ -289,16 +290,16 @@ class CallStates:
         if peer != caller and not (call.is_patient and self._access.is_same_owner(peer, caller)):
             return
         if call.replica is not None:
-            if call.phase is not Phase.ANSWERED:  # another replica or router has answered
+            if call.phase is not Phase.ANSWERED:  # the outcome came from another replica or router
                 self._tell_replica_cancel(call)
             tell(call.replica, id)
         self._close(call, now)
 
     def abandon(self, call: OpenCall, now: float) -> None:
-        """Drop, stop or acknowledge a call for a caller who is gone.
+        """Drop, cancel or acknowledge a call on behalf of a lost caller.
 
-        If the replica is silent as well, this router may be cut off. Then the router decides
-        nothing, since caller and replica may come back.
+        If the replica is silent as well, this router may be partitioned from both. It then only
+        forgets the call, because the caller and the replica may come back.
         """
         is_answered = call.phase is Phase.ANSWERED
         if not is_answered:
@@ -317,7 +318,7 @@ class CallStates:
         may_run_again = self._replicas.may_run_twice(call.message, call.function)
         self._close(call, now, STOPPED if may_run_again else error)
 
-    # The call waits, and is handed out
+    # Queueing and dispatch
 
     def _add(self, call: OpenCall) -> None:
         self._open[call.id] = call
@@ -327,7 +328,7 @@ class CallStates:
         self._deadlines.set(call.id, call.deadline)
 
     def _admit(self, call: OpenCall, now: float) -> None:
-        """Queue a new call, or tell the caller why not."""
+        """Queue a new call, or send the caller an error."""
         pool = self._scheduler.admit(call, now)
         if pool is UNDECIDED:
             call.function = call.message.function
@@ -340,7 +341,7 @@ class CallStates:
             self._on_queued(pool, now)
 
     def _wait_for_keys(self, call: OpenCall, now: float) -> None:
-        """Check again in a moment whether the caller's key allows the call."""
+        """Schedule another check of whether the caller's key permits the call."""
         if call.phase is not Phase.RETRYING:
             enter(call, Phase.RETRYING)
         self._deadlines.set(call.id, min(call.deadline, now + LOOK_S))
@@ -388,7 +389,7 @@ class CallStates:
             ]
 
     def close(self, now: float) -> None:
-        """Return all waiting calls, as proof for the next router that none has run."""
+        """Return all queued calls with BUSY, which proves to the next router that none has run."""
         self.is_closed = True
         for pool in self._replicas.pools.values():
             self.hand_out(pool, now)
@@ -400,9 +401,9 @@ class CallStates:
             self._forget(call)
 
     def _requeue(self, call: OpenCall, now: float, *, at_head: bool = True) -> None:
-        """Requeue a call that no replica has. The deadline stays.
+        """Requeue a call that no replica holds, keeping its deadline.
 
-        If another router may have handed out the call meanwhile, look for that replica instead.
+        If another router may have dispatched the call in the meantime, start recovery instead.
         """
         self.actions.append(NoteHandout(call.id, NOT_HANDED_OUT.peer))
         again = call.asked_elsewhere
@@ -437,21 +438,21 @@ class CallStates:
         self._requeue(call, now, at_head=False)
 
     def on_attached(self, caller: Caller, now: float) -> None:
-        """The caller echoes PONGs again: hand out the waiting calls."""
+        """Dispatch the stalled calls of a caller that is echoing PONGs again."""
         for pool in self._scheduler.unstall(caller, now):
             self.hand_out(pool, now)
 
     def fail_unloadable(self, pool: FunctionPool, now: float) -> None:
-        """Tell callers why no replica can load the function, instead of letting them wait."""
+        """Fail or retry queued calls if the handler can't be loaded, rather than let them wait."""
         error = self._scheduler.loading_error(pool, now)
         while error is not None and (call := pool.queue.pop()) is not None:
-            # This attempt has not started; earlier attempts may have.
+            # This attempt has not started, but earlier attempts may have.
             if not self._try_again(call, error.replace(retry_safe=True), now):
                 last = error.replace(retry_safe=not call.may_have_started)
                 self._end(call, _last_error(call, last), now)
 
     def fail_unserved(self, now: float) -> None:
-        """End calls of functions with replicas that can't start, or can't join this router."""
+        """Fail the calls of functions whose replicas can't start, or can't join this router."""
         for function in self._lookup.unserved:
             pool = self._replicas.pools.get(function)
             error = self._lookup.unserved_error(function, now)
@@ -459,7 +460,7 @@ class CallStates:
                 self._end(call, error.replace(retry_safe=not call.may_have_started), now)
 
     def resolve_again(self, waiting: FunctionPool, now: float) -> None:
-        """Resolve the names of waiting calls again, after the list of functions has changed."""
+        """Resolve the function names of queued calls again after the catalogue has changed."""
         while (call := waiting.queue.pop()) is not None:
             function = self._lookup.function_of(call, now)
             if function is UNDECIDED:
@@ -473,7 +474,7 @@ class CallStates:
             pool.queue.push_back(call.id, call, call.size, patient=call.is_patient)
             self.hand_out(pool, now)
 
-    # The replica speaks
+    # Messages from the replica
 
     def on_accept(self, peer: bytes, id: str, frames: Sequence[bytes], now: float) -> None:
         call = self._open.get(id)
@@ -497,16 +498,16 @@ class CallStates:
             call.has_message = False
         self.actions.append(Send(call.caller.peer, frames))
 
-    # Caller or replica streams
+    # Streams
 
     def on_stream(self, peer: bytes, id: str, frames: Sequence[bytes], now: float) -> None:
-        """Pass on a PART of the answer or of the caller's body, or a MORE for the other side."""
+        """Forward a PART or MORE between the caller and the replica."""
         call = self._open.get(id)
         if call is not None and peer == call.caller.peer:
-            if call.replica is not None:  # else the message is lost, and the caller repeats it
+            if call.replica is not None:  # otherwise drop the message; the caller retransmits it
                 self.actions.append(Send(call.replica, frames))
             return
-        # The replica streams the answer, or reads a streamed body. Both imply ACCEPT.
+        # The replica is streaming the result or reading an upload. Both imply ACCEPT.
         replica = self._replicas.get(peer)
         if call is not None and replica is not None:
             self._claim_from_other_router(call, replica)
@@ -515,7 +516,7 @@ class CallStates:
         self.on_accept(peer, id, frames, now)
 
     def _mark_streaming(self, call: OpenCall, now: float) -> None:
-        """Part of the call has crossed, so the call can't start again, and has no deadline here."""
+        """Mark the call as streaming: it can't be restarted, and its deadline is lifted."""
         if call.message.seen:
             return
         if call.message.visit:
@@ -529,14 +530,14 @@ class CallStates:
     def on_busy(self, peer: bytes, id: str, now: float) -> None:
         call = self._open.get(id)
         replica = self._replicas.get(peer)
-        # The replica answers the call before any question about the call.
+        # A replica responds to the dispatch before it responds to any query about the call.
         is_refused = call is not None and call.replica == peer and call.phase is Phase.SENT
         if call is not None and peer in call.questions and not is_refused:
             open_ones, asked_at = call.questions[peer]
             call.questions = {**call.questions, peer: (open_ones - 1, asked_at)}
         if call is None or call.replica != peer:
             if replica is not None:
-                # The router had already given up the call and freed the slot.
+                # The router has already finished the call and freed the slot.
                 self._replicas.on_slot_taken(replica, now)
             return
         if replica is not None:
@@ -553,27 +554,27 @@ class CallStates:
     def on_outcome(
         self, peer: bytes, id: str, frames: Sequence[bytes], now: float, error: Error | None = None
     ) -> None:
-        """The replica has a RESULT, or this error."""
+        """Handle a RESULT from a replica, or an ERROR if `error` is given."""
         call = self._open.get(id)
         replica = self._replicas.get(peer)
-        # The call did not start, so the replica doesn't have the call.
+        # A refused call never started, so the replica doesn't hold it.
         refused = error is not None and error.retry_safe
         if call is not None and replica is not None and not refused:
             self._claim_from_other_router(call, replica)
         if call is not None and call.replica == peer:
             self._on_own_outcome(call, error, frames, now, refused=refused)
             return
-        if call is not None:  # the outcome comes too late
+        if call is not None:  # the outcome is late
             self._count_unauthorized(peer, call)
             if replica is None and _may_come_from_other_router(call, peer):
-                return  # or too early: the replica repeats the outcome after READY
+                return  # or early, in which case the replica repeats it after READY
             self.actions.append(Send(peer, Ack(id=id)))
         elif id in self.ended:
             self._acknowledge_for_caller(id, peer)
         elif replica is None or refused:
             return
         else:
-            self._keep_orphan(id, replica, now)  # the caller may still ask
+            self._keep_orphan(id, replica, now)  # the caller may still resend the call
         if replica is not None:
             self._after_outcome(replica, now, refused=refused)
 
@@ -586,7 +587,7 @@ class CallStates:
         *,
         refused: bool,
     ) -> None:
-        """Pass on the outcome from the call's own replica, perhaps once more."""
+        """Handle an outcome from the replica that holds the call. It may be a duplicate."""
         if call.phase is Phase.ANSWERED:
             self.actions.append(Send(call.caller.peer, call.error or frames))
             return
@@ -596,7 +597,7 @@ class CallStates:
         if call.sent_at is not None and not (refused or call.message.visit):
             replica.pool.demand.service.add(now - call.sent_at, now)
         if error is not None and self._try_again(call, error, now):
-            # Acknowledge in the caller's place. The caller hears nothing of this attempt.
+            # Acknowledge on the caller's behalf. The caller never sees this attempt's error.
             call.failed_by |= {replica.peer}
             replica.calls.pop(call.id, None)
             self.actions.append(Send(replica.peer, Ack(id=call.id)))
@@ -605,7 +606,7 @@ class CallStates:
         self._after_outcome(replica, now, refused=refused)
 
     def _count_unauthorized(self, peer: bytes, call: OpenCall) -> None:
-        """Count peers that may not serve the call's function. Other strangers are merely late."""
+        """Count a rejection if the peer may not serve the function. Other peers are merely late."""
         if not self._access.may_serve(peer, call.function):
             self._access.refused += 1
 
@@ -627,26 +628,26 @@ class CallStates:
         enter(call, Phase.ANSWERED)
         call.error = error
         if call.message.seen and not call.is_patient:
-            # The replica keeps the outcome for this long.
+            # The replica retains the outcome for this long.
             call.deadline = call.give_up_at = now + HOLD_S
             self._deadlines.set(call.id, call.give_up_at)
         self._log(call, error, now, replica, frames)
 
     def _after_outcome(self, replica: Replica, now: float, *, refused: bool) -> None:
-        """Free the replica's slot, or let the replica go after the only call of its life.
+        """Free the replica's slot, or retire a one-shot replica after its call.
 
-        `refused`: the call did not start.
+        `refused` means that the call did not start.
         """
         if refused or not replica.ready.once:
             self._replicas.free_slot(replica)
             self.hand_out(replica.pool, now)
-        elif not replica.leaving:  # without a BYE, which could overtake the outcome
+        elif not replica.leaving:  # one-shot replicas send no BYE, which could overtake the outcome
             self._replicas.leave(replica, (*replica.calls, *replica.orphans))
             replica.pool.demand.departed(replica.ready.replica, now)
         if replica.leaving and not replica.calls and not replica.orphans:
             self._replicas.forget(replica.peer)
 
-    # The replica doesn't have the call, or is gone
+    # The replica doesn't hold the call, or is lost
 
     def on_unreachable(self, peer: bytes, id: str, now: float) -> None:
         call = self._open.get(id)
@@ -658,7 +659,7 @@ class CallStates:
                 return
             del replica.calls[id]
             self._replicas.remove_running(replica, id)
-        # The slot is free even if the call has ended: the replica will never mention the call.
+        # Free the slot even if the call has finished, because the replica never received it.
         self._replicas.free_slot(replica)
         self._replicas.set_aside(replica)
         if call is not None:
@@ -674,19 +675,19 @@ class CallStates:
         call.replica = None
         if call.phase is Phase.ANSWERED:
             self._answer_is_lost(call)
-            return  # the outcome is on the way to the caller, who may still ask
+            return  # the outcome was already sent to the caller, which may still resend the call
         error = _replica_lost(call, "the call may have run")
         if not self._try_again(call, error, now):
             self._end(call, _last_error(call, error), now)
 
     def _answer_is_lost(self, call: OpenCall) -> None:
-        """Tell the caller of a streamed answer that parts may be lost with the replica."""
+        """Notify the caller of a streamed result that chunks may have been lost with the replica."""
         if call.message.seen and call.error is None:
             call.error = _replica_lost(call, "part of the answer may be lost")
             self.actions.append(Send(call.caller.peer, call.error))
 
     def _try_again(self, call: OpenCall, error: Error, now: float) -> bool:
-        """Schedule the next attempt. Return False if the error is the outcome."""
+        """Schedule a retry. Return False if the error is final."""
         at = self._scheduler.next_try(call, error, now)
         if at is None:
             return False
@@ -698,12 +699,12 @@ class CallStates:
         self._deadlines.set(call.id, at)
         return True
 
-    # An earlier router had the call
+    # Recovery of calls from a previous router
 
     def _locate(self, call: OpenCall, again: Call, now: float) -> None:
-        """Find out where a resent call is if no known replica has the call.
+        """Locate a resent call that no known replica holds.
 
-        `call` may be new here. `again` is the caller's latest message.
+        `call` may be new to this router. `resend` is the caller's latest message.
         """
         is_new = call.id not in self._open
         note = self._recovery.note_of(call.id, again, now)
@@ -740,21 +741,21 @@ class CallStates:
             self._deadlines.set(call.id, min(call.deadline, now + LOOK_S))
 
     def _adopt(self, call: OpenCall, replica: Replica, now: float) -> None:
-        """Treat the call as handed out to this replica, and ask for the outcome."""
+        """Treat the call as dispatched to this replica, and query its outcome."""
         enter(call, Phase.ASKED if self._recovery.is_proof(call, now) else Phase.RUNNING)
         self._assign(call, replica)
         self._replicas.run_in_slot(replica, call.id)
         self._ask_for_outcome(call, now)
 
     def _claim_from_other_router(self, call: OpenCall, replica: Replica) -> None:
-        """Assign the call to a replica that an earlier router handed it to."""
+        """Assign the call to this replica if another router may have dispatched it there."""
         if _may_come_from_other_router(call, replica.peer) and self._may_have(call, replica):
             self._claim(call, replica)
 
     def _may_have(self, call: OpenCall, replica: Replica) -> bool:
-        """Return whether the replica may have the call.
+        """Return whether the replica can legitimately hold the call.
 
-        The replica must serve the function, and no other replica may have begun the answer.
+        The replica must serve the function, and no other replica may have begun to stream.
         """
         begun_by = call.message.accepted_by if call.message.seen else ""
         is_another = begun_by not in ("", replica.ready.replica)
@@ -777,7 +778,7 @@ class CallStates:
         self._deadlines.set(call.id, call.deadline)
 
     def _ask_for_outcome(self, call: OpenCall, now: float) -> None:
-        """Ask the replica for the outcome. Without the call, the replica says BUSY."""
+        """Query the replica for the outcome. It responds with BUSY if it doesn't hold the call."""
         assert call.replica is not None
         replica = self._replicas.row(call.replica)
         open_ones, _ = call.questions.get(call.replica, (0, now))
@@ -796,7 +797,7 @@ class CallStates:
         self.actions.append(Send(call.replica, question))
 
     def on_joined(self, replica: Replica, old: Replica | None, now: float) -> None:
-        """Compare a replica's calls with the router's. `old` is the same session's earlier row."""
+        """Reconcile a replica's calls with the router's. `old` is its session's previous entry."""
         for id in replica.ready.held:
             self._on_held(id, replica, now)
         if old is not None:
@@ -807,18 +808,18 @@ class CallStates:
         for id in self._recovery.awaited_with(replica.peer):
             waiting = self._open.get(id)
             if waiting is not None and waiting.phase is Phase.RECOVERING:
-                # The last router may have told the replica to forget the call, so read the notes
-                # again.
+                # The previous router may have made the replica discard the call, so read the
+                # dispatch log again.
                 waiting.resent_at = now
                 note = self._recovery.note_of(id, waiting.message, now)
                 self._continue_from(waiting, self._recovery.place(waiting, note, now), now)
 
     def _on_held(self, id: str, replica: Replica, now: float) -> None:
-        """A replica has joined, or reconnected, with this call."""
+        """Handle a call that a replica reports as held when it joins or reconnects."""
         call = self._open.get(id)
         if call is None:
             if id in self.ended:
-                # The caller is gone: stop the run, or drop the outcome.
+                # The caller is gone: cancel the call if it is running, or discard its outcome.
                 self.actions.append(Send(replica.peer, Cancel(id=id)))
                 self._acknowledge_for_caller(id, replica.peer)
             else:
@@ -841,17 +842,17 @@ class CallStates:
     def _on_not_held(
         self, call: OpenCall, replica: Replica, now: float, *, reconnected: bool
     ) -> None:
-        """A replica has reconnected without this call, which never arrived, or crossed with READY.
+        """Handle a call missing from a replica's READY. It never arrived, or crossed the READY.
 
-        `reconnected`: the connection is new, so the replica answers no earlier question.
+        `reconnected` means that the connection is new, so earlier queries will get no response.
         """
         if call.phase is Phase.ANSWERED:
             call.replica = None
             self._answer_is_lost(call)
             return
         if call.phase is Phase.ASKED and call.sent_at is None:
-            # Another router handed out the call, and may have told the replica to forget the call.
-            # `on_joined` reads the notes again.
+            # Another router dispatched the call, and may have made the replica discard it.
+            # `on_joined` reads the dispatch log again.
             self._begin_recovery(call, now)
             self._recovery.wait_for(replica.peer, call.id)
             return
@@ -865,11 +866,11 @@ class CallStates:
         self._ask_for_outcome(call, now)
 
     def _keep_orphan(self, id: str, replica: Replica, now: float) -> None:
-        """Keep a replica's call until the caller asks for the outcome."""
+        """Track a call that only the replica has reported, until its caller resends it."""
         self._replicas.add_orphan(id, replica, now + self._recovery.patience_s(id, replica))
 
     def give_up_orphan(self, orphan: Orphan, now: float) -> None:
-        """End a call after waiting too long for the caller's question."""
+        """Cancel an orphaned call whose caller hasn't resent it in time."""
         id, replica = orphan
         self._replicas.release_orphan(id)
         self.actions.append(Send(replica.peer, Cancel(id=id)))
@@ -877,16 +878,16 @@ class CallStates:
         message = "the caller did not ask for the outcome in time"
         self.ended.add(id, Error(id=id, code="replica_lost", message=message), now)
 
-    # Time passes
+    # Timeouts
 
     def end_hopeless(self, now: float) -> None:
-        """End waiting calls that clearly can't start before their deadline, or at all."""
+        """Shed queued calls that can't start before their deadline, and break deadlocks."""
         late = hopeless(self._replicas.pools.values(), now)
         for call, error in chain(late, self._circles.break_up(now)):
             self._end(call, error, now)
 
     def on_due(self, id: str, now: float) -> None:
-        """The deadline has passed, or the time of the next step has come."""
+        """Handle a call's timer: either its deadline, or the time of its next step."""
         call = self._open[id]
         match call.phase:
             case Phase.RECOVERING if now < call.deadline:
@@ -898,7 +899,7 @@ class CallStates:
             case _ if now < call.give_up_at:
                 self._deadlines.set(call.id, call.give_up_at)
             case Phase.ANSWERED:
-                # The caller had enough time to acknowledge the outcome.
+                # The caller didn't acknowledge the outcome in time.
                 if call.replica is not None:
                     self.actions.append(Send(call.replica, Ack(id=call.id)))
                 lost = _replica_lost(call, "the answer was given up") if call.message.seen else None
@@ -909,7 +910,7 @@ class CallStates:
                 self._tell_replica_cancel(call)
                 self._end(call, Error(code=code, message=message), now)
 
-    # The call ends
+    # Finishing a call
 
     def _end_cancelled(self, call: OpenCall, now: float) -> None:
         message = "cancelled by the caller"
@@ -924,12 +925,12 @@ class CallStates:
         self._close(call, now, error)
 
     def _close(self, call: OpenCall, now: float, error: Error | None = None) -> None:
-        """Remember the ended call. `error` is the answer if the caller asks again."""
+        """Remember the call as ended. `error` is the response if the caller resends it."""
         self.ended.add(call.id, error, now, call.caller.peer)
         self._forget(call)
 
     def _forget(self, call: OpenCall) -> None:
-        """Drop everything but what `ended` remembers."""
+        """Remove all state of the call, except its entry in `ended`."""
         _log_step(call, None)
         if call.phase is Phase.QUEUED:
             self._scheduler.remove(call)
@@ -947,9 +948,9 @@ class CallStates:
                 self._replicas.forget(call.replica)
 
     def _acknowledge_for_caller(self, id: str, peer: bytes) -> None:
-        """Acknowledge an outcome in the caller's place, and note this for the next router.
+        """Acknowledge an outcome on the caller's behalf, and record that in the dispatch log.
 
-        From now on a BUSY of the replica is no proof that the call hasn't run.
+        From then on, a BUSY from the replica no longer proves that the call hasn't run.
         """
         self.actions += [NoteHandout(id, GIVEN_UP.peer), Send(peer, Ack(id=id))]
 
@@ -965,7 +966,7 @@ class CallStates:
         replica: Replica | None = None,
         frames: Sequence[bytes] = (),
     ) -> None:
-        """Log the end of a call. `replica` and `frames` are the outcome's source, if any."""
+        """Log a finished call. `replica` and `frames` are the source of the outcome, if any."""
         said = call.message
         peer = call.caller.peer
         if call.caller_name is None:
@@ -985,7 +986,7 @@ class CallStates:
 
 
 def _contents(call: OpenCall, error: Error | None, frames: Sequence[bytes]) -> RawContents:
-    """Return the beginnings of what went in and came out. `frames` are the outcome's, if any."""
+    """Return the first bytes of the input and the result. `frames` are the outcome's, if any."""
     message = call.message
     body = call.beginning or bytes((message.body or b"")[: BEGINNING + 1])
     query = message.http["query"] if message.http else ""
@@ -996,16 +997,16 @@ def _contents(call: OpenCall, error: Error | None, frames: Sequence[bytes]) -> R
 
 
 def _left_ms(call: OpenCall, now: float) -> int:
-    """Return the milliseconds until the deadline, at least 1 before the deadline has passed."""
+    """Return the milliseconds until the deadline, but at least 1."""
     return max(1, round((call.deadline - now) * 1000))
 
 
 def _forwarded(
     call: OpenCall, replica: Replica, caller: str, max_body: int, now: float
 ) -> list[bytes]:
-    """Return the CALL for this replica, with the name of the caller's key.
+    """Build the CALL frames for this replica. `caller` is the name of the caller's key.
 
-    No answer larger than `max_body` bytes could pass the router.
+    Caps the result size at `max_body` bytes, the most that the router can forward.
     """
     message = call.message
     left = _left_ms(call, now)
@@ -1041,13 +1042,13 @@ def _cannot_stream(call: OpenCall) -> Error:
 
 
 def _may_come_from_other_router(call: OpenCall, peer: bytes) -> bool:
-    """Return whether another router may have handed the call to this peer."""
+    """Return whether another router may have dispatched the call to this peer."""
     is_free = call.replica is None and call.phase is not Phase.ANSWERED
     return is_free and peer not in call.failed_by
 
 
 def _last_error(call: OpenCall, error: Error) -> Error:
-    """Return the error for the caller: with the number of attempts, and whether any has started."""
+    """Return the final error, with the attempt number and with `retry_safe` for all attempts."""
     if error.retry_safe and call.may_have_started:
         error = error.replace(retry_safe=False)
     if call.attempt == 1:

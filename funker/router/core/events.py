@@ -1,4 +1,4 @@
-"""What happens to the router's core (events), and what the core wants done (actions). Pure."""
+"""The inputs (events) and outputs (actions) of the router's core. Pure."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from funker.router.core.stats.records import RawContents
 
 
 class Received(NamedTuple):
-    """A message. `frames` are its original frames, for passing on."""
+    """A decoded message. `frames` are the original frames, for forwarding."""
 
     peer: bytes
     message: Message
@@ -21,7 +21,7 @@ class Received(NamedTuple):
 
 
 class Passing(NamedTuple):
-    """A message that is passed on by its kind and the call's id alone (`fast_codec`)."""
+    """A message that is forwarded by kind and call id alone, without decoding (`fast_codec`)."""
 
     peer: bytes
     kind: bytes
@@ -30,7 +30,7 @@ class Passing(NamedTuple):
 
 
 class Unreachable(NamedTuple):
-    """A message could not be sent. `call` is the id if the message was handing out a call."""
+    """A message could not be sent. `call` is the call id if the message was a dispatch."""
 
     peer: bytes
     call: str = ""
@@ -44,7 +44,7 @@ Event = Received | Passing | Unreachable | Catalogue | Tick
 
 
 def read_event(peer: bytes, frames: Sequence[bytes]) -> Passing | Received:
-    """Return the event for a message. Raises `ProtocolError` for anything else."""
+    """Return the event for an incoming message. Raises `ProtocolError` if it is malformed."""
     id = read_id(frames)
     if id is not None:
         return Passing(peer, frames[0], id, frames)
@@ -52,7 +52,7 @@ def read_event(peer: bytes, frames: Sequence[bytes]) -> Passing | Received:
 
 
 class Send(NamedTuple):
-    """Send a message. `call` is the id if the message hands out a call, for `Unreachable`."""
+    """Send a message. For a dispatch, `call` is the call id to report in `Unreachable`."""
 
     peer: bytes
     message: Message | Sequence[bytes]
@@ -60,17 +60,17 @@ class Send(NamedTuple):
 
 
 class LogCall(NamedTuple):
-    """Add an ended call to the log. `header` comes from its RESULT, unread."""
+    """Add a finished call to the call log. `header` is the unparsed header of its RESULT."""
 
     record: CallRecord
     header: bytes = b""
-    #: The milliseconds of the call in calls of other functions, by name.
+    #: Milliseconds that the call spent calling other functions, by function name.
     others: Mapping[str, int] = {}
     contents: RawContents | None = None
 
 
 class CountCalls(NamedTuple):
-    """Count so many ended calls like this one, without a receipt."""
+    """Count `number` identical finished calls without storing their records."""
 
     record: CallRecord
     header: bytes
@@ -86,12 +86,12 @@ class LogOutput(NamedTuple):
 
 
 class NoteHandout(NamedTuple):
-    """Note for the next router which replica has a call, before sending anything."""
+    """Write an entry to the dispatch log. Must be carried out before any message is sent."""
 
     id: str
-    #: A replica, or the `peer` of `NOT_HANDED_OUT` or `GIVEN_UP`.
+    #: A replica's routing id, or the `peer` of `NOT_DISPATCHED` or `ABANDONED`.
     peer: bytes
-    #: The outcome is passed on. The replica takes no other call until the outcome is acknowledged.
+    #: The outcome is being forwarded. The replica accepts no other call until it is acknowledged.
     answered: bool = False
 
 

@@ -1,12 +1,12 @@
-"""Reads and writes the headers of the most frequent messages, faster than the codec. Pure.
+"""Fast paths for encoding and decoding the headers of the most frequent messages. Pure.
 
-CALL and PONG are written. A replica gets a CALL with a new function, session, deadline and attempt,
-exactly as `encode` would write it, in a third of the time: the fields that address the replica are
-encoded once, and most calls have few others.
+Encoding covers CALL and PONG. A dispatched CALL gets a new function, session, deadline and attempt,
+and is encoded exactly as by `encode` in a third of the time: the fields that address the replica
+are encoded only once, and most calls have few other fields.
 
-ACCEPT, PART, MORE, RESULT and ACK are passed on. The router only needs the call's id, and must be
-sure that the receiver can read the message. So each pattern matches the complete header as `encode`
-writes it. `decode` reads whatever doesn't match.
+Decoding covers ACCEPT, PART, MORE, RESULT and ACK, which are only forwarded. The router needs just
+the call id, but must be sure that the receiver can decode the message. So each pattern matches a
+complete header as `encode` writes it. Anything that doesn't match falls back to `decode`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from funker.protocol.messages import Call
 from funker.util.fast_json import dumps, loads
 
-#: Fields that the router sets, or that only the router needs.
+#: CALL fields that the router overwrites, or that only the router needs.
 _RENEWED = {
     "id",
     "function",
@@ -32,12 +32,12 @@ _RENEWED = {
     "credential",
     "caller",
 }
-#: All other fields, with the values that needn't be sent.
+#: The fields that are copied unchanged, each with its default value, which is omitted.
 _KEPT = {name: value for name, value in Call._sent.items() if name not in _RENEWED}
 
 
 def addressed(function: str, session: str, link: int) -> bytes:
-    """Return the fields that address a replica, for all its calls."""
+    """Encode the header fields that address a replica. They are the same for all its calls."""
     said: dict[str, object] = {"function": function, "session": session}
     return _fields(said | {"link": link} if link else said)
 
@@ -45,7 +45,7 @@ def addressed(function: str, session: str, link: int) -> bytes:
 def header(
     call: Call, address: bytes, *, deadline_ms: int, attempt: int, caller: str = ""
 ) -> bytes:
-    """Return a CALL's header. `address` comes from `addressed`; the deadline is relative."""
+    """Encode a CALL header. `address` comes from `encode_address`. The deadline is relative."""
     values = call.__dict__
     said = {name: value for name, unsaid in _KEPT.items() if (value := values[name]) != unsaid}
     if attempt != 1:
@@ -57,9 +57,9 @@ def header(
 
 
 def pong(number: int, epoch: bytes, *, stamp: int, known: bool, max_body: int) -> list[bytes]:
-    """Return the answer to a PING, as `encode` writes it. `epoch` comes from `json_text`.
+    """Encode a PONG exactly as `encode` would. `epoch` comes from `json_text`.
 
-    A new peer also hears how large a body may be.
+    For a new peer, the PONG also announces the body size limit.
     """
     rest = b"" if known else b',"known":false,"max_body":%d,"many_acks":true' % max_body
     head = b'{"number":%d,"epoch":%s,"stamp":%d%s,"parts":true}' % (number, epoch, stamp, rest)
@@ -75,7 +75,7 @@ def _fields(values: dict[str, object]) -> bytes:
 
 
 _ID = rb'\{"id":"([0-9a-f]{32})"'
-#: Printable ASCII without quotes and escapes, and not too long for a header.
+#: A JSON string of printable ASCII without quotes or escapes, short enough for a header.
 _TEXT = rb'"[ !#-\[\]-~]{0,1000}"'
 _COUNT = rb"(?:0|[1-9][0-9]{0,14})"
 _FIGURE = rb'"[a-z_]{1,20}":' + _COUNT
@@ -97,13 +97,13 @@ _figures = {
     name: re.compile(rb',"%s":(' % name.encode() + _FIGURES + rb")").search
     for name in ("times", "process")
 }
-#: The status of an HTTP response in which the server admits a fault.
+#: Finds an HTTP 5xx status in a RESULT header.
 _server_error = re.compile(rb'"status":\s*(5\d\d)\b').search
 _FRAMES = {b"ACCEPT": 2, b"RESULT": 3, b"ACK": 2, b"PART": 3, b"MORE": 2}
 
 
 def read_id(frames: Sequence[bytes]) -> str | None:
-    """Return the call's id; None if `decode` has to read the message."""
+    """Return the call id, or None if the message needs a full `decode`."""
     kind = frames[0]
     matches = _headers.get(kind)
     if matches is None or not 2 <= len(frames) <= _FRAMES[kind]:
@@ -113,15 +113,15 @@ def read_id(frames: Sequence[bytes]) -> str | None:
 
 
 def server_error(header: bytes) -> str:
-    """Describe an answer with an HTTP status of 5xx: `answered with status 502`. Else empty.
+    """Describe a 5xx response, as in `responded with status 502`. Empty for any other result.
 
-    JSON writes a quote in a text as \\", so the pattern finds only the field itself.
+    JSON escapes quotes inside strings, so the pattern can only match the field itself.
     """
     found = _server_error(header) if b'"http"' in header else None
     return f"answered with status {found[1].decode()}" if found else ""
 
 
 def read_figures(name: str, header: bytes) -> dict[str, int]:
-    """Return `times` or `process` of a RESULT, if written as by `encode`."""
+    """Extract `times` or `process` from a RESULT header. Empty unless formatted as by `encode`."""
     found = _figures[name](header)
     return loads(found[1]) if found else {}

@@ -1,7 +1,8 @@
-"""Visits: calls during which a gateway sends requests to a replica's web server itself. Pure.
+"""Leases: calls that reserve a slot while a gateway proxies to a replica's web server. Pure.
 
-To the scheduler a visit is a call like any other: it waits, takes a slot, and ends. Its requests
-are the function's load, and the gateway reports them afterwards.
+The scheduler treats a lease like any other call: it is queued, takes a slot, and finishes. The
+function's load consists of the proxied requests, which the gateway reports afterwards. The wire
+protocol calls a lease a `visit`.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import Replica, Replicas
 from funker.telemetry.proxy_stats import NO_VISITS, SWITCHING, Receipt, ServedRequests
 
-#: How many of the last visits are remembered. The report of a visit may come after its end.
+#: Number of recent leases to remember, because a lease's report may arrive after it has ended.
 REMEMBERED = 4096
 
 
@@ -29,12 +30,12 @@ class _Visit(NamedTuple):
     replica: str
     image: str
     caller: str
-    #: How long the visit has waited for the function's start.
+    #: How long the lease waited for a cold start.
     cold_ms: int
 
 
 class Visits:
-    """Counts the requests of each visit for its function."""
+    """Attributes the requests proxied under each lease to the lease's function."""
 
     def __init__(self, *, calls: Mapping[str, OpenCall], replicas: Replicas) -> None:
         self._open = calls
@@ -42,7 +43,7 @@ class Visits:
         self._begun: OrderedDict[str, _Visit] = OrderedDict()
 
     def note(self, call: OpenCall) -> None:
-        """Note a visit that begins."""
+        """Record the start of a lease."""
         if (visit := self._visit(call)) is not None:
             self._begun[call.id] = visit
             if len(self._begun) > REMEMBERED:
@@ -51,7 +52,7 @@ class Visits:
     def on_served(
         self, peer: bytes, id: str, served: ServedRequests, now: float
     ) -> Iterator[Action]:
-        """Yield an action for each group of requests. Only the visit's gateway can report."""
+        """Yield actions that log the reported requests. Only the lease's holder may report."""
         visit = self._begun.get(id)
         if visit is None and (call := self._open.get(id)) is not None:
             visit = self._visit(call)
@@ -82,7 +83,7 @@ class Visits:
 
 
 def ask_back(replica: Replica) -> Iterator[Action]:
-    """Ask gateways to end their visits, because the replica leaves."""
+    """Request that gateways release their leases on a draining replica."""
     for call in replica.calls.values():
         if call.message.visit:
             yield Send(call.caller.peer, Cancel(id=call.id))
@@ -118,5 +119,5 @@ def _record(visit: _Visit, request: Receipt) -> CallRecord:
 
 
 def _header(status: int) -> bytes:
-    """Return what the statistics need of a RESULT with this status."""
+    """Return a minimal RESULT header, from which the statistics can detect a 5xx status."""
     return b'{"http":{"status":%d}}' % status if status >= 500 else b""

@@ -1,14 +1,14 @@
-"""Questions that wait for the next change. Pure.
+"""Long polling: queries that wait for the next change. Pure.
 
-A QUERY may name the version of the answer that the asker has, and how long to wait. The router
-answers once there is another version, or when the time is over. So nobody needs to poll.
+A QUERY may carry the version that the client already has, and a timeout. The router replies as soon
+as the version differs, or when the timeout expires.
 
-- A function's topic (`TOPICS`) has a version only while somebody asks, so other functions cost
-  nothing.
-- Versions start at a number of the router's own. An asker with another router's version gets an
-  answer at once.
-- Answers on one topic are at least `PAUSE_S` apart, since many calls of a busy function end
-  together.
+- A function's topic (`TOPICS`) has a version only while it is being polled, so unwatched functions
+  cost nothing.
+- Each router starts its versions at a different number, so a client with another router's version
+  gets an immediate reply.
+- Replies on a topic are at least `MIN_REPLY_INTERVAL_S` apart, which coalesces the many changes of a
+  busy function.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from typing import NamedTuple
 
 from funker.protocol.messages import Query
 
-#: `status`: replicas join or leave. `calls`: calls end.
+#: `status` changes when replicas join or leave, and `calls` when calls finish.
 TOPICS = ("status", "calls")
-#: Seconds between two answers on one topic, at least.
+#: Minimum interval between replies on the same topic.
 PAUSE_S = 0.1
 #: Longest wait of a question, and how long a topic without questions is remembered, in seconds.
 WAIT_S, FORGET_S = 60.0, 10.0
@@ -31,7 +31,7 @@ QUESTIONS = 10_000
 class Question(NamedTuple):
     peer: bytes
     query: Query
-    #: When to answer without any change.
+    #: When to reply even if nothing has changed.
     until: float
 
 
@@ -52,18 +52,18 @@ class _Topic:
 
 
 class LongPolls:
-    """All topics. Times are seconds on any one monotonic clock. `first` is the first version."""
+    """All topics. Times are seconds on a monotonic clock. `first` is the first version number."""
 
     def __init__(self, first: int) -> None:
         self._versions = itertools.count(first)
-        # By topic and function. An empty name stands for all functions.
+        # Keyed by topic and function. An empty function name means all functions.
         self._topics: dict[tuple[str, str], _Topic] = {}
         self._waiting = 0
-        #: When to call `answerable` next.
+        #: When to call `pop_ready` next.
         self.due_at = float("inf")
 
     def ask(self, peer: bytes, query: Query, now: float) -> bool:
-        """Keep the question for `answerable`. Return False if the answer is due at once."""
+        """Hold the query for `pop_ready`. Return False if it needs an immediate reply instead."""
         if not query.wait_ms or query.what not in TOPICS or self._waiting >= QUESTIONS:
             return False
         key = (query.what, query.function)
@@ -76,7 +76,7 @@ class LongPolls:
         return True
 
     def changed(self, what: str, function: str) -> None:
-        """Note a change. Questions about the function, and about all functions, get an answer."""
+        """Record a change, which wakes the long polls for this function and for all functions."""
         if not self._topics:
             return
         for key in ((what, function), (what, "")):
@@ -85,7 +85,7 @@ class LongPolls:
                 self.due_at = min(self.due_at, topic.due_at())
 
     def answerable(self, now: float) -> list[tuple[Question, int]]:
-        """Return the questions to answer now, each with the version of the answer."""
+        """Remove and return the queries that are due for a reply, each with the reply's version."""
         found = []
         for key, topic in list(self._topics.items()):
             may_answer = now >= topic.answered_at + PAUSE_S

@@ -1,14 +1,14 @@
-"""Where a call of an earlier router may be. Pure.
+"""Locates calls that a previous router may have dispatched. Pure.
 
-This module only answers; `call_state` acts on the answers.
+This module only decides. `call_state` acts on its decisions.
 
-- A resent call names the routers that may have had it. Their notes (`handouts`) tell which replica
-  got the call. Without such a note the call has not run. A replica that is here is asked. Otherwise
-  the call waits for the replica.
-- How long the call waits depends on whether it may run twice, and on whether its replica has been
-  replaced. After that, a call that may not run twice ends with an error.
-- Time at earlier routers counts, since the replica could have found those routers. Each router
-  still gives replicas enough time to connect.
+- A resent call lists the routers that may have received it. Their dispatch logs show which replica
+  got the call. If no log has an entry, the call has not run. If the replica is connected, the router
+  queries it. Otherwise the call waits for the replica.
+- The length of that wait depends on whether the call may run twice, and on whether the replica has
+  been replaced. Afterwards, a call that may not run twice fails.
+- Time spent waiting at previous routers counts, because the replica could have joined those. Each
+  router still gives replicas enough time to connect.
 """
 
 from __future__ import annotations
@@ -25,26 +25,27 @@ from funker.router.core.state.liveness import KEEP_MAX_S, LOST_S
 from funker.router.core.state.open_calls import OpenCall, Phase
 from funker.router.core.state.replicas import Replica, Replicas
 
-#: Seconds of waiting for a call's replica before the call may run again, and at least at each
-#: router.
+#: How long an idempotent call waits for its replica before it runs again. Also the minimum wait at
+#: each router for other calls.
 RECOVERY_S = 3.0
-#: Seconds left at least if the router has just started.
+#: A router that has just started counts the wait from its start, but still waits at least this
+#: long.
 LEAST_S = 1.5
-#: Seconds after which a missing replica counts as gone if the function has all its replicas.
+#: How long to wait for a missing replica if the function is already at its desired replica count.
 REPLACED_S = 5.0
-#: Seconds between two checks for the replica, and for notes on their way.
+#: Interval between checks for a missing replica, a dispatch log being fetched, or pending keys.
 LOOK_S = 0.25
-#: Seconds after which a replica may have dropped an unclaimed outcome, so that BUSY proves nothing.
+#: After this long, a replica may have discarded an unclaimed outcome, so its BUSY proves nothing.
 KEPT_S = HOLD_S - 5
-#: Seconds for a caller to ask again for an outcome that an earlier router passed on. Most callers
-#: have the outcome and have exited, while a one-shot replica waits for them.
+#: How long a caller has to reclaim an outcome that a previous router already forwarded. Short,
+#: because most callers have received it and exited, and a one-shot replica stays blocked meanwhile.
 ANSWERED_S = 5.0
-#: How many replicas may be awaited beyond one for each open call.
+#: Stale entries are pruned when awaited replicas outnumber open calls by more than this.
 STALE = 64
 
 
 class Lost(NamedTuple):
-    """A replica may have had the call, and is gone. `message` tells what is known."""
+    """The call may have reached a replica that is now gone. `message` explains what is known."""
 
     message: str
 
@@ -56,12 +57,12 @@ class NextStep(Enum):
     WAIT = "a replica with the call may still join"
 
 
-#: Where a call is. The router asks a replica for the outcome.
+#: The result of locating a call. If it is a replica, the router queries it for the outcome.
 Place = Replica | Lost | NextStep
 
 
 class Recovery:
-    """What earlier routers noted, and which replicas are awaited."""
+    """Consults the dispatch logs of previous routers, and tracks which replicas are awaited."""
 
     def __init__(
         self,
@@ -79,13 +80,14 @@ class Recovery:
         self._handouts = handouts
         self._epoch = epoch
         self._started_at = now
-        # Ids of recovering calls, by the routing id of the replica that another router chose.
+        # Ids of recovering calls, by the routing id of the replica that they were dispatched to.
         self._awaited: dict[bytes, set[str]] = {}
 
     def note_of(self, id: str, again: Call, after: float) -> Handout | None:
-        """Return the replica chosen by earlier routers; None if not known yet.
+        """Return the call's entry in previous routers' dispatch logs, or None if not known yet.
 
-        `again` is the caller's latest message. For its own open calls this router needs no notes.
+        `resend` is the caller's latest message. This router's own log is skipped for calls that it
+        is still tracking.
         """
         call = self._calls.get(id)
         knows = call is not None and call.phase is not Phase.RECOVERING
@@ -98,7 +100,7 @@ class Recovery:
             call.awaited_since = max(self._started_at, now + LEAST_S - RECOVERY_S)
 
     def place(self, call: OpenCall, note: Handout | None, now: float) -> Place:
-        """Decide by the note of an earlier router."""
+        """Locate a call from its entry in a previous router's dispatch log."""
         call.handout = note
         if note is None or (note == NOT_HANDED_OUT and call.message.accepted_by):
             return NextStep.WAIT
@@ -115,13 +117,13 @@ class Recovery:
         return NextStep.WAIT
 
     def look(self, call: OpenCall, now: float) -> Place:
-        """Decide again while the call's replica is missing.
+        """Try again to locate a call whose replica is missing.
 
-        A replica may hold the only answer, and not find this router at once, for example while the
-        engine's DNS hangs. So the call waits as long as for a silent replica, unless its replica
-        has been replaced.
+        The replica may hold the only copy of the outcome but be slow to find this router, for
+        example while Docker's DNS hangs. So the call waits as long as it would for a silent
+        replica, unless the replica has been replaced.
         """
-        if call.handout is None:  # fetching notes from another node takes a moment
+        if call.handout is None:  # fetching a dispatch log from another node takes a moment
             found = self.place(call, self.note_of(call.id, call.message, call.resent_at), now)
             if found is not NextStep.WAIT:
                 return found
@@ -145,12 +147,12 @@ class Recovery:
         return self._replicas.may_run_twice(call.message, function)
 
     def is_proof(self, call: OpenCall, now: float) -> bool:
-        """Return whether a BUSY of the noted replica proves that the call has not run."""
+        """Return whether a BUSY from the logged replica proves that the call has not run."""
         assert call.handout is not None
         return not call.message.accepted_by and _would_have_it(call.handout, now)
 
     def patience_s(self, id: str, replica: Replica) -> float:
-        """Return for how many seconds a replica may keep an unclaimed call."""
+        """Return how many seconds a replica may hold a call that no caller has claimed."""
         ready = replica.ready
         if ready.once and not ready.keep_ms and self._handouts.is_answered(id):
             return ANSWERED_S
@@ -168,5 +170,5 @@ class Recovery:
 
 
 def _would_have_it(note: Handout, now: float) -> bool:
-    """Return whether the replica would still have the call if the call had arrived."""
+    """Return whether the replica would still hold the call, had the call reached it."""
     return not note.answered and now <= note.at + KEPT_S

@@ -1,7 +1,8 @@
-"""Events in, actions out. Pure.
+"""The entry point of the router's core: turns events into actions. Pure.
 
-`Router.on` passes each message on to `call_state`, and decides when callers and replicas come, fall
-silent and go. Peers are named by ZeroMQ routing ids, which they choose and keep over reconnects.
+`Router.on` passes call-related messages to `call_state`, and tracks callers and replicas as they
+join, fall silent and leave. Peers are identified by ZeroMQ routing ids, which they choose
+themselves and keep across reconnects.
 """
 
 from __future__ import annotations
@@ -50,14 +51,14 @@ from funker.router.core.state.queue import Limits
 from funker.router.core.state.replicas import Due, Orphan, Replica, Replicas
 from funker.telemetry.proxy_stats import ServedRequests
 
-#: Characters of a function's name. Each call repeats the name in its header.
+#: Maximum length of a function name, which is repeated in the header of every call.
 MAX_NAME = 1024
-#: Characters of the description of a crash.
+#: Crash descriptions are truncated to this length.
 _MAX_HOW = 200
 
 
 class Router:
-    """All state of a router. `epoch` names this life of the router; times are monotonic."""
+    """The complete state of a router. `epoch` identifies this run. Times are monotonic."""
 
     def __init__(
         self,
@@ -113,10 +114,10 @@ class Router:
             b"ACK": self._calls.on_ack,
         }
         self._sweep_at = now + SWEEP_S
-        # By then the replicas of an earlier router have found this router.
+        # By this time, the previous router's replicas have had time to rejoin.
         self._settled_at = now + REJOIN_S
-        #: The stamp of the last PONG. Stamps grow from a start of the router's own, so that an echo
-        #: meant for another router matches none of them.
+        #: The stamp of the last PONG. Stamps count up from a value derived from the epoch, so that
+        #: an echo meant for another router matches none of them.
         self.stamp = int.from_bytes(blake2b(epoch.encode(), digest_size=5).digest())
         self.long_polls = LongPolls(self.stamp)
 
@@ -151,7 +152,7 @@ class Router:
                 self._calls.hand_out(due.pool, now)
 
     def close(self, now: float) -> list[Action]:
-        """End this router: callers hear a BYE, and wait for the next router."""
+        """Begin a graceful shutdown. Callers receive BYE, and wait for the next router."""
         for caller in list(self._callers.values()):
             self._say(caller.peer, Bye(replica="", session=self._epoch))
         self._calls.close(now)
@@ -163,13 +164,13 @@ class Router:
         return actions
 
     def wakeup(self) -> float:
-        """Return the time by which `on` must be called again, at the latest."""
+        """Return the latest time at which `on` must be called again."""
         return min(self._sweep_at, self._deadlines.next_at)
 
-    # Questions
+    # Queries
 
     def status(self, now: float, *, each_replica: bool = True) -> dict[str, FunctionStatus]:
-        """Return all functions with replicas or calls, or with replicas to come."""
+        """Return the status of all functions that have replicas, calls or a desired count."""
         pools = self._replicas.pools
         wanted = self._replicas.wanted
         functions = {
@@ -184,15 +185,15 @@ class Router:
     def meant_by(
         self, name: str, peer: bytes, credential: str, now: float, *, service: str = ""
     ) -> str | Error:
-        """Return the full name of a function that the peer may call, or the reason why not."""
+        """Resolve a name to a function that the peer may call, or return the error."""
         return self._lookup.meant_by(name, peer, credential, "", now, service=service)
 
     def recycles(self) -> dict[str, Histogram]:
-        """Return, by function, how long one-shot replicas took to be replaced."""
+        """Return each function's histogram of the time taken to replace a one-shot replica."""
         return {name: pool.demand.recycles for name, pool in self._replicas.pools.items()}
 
     def demanding(self, now: float) -> dict[str, FunctionStatus]:
-        """Return the functions that need more replicas than are starting, each time only once."""
+        """Return and clear the set of functions that need more replicas than are starting."""
         functions = self._scheduler.demanding
         self._scheduler.demanding = set()
         pools = self._replicas.pools
@@ -203,7 +204,7 @@ class Router:
         return bool(self._scheduler.demanding)
 
     def record(self, id: str) -> CallRecord | None:
-        """Return the state of an open call; None if no open call has this id."""
+        """Return the record of an open call, or None if no open call has this id."""
         call = self._open.get(id)
         if call is None:
             return None
@@ -221,12 +222,12 @@ class Router:
     def _on_received(
         self, peer: bytes, message: Message, frames: Sequence[bytes], now: float
     ) -> None:
-        if type(message) is Ping:  # most messages of idle replicas, so before the long match
+        if type(message) is Ping:  # the bulk of idle replicas' traffic, so checked first
             self._on_ping(peer, message, now)
             return
         match message:
             case Call(session=session):
-                if session in ("", self._epoch):  # else the call was meant for an earlier router
+                if session in ("", self._epoch):  # otherwise it was meant for a previous router
                     self._calls.on_call(peer, message, frames, now)
             case Error(id=str(id)):
                 self._calls.on_outcome(peer, id, frames, now, message)
@@ -263,7 +264,7 @@ class Router:
         self.stamp += 1
         known = peer in self._replicas
         if not known:
-            # Replicas say READY before they PING, so any other peer is a caller.
+            # Replicas send READY before their first PING, so any other peer is a caller.
             known = peer in self._callers
             caller = self._callers.meet(peer, now)
             if caller.would_serve and self.access.may_serve(peer, caller.would_serve):
@@ -323,7 +324,7 @@ class Router:
             self._replicas.forget(peer)
 
     def _is_refused(self, peer: bytes, function: str, now: float) -> bool:
-        """Refuse a peer without the right to serve this function. The right may still come."""
+        """Reject a peer that may not serve the function. Its key may still become valid later."""
         if self.access.may_serve(peer, function):
             return False
         self.access.refused += 1
@@ -339,7 +340,7 @@ class Router:
         for call in list(replica.calls.values()) if replica is not None else ():
             if call.replica == peer:
                 self._calls.on_not_taken(call, now)
-        self._callers.meet(peer, now)  # a known peer doesn't repeat the message
+        self._callers.meet(peer, now)  # a registered peer doesn't repeat its FAILED
         pool = self._replicas.pool(failed.function)
         pool.joined_at = now
         wait_s = pool.load_failures.add(failed, now)
@@ -356,7 +357,7 @@ class Router:
         replica.pool.crashes.add(how, at=now, uptime_s=uptime_s, count=crashed.count)
         self.long_polls.changed("status", replica.function)
 
-    # Callers and replicas come and go
+    # Callers and replicas joining and leaving
 
     def _on_unreachable(self, peer: bytes, id: str, now: float) -> None:
         if (replica := self._replicas.get(peer)) is not None:
@@ -384,19 +385,19 @@ class Router:
         self._calls.fail_unserved(now)
 
     def _resolve_unknown(self, now: float) -> None:
-        """Resolve calls again that wait for a function without replicas, which may not exist."""
+        """Resolve calls again if their function has no replicas and isn't in the catalogue."""
         for function in [name for name in self._replicas.pools if name not in self._names]:
             pool = self._replicas.pools[function]
-            if (
-                not pool.replicas
-            ):  # else the function is being removed, and its last calls end first
+            # With replicas, the function is being removed, and its remaining calls finish first.
+            if not pool.replicas:
                 self.long_polls.changed("status", function)
                 del self._replicas.pools[function]
                 self._calls.resolve_again(pool, now)
 
     def _sweep(self, now: float) -> None:
         if now > self._sweep_at + SUSPECT_S:
-            # This router was asleep, and hasn't read yet what its peers have said.
+            # The router itself was stalled and hasn't read its peers' messages, so reset their
+            # timers.
             peers: list[Peer] = [*self._replicas, *self._callers.values()]
             for one in peers:
                 one.heard_at = now
@@ -429,8 +430,8 @@ class Router:
                 for call in list(caller.calls.values()):
                     self._calls.abandon(call, now)
             elif caller.is_away(now):
-                # Decide nothing about calls with a silent replica, and don't keep that replica from
-                # being lost.
+                # Forget calls whose replica is silent too, so that they don't keep that replica
+                # from being declared lost.
                 for call in list(caller.calls.values()):
                     holder = self._replicas.get(call.replica) if call.replica else None
                     if holder is not None and holder.is_suspect(now):
@@ -439,24 +440,24 @@ class Router:
                 self._say(caller.peer, Ping(number=0))
         self._calls.end_hopeless(now)
         if self._names.is_overdue(now):
-            self._resolve_unknown(now)  # no catalogue will tell
+            self._resolve_unknown(now)  # don't keep waiting for a catalogue
         self._calls.ended.forget_old(now)
         for function in self._replicas.drop_empty(self._names):
             self.long_polls.changed("status", function)
 
     @staticmethod
     def _was_cut_off(replica: Replica, now: float) -> bool:
-        """Return whether this router may be cut off: the replica's callers are silent, too.
+        """Return whether this router may be partitioned: the replica's callers are silent too.
 
-        Then the callers decide what becomes of the calls, or the replica gets another `LOST_S`
-        seconds.
+        In that case the callers decide what happens to the calls, or the replica gets another
+        `LOST_AFTER_S` seconds.
         """
         return any(now < call.caller.silent_at + LOST_S for call in replica.calls.values())
 
     def _may_come_back(self, caller: Caller, now: float) -> bool:
-        """Return whether this router was cut off: a replica of the caller's calls was silent, too.
+        """Return whether a replica that holds one of the caller's calls has just come back.
 
-        If that replica is back, the caller gets time to come back, too.
+        That suggests that this router was partitioned, so the caller gets time to come back too.
         """
         holders = (
             self._replicas.get(call.replica) for call in caller.calls.values() if call.replica
@@ -467,7 +468,7 @@ class Router:
         )
 
     def _on_lost(self, peer: bytes, now: float, kept: set[str]) -> None:
-        """A replica is gone, with all its calls except those `kept` by its next life."""
+        """Handle a lost replica. Its calls are lost too, except those that its new session holds."""
         replica = self._replicas.row(peer)
         self._replicas.forget(peer)
         self.long_polls.changed("status", replica.function)
@@ -477,7 +478,7 @@ class Router:
 
 
 def _problem(ready: Ready) -> str | None:
-    """Return why this replica can't be given calls."""
+    """Return why the replica can't be given calls, or None if it can."""
     if ready.protocol != PROTOCOL:
         return f"this router speaks protocol {PROTOCOL}, not {ready.protocol}"
     if len(ready.function) > MAX_NAME:

@@ -1,16 +1,16 @@
-"""When a standby router takes over from the serving router. Pure.
+"""Failover decisions: when a standby router takes over from the active router. Pure.
 
-A single router serves; the others stand by. Two routers that serve at once run no call twice
-(docs/internals/protocol.md), but callers of one router don't find the replicas of the other. So:
+One router is active, and the others are standbys. Two active routers never run a call twice
+(docs/internals/protocol.md), but the callers of one can't reach the replicas of the other. So:
 
-- A standby never replaces a router that is merely slow. An open control port proves that a router
-  serves: the node's kernel takes connections however busy the router is. `MUTE_S` is for a process
-  that hangs.
-- Silence counts only while the standby looks. Time without a processor proves nothing.
-- Where every node refuses the connection no router serves, and the first standby that looks takes
-  over at once.
-- Several standbys take over one after the other, in the order of their addresses.
-- When a network was cut in two and both routers serve, the worse router leaves.
+- A standby never replaces a router that is merely slow. An open control port proves that a router is
+  active, because the kernel accepts connections however busy the process is. `HUNG_TIMEOUT_S`
+  covers a process that hangs.
+- Silence counts only while the standby is probing. Time in which it got no CPU proves nothing.
+- If every node refuses the connection, no router is active, and the first standby to notice takes
+  over immediately.
+- Several standbys stagger their takeovers in the order of their addresses.
+- If a network partition has left two routers active (split brain), one of them steps down.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ from typing import NamedTuple
 STANDING, CATALOGUE = "standing", "catalogue"
 #: Seconds without a reply from a node until its router counts as lost.
 SILENCE_S = 3.0
-#: Seconds for which a router may take connections without answering any of them.
+#: A router is considered hung if it accepts connections but doesn't reply for this long.
 MUTE_S = 30.0
-#: Seconds that a standby leaves to each standby before it.
+#: Additional delay of a standby for each standby that precedes it.
 HEAD_START_S = 1.0
-#: Seconds of silence that a single look proves at most, however long ago the previous look was.
+#: The most silence that a single probe can account for, however long ago the previous probe was.
 LOOK_S = 0.6
-#: The reconciler speaks to one of two routers. A router is the worse one if it last heard the
-#: reconciler so many seconds before the other router did.
+#: The reconciler reports to only one of two active routers. A router steps down if its last
+#: catalogue is older than the other router's by more than this.
 OLDER_S = 6.0
 
 
 class ControlPort(Enum):
-    """The state of another router's control port, which only a serving router opens."""
+    """The state of another router's control port, which only an active router opens."""
 
     ANSWERS = "the router has answered a question since the last look"
     LISTENS = "the port takes connections; the answer is still to come"
@@ -50,7 +50,7 @@ class ServingRouter(NamedTuple):
 
 
 class Standby:
-    """Decides when a standby takes over. Times are seconds on any one monotonic clock."""
+    """Decides when a standby takes over. Times are seconds on a monotonic clock."""
 
     def __init__(self) -> None:
         self._looked_at = float("inf")
@@ -58,9 +58,9 @@ class Standby:
         self._mute_s = self._silent_s = 0.0
 
     def takes_over(self, ports: Collection[ControlPort], now: float, *, ahead: int = 0) -> bool:
-        """Return whether the standby serves from now on, after a look at all other routers.
+        """Return whether the standby should become active, given a probe of all other routers.
 
-        `ahead` is the number of standbys that go first.
+        `ahead` is the number of standbys that take precedence over this one.
         """
         passed = max(0.0, min(now - self._looked_at, LOOK_S))
         self._looked_at = now
@@ -77,7 +77,7 @@ class Standby:
 
 
 def should_leave(own: ServingRouter, others: Collection[ServingRouter]) -> bool:
-    """Return whether a serving router is worse than another. Two routers never both leave."""
+    """Return whether an active router should yield to another. Two routers never both yield."""
     return any(_is_worse(own, other) for other in others)
 
 

@@ -1,14 +1,14 @@
-"""What the owner of a key may do at the router. Pure.
+"""Access control: what the owner of a key may do at the router. Pure.
 
-- A peer's name begins with the fingerprint of its key. So nobody can take the routing id of a peer
-  with another key.
-- The reconciler sends all valid keys with each catalogue. The router also has keys of its own.
-- A gateway calls for others: it may call public functions, and what the token's owner may call.
-- The jobs process, which serves `funker.jobs`, calls for the owner of a key, by the key's name.
+- A peer id starts with the fingerprint of the peer's key, so a peer can't hijack the routing id of a
+  peer with a different key.
+- The reconciler sends all valid keys with each catalogue. The router also has static keys.
+- A gateway calls on behalf of clients, with the permissions of the client's token.
+- The job service, which serves `funker.jobs`, calls on behalf of a key that it specifies by name.
 - Both may call public functions for anyone.
-- A new router refuses no key too early. It knows all keys after the first catalogue, and all tokens
-  once replicas have had time to join. Until then a call with an unknown key is `UNDECIDED`, and
-  waits.
+- A new router doesn't reject keys prematurely. It has all keys after the first catalogue, and all
+  tokens once replicas have had time to join. Until then, a call with an unknown key is `UNDECIDED`
+  and waits.
 """
 
 from __future__ import annotations
@@ -30,10 +30,11 @@ from funker.protocol.key_permissions import (
 )
 from funker.protocol.messages import Error
 
-#: Bytes of a fingerprint, which is printable ASCII, and the fingerprint of all peers without keys.
+#: Length of a key fingerprint, which is printable ASCII.
 FINGERPRINT = 16
+#: The fingerprint of all peers if the router runs without keys.
 NO_KEY = b"-" * FINGERPRINT
-#: The router doesn't know yet whether the call is allowed.
+#: Sentinel for a call whose permissions can't be checked yet.
 UNDECIDED = Error(
     code="router_unavailable",
     message="the router doesn't know the valid keys yet",
@@ -43,25 +44,25 @@ UNDECIDED = Error(
 
 
 def fingerprint(public: str) -> bytes:
-    """Return the printable fingerprint of a public key in Z85."""
+    """Return the printable fingerprint of a Z85-encoded public key."""
     return urlsafe_b64encode(blake2b(public.encode(), digest_size=12).digest())
 
 
 class Access:
-    """All known keys. `own` are the router's keys; None: no keys, so everything is allowed."""
+    """All known keys. If `static_keys` is None, authentication is off and everything is allowed."""
 
     def __init__(self, own: Iterable[Key] | None = None) -> None:
         self.is_open = own is None
-        #: How many messages were refused because of the key.
+        #: Number of messages that were rejected because of their key.
         self.refused = 0
         # Whether the reconciler has sent this router a catalogue.
         self._knows_keys = False
-        #: Whether the replicas of an earlier router have had time to tell this router their tokens.
+        #: Whether the previous router's replicas have had time to join and register their tokens.
         self.knows_tokens = True
         self._own = {fingerprint(key.public): key for key in own or ()}
         self._keys = dict(self._own)
         self._tokens: dict[str, Key] = {}
-        #: Tokens announced by the owners of keys, by fingerprint.
+        #: Token hashes that key owners have registered, by key fingerprint.
         self._credentials: dict[bytes, str] = {}
         self._names: dict[str, list[Key]] = {}
         self._anybody = Key("", "")
@@ -69,9 +70,9 @@ class Access:
     def learn(
         self, keys: Collection[Key], public: Collection[str], *, is_recalled: bool = False
     ) -> None:
-        """Replace all keys except the router's own, and the list of public functions.
+        """Replace the set of keys, except the static ones, and the list of public functions.
 
-        `is_recalled`: an earlier router received this catalogue, so newer keys may exist.
+        `is_cached` means that a previous router received this catalogue, so newer keys may exist.
         """
         self._knows_keys = not is_recalled
         self.knows_tokens = self.knows_tokens and not is_recalled
@@ -88,7 +89,7 @@ class Access:
             self._names.setdefault(key.name, []).append(key)
 
     def add_token(self, peer: bytes, credential: str) -> None:
-        """Accept a token for the peer's key. So the tokens of functions needn't be stored."""
+        """Register a token for the peer's key. This way, function tokens needn't be stored."""
         key = self._keys.get(peer[:FINGERPRINT])
         if credential and key is not None:
             self._credentials[peer[:FINGERPRINT]] = credential
@@ -98,13 +99,14 @@ class Access:
         return self.is_open or peer[:FINGERPRINT] == other[:FINGERPRINT]
 
     def may_connect(self, public: str) -> bool | None:
-        """Return whether the owner of a public key in Z85 may connect; None: not known yet."""
+        """Return whether a Z85-encoded public key may connect, or None if not known yet."""
         return fingerprint(public) in self._keys or (False if self._knows_keys else None)
 
     def may_see(self, peer: bytes, credential: str, function: str) -> bool:
         """Return whether the peer may see the function and its calls.
 
-        A gateway itself sees all functions. For others it sees only what they may call.
+        A gateway itself sees all functions. On behalf of a client, it sees what the client may
+        call.
         """
         key = self._caller(peer, credential) if credential else self._keys.get(peer[:FINGERPRINT])
         return self.is_open or (key is not None and key.may_call(function))
@@ -114,34 +116,34 @@ class Access:
         return self.is_open or (key is not None and key.may_serve(function))
 
     def grants(self, peer: bytes, name: str) -> Sequence[str]:
-        """Return what the owner of a key may call. Only the jobs process gets an answer."""
+        """Return the call grants of the key `name`. Empty unless the peer is the job service."""
         if self.is_open:
             return ("*", f"{RESERVED}*")
         key = self._caller(peer, "", name)
         return key.call if key is not None and self.may_serve(peer, JOBS) else ()
 
     def caller(self, peer: bytes, credential: str, on_behalf_of: str = "") -> str:
-        """Return the name of the caller's key, for the function; empty if there is none.
+        """Return the name of the caller's key, as passed to the function, or an empty string.
 
-        `on_behalf_of` is the name of the key that the peer calls for.
+        `on_behalf_of` is the name of the key on whose behalf the peer calls.
         """
         key = self._caller(peer, credential, on_behalf_of)
         return key.name if key is not None else ""
 
     def may_become_known(self, peer: bytes, credential: str) -> bool:
-        """Return whether the owner of the call's token may still become known."""
+        """Return whether the token is unknown, but may still be registered by a replica."""
         return bool(credential) and not self.knows_tokens and not self.caller(peer, credential)
 
     def refusal(
         self, peer: bytes, credential: str, function: str, on_behalf_of: str = ""
     ) -> Error | None:
-        """Return why the caller may not call the function; None if the call is allowed."""
+        """Return the error if the caller may not call the function, or None if it may."""
         if self.is_open:
             return None
         key = self._caller(peer, credential, on_behalf_of)
         if key is not None and key.may_call(function):
             return None
-        # Anyone may call public functions. A token may then be meant for the function itself.
+        # Anyone may call public functions. An unknown token may be meant for the function itself.
         is_job = self._calls_for(peer, on_behalf_of)
         if (is_job or self._is_for_others(peer)) and self._anybody.may_call(function):
             return None
@@ -181,7 +183,7 @@ class Access:
         return key is not None and key.for_others
 
     def _calls_for(self, peer: bytes, on_behalf_of: str) -> bool:
-        """Return whether the peer calls for the owner of another key."""
+        """Return whether the peer is the job service, calling on behalf of another key."""
         key = self._keys.get(peer[:FINGERPRINT])
         return (
             bool(on_behalf_of)
@@ -192,7 +194,7 @@ class Access:
 
 
 def _common(keys: Sequence[Key]) -> Key | None:
-    """Return the key of this name. Of several keys, return what all of them may call."""
+    """Merge keys that share a name into one with only their common grants. None if empty."""
     if len(keys) < 2:
         return keys[0] if keys else None
     first, *others = keys

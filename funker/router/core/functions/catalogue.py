@@ -1,4 +1,4 @@
-"""The functions, as reported by the reconciler. Pure.
+"""The function catalogue that the reconciler reports, and name resolution. Pure.
 
 The body of a SNAPSHOT is a JSON object:
 
@@ -7,10 +7,11 @@ The body of a SNAPSHOT is a JSON object:
     keys           a list of `key_permissions.Key`
     environments   a list of `Environment`
     jobs_problem   {"message", "hint"} or null
-    facts          a list of `status.Fact`
+    facts          a list of `status.HealthReport`
 
-The other fields of a function are copied into its status (`status.REPORTED`). Only `names` is
-required, and unknown fields are ignored, so router and reconciler may be of different releases.
+A function's other fields are copied into its status (`status.REPORTED_FIELDS`). Only `names` is
+required, and unknown fields are ignored, so the router and the reconciler can run different
+releases.
 """
 
 from __future__ import annotations
@@ -27,47 +28,48 @@ from funker.protocol.messages import Error
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import REPORTED, Fact, FunctionStatus
 
-#: Seconds after which the next catalogue is overdue.
+#: The next catalogue is overdue this long after the previous one.
 NEXT_S = 5.0
 
 
 class Catalogue(NamedTuple):
-    """All functions: each full name with its short names.
+    """An event that carries the parsed contents of a SNAPSHOT."""
 
-    `unrouted` are the functions with replicas that can't join this router. `wanted` is how many
-    replicas each function should have. `policies` lacks functions with the default policy. `public`
-    functions need no key over HTTP. In `environments`, functions have names of their own for each
-    other. `changed` are the functions with a new report, apart from their scaling; an empty name
-    stands for all functions. `is_recalled`: an earlier router received this catalogue.
-    `jobs_problem` is the error for calls of the jobs' process, if the process can't run.
-    `redeployed` are the functions with another version, or whose rollout has just ended.
-    """
-
+    #: The short names of each function, by full name.
     functions: Mapping[str, Sequence[str]]
+    #: Functions whose replicas can't join this router.
     unrouted: Collection[str] = frozenset()
+    #: The desired replica count of each function.
     wanted: Mapping[str, int] = {}
+    #: Call policies by function. A missing function has the default policy.
     policies: Mapping[str, CallPolicy] = {}
     keys: Collection[Key] = ()
+    #: Functions that can be called over HTTP without a token.
     public: Collection[str] = ()
+    #: Project environments, within which functions call each other by unsuffixed names.
     environments: Collection[Environment] = ()
+    #: Functions whose report has changed, ignoring `scaling`. An empty name means all functions.
     changed: Collection[str] = ()
+    #: Whether the catalogue was cached by a previous router.
     is_recalled: bool = False
+    #: The error for calls to the job service, if that service can't run.
     jobs_problem: Error | None = None
+    #: Functions that have a new version, or whose rollout has just finished.
     redeployed: Collection[str] = ()
 
 
 class Names:
-    """Finds the function that a caller means.
+    """Resolves the names that callers use to full function names.
 
-    Before the first catalogue any name may be right. An unknown name may belong to a function that
-    was just created, so it waits for the next catalogue. Funker's own functions are in no catalogue
-    and always exist.
+    Before the first catalogue, every name is accepted. An unknown name may belong to a function
+    that was just created, so its calls wait for the next catalogue. Built-in functions aren't in
+    the catalogue, and always exist.
     """
 
     def __init__(self) -> None:
         self._known: FunctionNames | None = None
         self._told_at = 0.0
-        #: What functions of an environment mean by the short names of their project.
+        #: Resolves a project's short names for the functions of each environment.
         self.environments = Environments()
 
     def learn(
@@ -81,19 +83,19 @@ class Names:
         self.environments = Environments(environments)
 
     def may_come(self, name: str, now: float) -> bool:
-        """Return whether the next catalogue may have this unknown name."""
+        """Return whether the name is unknown, but may appear in the next catalogue."""
         if self._known is None or self.is_overdue(now):
             return False
         return not self._known.meant_by(name)
 
     def may_mean(self, name: str, function: str, service: str = "") -> bool:
-        """Return whether a caller in this service may mean the function by this name."""
+        """Return whether `name` can refer to `function` for a caller in `service`."""
         if is_reserved(name):
             return name == function
         return self._known is None or function in self._known.meant_by(name, service)
 
     def are_in_stack(self, name: str, service: str) -> bool:
-        """Return whether the name means a function in the stack of this service."""
+        """Return whether `name` refers to a function in the same stack as `service`."""
         return self._known is not None and bool(self._known.in_stack(name, service))
 
     def is_overdue(self, now: float) -> bool:
@@ -105,7 +107,7 @@ class Names:
     def resolve(self, name: str, service: str = "") -> str | Error:
         """Return the full name of the function, or an error.
 
-        `service` is the caller's service; empty if there is none.
+        `service` is the caller's service, or empty if it has none.
         """
         if self._known is None or is_reserved(name):
             return name
@@ -138,17 +140,17 @@ class Names:
 
 
 class Reports:
-    """The reconciler's last report. `at` is its time; None: there is none yet."""
+    """The reconciler's last report. `received_at` is None until the first one arrives."""
 
     def __init__(self) -> None:
         self.at: float | None = None
-        #: By function, the fields of a status that come from the reconciler.
+        #: The status fields that come from the reconciler, by function.
         self.functions: dict[str, dict[str, Any]] = {}
         self.environments: list[Mapping[str, Any]] = []
         self._facts: list[Fact] = []
 
     def learn(self, body: bytes, now: float) -> Catalogue:
-        """Read a SNAPSHOT. Raises `ProtocolError`, and changes nothing, for a bad catalogue."""
+        """Apply a SNAPSHOT. If it is invalid, raises `ProtocolError` and changes nothing."""
         try:
             catalogue = json.loads(body)
             reports = catalogue["functions"]
@@ -192,23 +194,23 @@ class Reports:
         )
 
     def recall(self, body: bytes) -> Catalogue:
-        """Read an earlier router's last catalogue, until the reconciler sends a new one."""
+        """Load a previous router's cached catalogue, to use until the reconciler sends one."""
         catalogue = self.learn(body, 0.0)
         self.at = None
         return catalogue._replace(is_recalled=True, jobs_problem=None)
 
     def facts(self, now: float) -> list[Fact]:
-        """Return the nodes that are down."""
+        """Return the reconciler's health reports, which list the nodes that are down."""
         return [each.older(now - (self.at or now)) for each in self._facts]
 
     def add_to(self, functions: Mapping[str, FunctionStatus]) -> None:
-        """Fill in the reconciler's fields. `functions` has all reported functions."""
+        """Fill in the reconciler's fields. `functions` must include all reported functions."""
         for name, fields in self.functions.items():
             vars(functions[name]).update(fields)
 
 
 def _told(fields: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
-    return fields and {**fields, "scaling": None}  # its numbers are new each time
+    return fields and {**fields, "scaling": None}  # the scaling metrics differ in every report
 
 
 def _is_redeployed(before: Mapping[str, Any], after: Mapping[str, Any] | None) -> bool:

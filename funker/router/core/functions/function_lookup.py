@@ -1,7 +1,7 @@
-"""Which function a caller means by a name, and whether the caller may call the function. Pure.
+"""Resolves a call's function name, and checks that the caller may call the function. Pure.
 
-In an environment or a stack, a name means the function there. While a caller's environment isn't
-known yet, the answer is `UNDECIDED`, and the call waits.
+Names resolve within the caller's environment or stack first. Until the caller's environment is
+known, the result is `UNDECIDED`, and the call waits.
 """
 
 from __future__ import annotations
@@ -16,24 +16,24 @@ from funker.router.core.functions.catalogue import Names
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import FunctionPool, Replicas
 
-#: A replica seen within so many seconds proves that the function's replicas can join this router.
+#: If a replica joined this recently, the function is routable whatever the reconciler reports.
 ROUTED_S = 60.0
 
 
 class FunctionLookup:
-    """Finds functions for callers."""
+    """Combines name resolution, access control and availability checks."""
 
     def __init__(self, *, replicas: Replicas, names: Names, access: Access) -> None:
-        #: Functions with replicas that can't join this router.
+        #: Functions whose replicas can't join this router.
         self.unrouted: Collection[str] = ()
-        #: The error for calls of the jobs' process, if the process can't run.
+        #: The error for calls to the job service, if that service can't run.
         self.jobs_problem: Error | None = None
         self._replicas = replicas
         self._names = names
         self._access = access
 
     def function_of(self, call: OpenCall, now: float) -> str | Error:
-        """Return the full name of the call's function, or why the caller can't call it."""
+        """Return the full name of the call's function, or the error that rejects the call."""
         said = call.message
         peer = call.caller.peer
         return self.meant_by(
@@ -50,7 +50,7 @@ class FunctionLookup:
         *,
         service: str = "",
     ) -> str | Error:
-        """Resolve a name as for a call. The caller is described as in `Access.refusal`."""
+        """Resolve a name as for a call. The caller is identified as in `Access.check_call`."""
         if self._names.environments and self._access.may_become_known(peer, credential):
             return UNDECIDED  # the caller's environment isn't known yet
         name = self._own_name(name, peer, credential, on_behalf_of, service)
@@ -68,20 +68,20 @@ class FunctionLookup:
     def _own_name(
         self, name: str, peer: bytes, credential: str, on_behalf_of: str, service: str
     ) -> str:
-        """Translate a name from the caller's environment to the name that all others use."""
+        """Translate a name within the caller's environment to its global name."""
         if not self._names.environments:
             return name
         whose = self._access.caller(peer, credential, on_behalf_of)
         return self._names.environments.full_name(name, service, whose)
 
     def full_name(self, call: OpenCall) -> str:
-        """Return the name that all callers use for the function."""
+        """Return the global name of the call's function."""
         said = call.message
         peer = call.caller.peer
         return self._own_name(said.function, peer, said.credential, said.caller, said.service)
 
     def is_meant(self, call: OpenCall, function: str) -> bool:
-        """Return whether the call may mean this function, as far as the names are known."""
+        """Return whether the call may refer to this function, given the names known so far."""
         name = self.full_name(call)
         service = call.message.service
         return any(
@@ -91,11 +91,11 @@ class FunctionLookup:
 
     @property
     def unserved(self) -> Collection[str]:
-        """Functions for which `unserved_error` may have an error."""
+        """Functions for which `unserved_error` may return an error."""
         return (*self.unrouted, *(OF_JOBS if self.jobs_problem else ()))
 
     def unserved_error(self, function: str, now: float) -> Error | None:
-        """Return why no replica will take the calls of this function, if so."""
+        """Return an error if no replica will be able to serve the function, or else None."""
         pool = self._replicas.pools.get(function)
         if self.jobs_problem and function in OF_JOBS and not (pool and pool.replicas):
             return self.jobs_problem.replace(function=function)
@@ -112,5 +112,5 @@ class FunctionLookup:
 
 
 def _joined_lately(pool: FunctionPool, now: float) -> bool:
-    """Return whether replicas have joined, in spite of the reconciler's report."""
+    """Return whether replicas have joined recently, which overrides the reconciler's report."""
     return bool(pool.replicas) or (pool.joined_at is not None and now < pool.joined_at + ROUTED_S)

@@ -1,18 +1,20 @@
-"""Functions that wait for each other: ends their standstill, and prevents the next. Pure.
+"""Deadlock detection, recovery and avoidance for functions that call each other. Pure.
 
-A call keeps its slot while its function waits for calls of its own. So if `order` calls `price` and
-`price` calls `order`, calls that wait for another slot may come to hold every slot of both.
+A call keeps its slot while its handler waits for nested calls. So if `order` calls `price` and
+`price` calls `order`, every slot of both functions can end up held by a call that needs another
+slot.
 
-- A running call is *stuck* if it has made calls, and all of them are stuck. A waiting call is stuck
-  after some seconds if stuck calls hold all slots of its function.
-- Functions whose stuck calls wait for each other form a `Circle`. Its oldest chain of calls then
-  needs a slot that another chain holds. The router ends what the youngest such chain waits for, so
-  the handler fails and frees the slot. If the handler calls again, the next chain is in turn.
-- For `KEPT_S` after that, the oldest chain finds a free slot wherever it goes: other calls leave as
-  many slots as a chain has ever needed. So each chain ends in its turn, and no further call fails
-  unless a single chain needs more slots than there are.
+- Detection: a running call is *stuck* if it has nested calls and all of them are stuck. A queued call
+  is stuck after a few seconds if stuck calls hold all slots of its function. Functions whose stuck
+  calls wait for each other form a `Deadlock`.
+- Recovery: the oldest call chain needs a slot that another chain holds. The router fails the queued
+  call of the youngest such chain, so that its handler fails and frees the slot. If the handler makes
+  another call instead, the same chain is preferred as the victim again.
+- Avoidance: for `AVOIDANCE_PERIOD_S` afterwards, other calls leave as many slots free as a chain has
+  ever needed, so the oldest chain can always proceed. Chains then finish in turn, and no more calls
+  fail unless a single chain needs more slots than exist.
 
-Other functions aren't affected. Jobs start chains of their own, since no slot waits for them.
+Other functions aren't affected. A job starts a new chain, because no slot is waiting for it.
 """
 
 from __future__ import annotations
@@ -31,23 +33,23 @@ from funker.router.core.state.replicas import FunctionPool, Replicas
 STILL_S, STARTING_S = 5.0, 20.0
 #: The same within `STILL_S` after the router has ended a call of the circle.
 AGAIN_S = 2 * SWEEP_S
-#: Seconds for which a circle is remembered after its last standstill.
+#: How long slots stay reserved for the oldest chain after a deadlock was last broken.
 KEPT_S = 600.0
 
 _IN_SLOT = frozenset({Phase.SENT, Phase.ASKED, Phase.RUNNING})
 
 
 class Chains(NamedTuple):
-    """Which call made which: all open calls, and those that each call has made, by its id.
+    """The parent-child graph of open calls: all calls by id, and each call's nested calls.
 
-    Callers may name any parent, even in a ring.
+    Callers can name any parent, so the graph may contain cycles.
     """
 
     calls: Mapping[str, OpenCall]
     made: defaultdict[str, dict[str, OpenCall]]
 
     def above(self, call: OpenCall) -> list[OpenCall]:
-        """Return the running calls that wait for this call, the nearest first."""
+        """Return the running calls that are waiting for this call, nearest first."""
         chain: dict[str, OpenCall] = {}
         parent = self.calls.get(call.parent or "")
         while parent is not None and parent.phase in _IN_SLOT and parent.id not in chain:
@@ -56,7 +58,7 @@ class Chains(NamedTuple):
         return list(chain.values())
 
     def down(self, first: OpenCall | None) -> list[OpenCall]:
-        """Return the call, the oldest call that it waits for, and so on."""
+        """Return the chain that starts at `first` and follows each call's oldest pending child."""
         chain: dict[str, OpenCall] = {}
         call = first
         while call is not None and call.id not in chain:
@@ -67,22 +69,23 @@ class Chains(NamedTuple):
 
 
 class Circle:
-    """Functions that have waited for each other."""
+    """A set of functions that have deadlocked, and the state for avoiding a recurrence."""
 
     def __init__(self, pools: set[FunctionPool], chains: Chains) -> None:
         self.pools = pools
         self.functions = tuple(sorted(pool.function for pool in pools))
-        #: When the router last ended a call, and how many that each running call has made.
+        #: When the router last failed a call to break the deadlock.
         self.ended_at = float("-inf")
+        #: How often each running call was chosen as the victim, by call id.
         self.ended = Counter[str]()
         self._chains = chains
         self._oldest: OpenCall | None = None
-        # By function, how many slots a chain has needed at a time.
+        # The most slots that a single chain has needed at once, by function.
         self._needed = Counter(self.functions)
 
     @property
     def oldest(self) -> OpenCall | None:
-        """The running call that began first, until its end."""
+        """The oldest running call. Cached until it finishes."""
         oldest = self._oldest
         if oldest is None or oldest.id not in self._chains.calls or oldest.phase not in _IN_SLOT:
             replicas = [replica for pool in self.pools for replica in pool.replicas.values()]
@@ -92,18 +95,18 @@ class Circle:
         return self._oldest
 
     def has_made(self, call: OpenCall) -> bool:
-        """Return whether a running call of the circle waits for this call."""
+        """Return whether a running call of these functions is waiting for this call."""
         return any(each.function in self.functions for each in self._chains.above(call))
 
     def pop(self, pool: FunctionPool, now: float) -> OpenCall | None:
-        """Take the next call out of the queue, unless the oldest chain may need the free slots."""
+        """Dequeue the next call, unless the oldest chain may need the free slots."""
         chain = self._chains.down(self.oldest)
         function = pool.function
         visits = [call for call in chain if call.function == function]
         self._needed[function] = needed = max(self._needed[function], len(visits))
         if chain and pool.queue.take(chain[-1].id):
             return chain[-1]
-        if not chain:  # the call that has waited longest becomes the oldest chain
+        if not chain:  # the call that has waited longest starts the oldest chain
             ready = [each for each in self.pools if each.free and each.room > 0]
             heads = [head for each in ready if (head := each.queue.first()) is not None]
             is_next = pool.queue.first() is min(
@@ -122,7 +125,7 @@ class Circles:
         self._replicas = replicas
 
     def add(self, call: OpenCall, parent: str) -> None:
-        """Note an open call. Its parent may come later, or be over."""
+        """Track a nested call. Its parent may arrive later, or may have finished."""
         self._chains.made[parent][call.id] = call
 
     def remove(self, call: OpenCall, parent: str) -> None:
@@ -136,7 +139,7 @@ class Circles:
                 self._replicas.unblocked |= pool.circle.pools
 
     def break_up(self, now: float) -> Iterator[tuple[OpenCall, Error]]:
-        """Yield a waiting call of each circle that stands still, with an error."""
+        """Yield a queued call to fail for each current deadlock, with its error."""
         for pool in self._replicas.pools.values():
             if pool.circle is not None:
                 self._replicas.unblocked.add(pool)  # another chain may be the oldest now
@@ -151,7 +154,7 @@ class Circles:
                 if each.id in stuck:
                     waits_for[each.function].add(call.function)
             if (known := self._replicas.pools[call.function].circle) is not None:
-                # Free slots wait for the circle's oldest chain.
+                # Free slots are reserved for the deadlock's oldest chain.
                 waits_for[call.function] |= {*known.functions}
         for functions in _circles(waits_for):
             circle = self._circle(functions)
@@ -160,9 +163,9 @@ class Circles:
                 yield last, _error(last, circle.functions)
 
     def _in_the_way(self, circle: Circle, stuck: Mapping[str, OpenCall]) -> OpenCall | None:
-        """Return the waiting call to end, so that the oldest chain finds a free slot.
+        """Return the queued call to fail so that the oldest chain gets a free slot.
 
-        None: that chain can go on, or waits for another circle.
+        Returns None if that chain can proceed, or is waiting for a different deadlock.
         """
         oldest = self._chains.down(circle.oldest)
         if not oldest or oldest[-1].id not in stuck or oldest[-1].function not in circle.functions:
@@ -171,7 +174,7 @@ class Circles:
         running = {id for row in replicas if not row.leaving for id in row.running & stuck.keys()}
         others = running - {call.id for call in oldest}
         if not others:
-            return oldest[-1]  # the chain needs more slots than there are
+            return oldest[-1]  # the chain needs more slots than exist
 
         def turn(id: str) -> tuple[int, float]:
             first = [stuck[id], *self._chains.above(stuck[id])][-1]
@@ -183,7 +186,7 @@ class Circles:
         return self._chains.down(stuck[last])[-1]
 
     def _circle(self, functions: frozenset[str]) -> Circle:
-        """Return the circle with these functions, and with all that they waited for earlier."""
+        """Return the `Deadlock` for these functions, merged with earlier ones that overlap."""
         pools = {self._replicas.pools[function] for function in functions}
         for circle in [pool.circle for pool in pools if pool.circle is not None]:
             pools |= circle.pools
@@ -196,14 +199,14 @@ class Circles:
         return circle
 
     def _stuck(self, now: float) -> dict[str, OpenCall]:
-        """Return the stuck calls by id: all but those that can go on, or wait for these."""
+        """Return the stuck calls by id: those that neither can proceed nor wait for one that can."""
         pools = self._replicas.pools
         stuck = dict[str, OpenCall]()
         going = list[OpenCall]()
         full = {pool for pool in pools.values() if self._is_full(pool)}
         for call in self._chains.calls.values() if full else ():
             if call.phase is Phase.QUEUED and call.parent is None:
-                continue  # no call waits for this one
+                continue  # no other call is waiting for this one
             if self._may_be_stuck(call, full, now):
                 stuck[call.id] = call
             else:
@@ -215,7 +218,7 @@ class Circles:
             if pool is not None and call.phase in _IN_SLOT:
                 freed = {pool}
                 if pool.circle is not None and pool.circle.oldest is call:
-                    freed = pool.circle.pools  # their other calls only wait for this chain
+                    freed = pool.circle.pools  # their other calls are waiting only for this chain
                 for each in full & freed:
                     full.remove(each)
                     waiting += [queued.id for queued in each.queue.awaited()]
@@ -223,7 +226,7 @@ class Circles:
         return stuck
 
     def _is_full(self, pool: FunctionPool) -> bool:
-        """Return whether calls wait, and only for running calls that have made others."""
+        """Return whether calls are queued, and blocked only by running calls with nested calls."""
         replicas = [replica for replica in pool.replicas.values() if not replica.leaving]
         if not pool.queue or not replicas:
             return False
@@ -247,7 +250,7 @@ class Circles:
 
 
 def _circles(waits_for: Mapping[str, set[str]]) -> set[frozenset[str]]:
-    """Return the groups of functions that wait for each other, directly or not."""
+    """Return the cycles (strongly connected components) of the wait-for graph."""
     reached = {}
     for function in waits_for:
         reached[function], ahead = set[str](), [function]

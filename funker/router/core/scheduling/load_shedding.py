@@ -1,6 +1,7 @@
-"""Refuses waiting calls that can't start before their deadline. Pure.
+"""Load shedding: rejects queued calls that can't start before their deadline. Pure.
 
-After half of a call's time the pace of the queue decides, so the caller needn't wait in vain.
+Once a call has used half of its time, the queue's throughput predicts whether it will start in
+time. If not, the call fails early instead of waiting for its deadline.
 """
 
 from __future__ import annotations
@@ -12,15 +13,15 @@ from funker.router.core.state.liveness import SWEEP_S
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import FunctionPool
 
-#: The largest share of a call's time reserved for the run.
+#: The largest fraction of a call's total time that is reserved for running the handler.
 RUN_SHARE = 0.1
 
 
 def hopeless(pools: Iterable[FunctionPool], now: float) -> Iterator[tuple[OpenCall, Error]]:
-    """Yield the waiting calls that can't start in time, each with an error.
+    """Yield the queued calls that can't start in time, each with its error.
 
-    At half of a call's time the queue may still become twice as fast, since replicas are added.
-    Towards the end the estimate assumes the present pace.
+    Halfway to the deadline, the estimate allows for throughput to double as replicas are added.
+    Towards the deadline, it converges on the current throughput.
     """
     for pool in [pool for pool in pools if pool.queue]:
         run_s = (pool.demand.service.value or 0.0) + SWEEP_S

@@ -1,18 +1,18 @@
-"""Which waiting call is next, which replica gets the call, and which calls needn't wait. Pure.
+"""Admits calls to the queues, and selects the next call and its replica. Pure.
 
-The scheduler keeps the queues and answers questions. Only `call_state` changes a call's phase.
+The scheduler manages the queues and makes decisions. Only `call_state` changes a call's phase.
 
-- Each function has a queue of its own, first come, first served. Calls that go on without their
-  caller, like jobs, come last. Returned calls go to the head, and calls that already waited under
-  an earlier router come before new calls.
-- Functions never wait for each other unless they call each other. Then `circles` chooses their next
-  calls.
-- A call waits in its function's queue, or in `Caller.stalled` if its caller was silent when the
-  call was next; never in both.
-- The router hands out a call only while the caller is attached (`Caller`) and the function runs
-  fewer than `max_inflight` calls. The call goes to a replica with a free slot that isn't suspect.
-- If no replica can serve a call, its caller hears why at once. An unknown name waits for the next
-  catalogue.
+- Each function has its own FIFO queue. Background calls, such as jobs, have the lowest priority.
+  Calls that a replica returned go to the head, and calls that were queued at a previous router come
+  before new calls.
+- Functions never block each other unless they call each other. After a deadlock, `deadlocks`
+  selects their next calls.
+- A waiting call is either in its function's queue, or in `Caller.stalled` if its caller was silent
+  when its turn came. It is never in both.
+- A call is dispatched only while its caller is attached (see `Caller`) and the function has fewer
+  than `max_inflight` running calls. It goes to a replica that has a free slot and isn't suspect.
+- If no replica can ever serve a call, it fails immediately. A call to an unknown name waits for the
+  next catalogue.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ from funker.router.core.state.replicas import FunctionPool, Replica, Replicas
 
 
 class Scheduler:
-    """The order in which the queues of all functions empty."""
+    """Determines the order in which queued calls are dispatched."""
 
     def __init__(
         self, *, replicas: Replicas, names: Names, lookup: FunctionLookup, limits: Limits
     ) -> None:
-        #: Functions with more waiting calls than the starting replicas can take.
+        #: Functions with more queued calls than their starting replicas can take.
         self.demanding: set[str] = set()
         self._replicas = replicas
         self._names = names
@@ -47,17 +47,16 @@ class Scheduler:
         self._limits = limits
 
     def next(self, pool: FunctionPool, now: float) -> tuple[OpenCall, Replica | None] | None:
-        """Take the next call out of the queue, and choose a replica.
+        """Dequeue the next call and select a replica. Return None if no call can be dispatched.
 
-        The replica is None if none of the free replicas may have the call. Return None if no call
-        can go.
+        The replica is None if none of the free replicas is eligible for the call.
         """
         free = pool.free
         queue = pool.queue
         while free and pool.room > 0:
             replica = next(iter(free.values()))
             if replica.is_suspect(now):
-                self._replicas.set_aside(replica)  # until the replica speaks again
+                self._replicas.set_aside(replica)  # until its next message
                 continue
             call = queue.pop() if pool.circle is None else pool.circle.pop(pool, now)
             if call is None:
@@ -72,9 +71,9 @@ class Scheduler:
 
     @staticmethod
     def _replica_without_question(call: OpenCall, pool: FunctionPool, now: float) -> Replica | None:
-        """Return a free replica without unanswered questions about the call.
+        """Return a free replica with no pending outcome query for the call, or None.
 
-        A BUSY to an earlier question would look like a BUSY to the call, while the call runs.
+        A late BUSY for such a query would be mistaken for a rejection of the call while it runs.
         """
         for replica in pool.free.values():
             open_ones, asked_at = call.questions.get(replica.peer, (0, now))
@@ -85,7 +84,7 @@ class Scheduler:
     # Queues
 
     def admit(self, call: OpenCall, now: float) -> FunctionPool | Error:
-        """Queue a new call and set its `function`, or return the reason why not."""
+        """Queue a new call and set its `function`, or return the error that rejects it."""
         function = self._lookup.function_of(call, now)
         if function is UNDECIDED:
             return UNDECIDED
@@ -117,9 +116,9 @@ class Scheduler:
         return pool
 
     def _present_or_canary(self, function: str, call: OpenCall) -> str:
-        """Return the function or its canary, if the canary has a free replica.
+        """Choose between the function and its canary, by weight, if the canary has a free replica.
 
-        The call's id decides, so that all routers choose alike. For a job, the job's id decides.
+        The choice is a hash of the call id, or of the job id for a job, so all routers agree.
         """
         tried = self._replicas.pools.get(canary_of(function))
         if tried is None or not tried.free or not tried.policy.share:
@@ -144,7 +143,7 @@ class Scheduler:
             pool.queue.remove(call.id)
 
     def unstall(self, caller: Caller, now: float) -> set[FunctionPool]:
-        """Queue an attached caller's stalled calls first. Return their functions."""
+        """Move an attached caller's stalled calls to the head of their queues. Return the pools."""
         if not caller.stalled or not caller.is_attached(now):
             return set()
         stalled = caller.stalled
@@ -152,15 +151,15 @@ class Scheduler:
         return {self.requeue(call, at_head=True) for call in reversed(stalled.values())}
 
     def note_demand(self, pool: FunctionPool) -> None:
-        """Remember the function if its starting replicas can't take all waiting calls."""
+        """Flag the function for scale-up if its starting replicas can't take all queued calls."""
         is_short = len(pool.queue) > pool.starting * pool.slots and not pool.free
         if is_short and pool.room > 0 and pool.function in self._names:
             self.demanding.add(pool.function)
 
-    # Errors, and when to try again
+    # Errors and retries
 
     def loading_error(self, pool: FunctionPool, now: float) -> Error | None:
-        """Return why no replica can load the function's handler, if so."""
+        """Return an error if no replica can load the function's handler, or else None."""
         failure = pool.load_failures.current(now)
         if failure is None or pool.replicas:
             return None
@@ -172,7 +171,7 @@ class Scheduler:
         )
 
     def next_try(self, call: OpenCall, error: Error, now: float) -> float | None:
-        """Return when to try a failed call again; None: the error is final.
+        """Return when to retry a failed call, or None if the error is final.
 
         No attempt starts after the deadline.
         """
@@ -186,7 +185,7 @@ class Scheduler:
         return now + wait
 
     def expired_error(self, call: OpenCall, now: float) -> Error:
-        """Return the error for a call after the deadline has passed in the queue."""
+        """Return the error for a call whose deadline passed while it was queued."""
         if self._lookup.function_of(call, now) is UNDECIDED:
             return UNDECIDED.replace(retry_safe=not call.may_have_started)
         pool = self._replicas.pools.get(call.function)
@@ -196,7 +195,7 @@ class Scheduler:
         waited = now - call.queued_at
         replicas = len(pool.replicas) if pool else 0
         if not replicas and isinstance(missing := self._names.resolve(call.function), Error):
-            # No catalogue came in time.
+            # No catalogue arrived in time.
             return missing.replace(retry_safe=not call.may_have_started)
         message = f"waited {waited:.3g} s in the queue; {replicas} replicas"
         hint = "raise the deadline or the number of replicas"
