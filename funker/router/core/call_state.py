@@ -198,8 +198,8 @@ class CallStates:
         call = OpenCall(message, caller, sum(map(len, frames[1:])), now)
         holder = self._replicas.orphan_holder(call.id) if message.resend else None
         if len(caller.calls) >= self._limits.caller:
-            problem = f"{len(caller.calls)} calls of yours are open, which is the limit"
-            hint = "wait for some of these calls before you make more"
+            problem = f"this caller has {len(caller.calls)} calls in progress, which is the limit"
+            hint = "wait for some of them to finish before making more"
             self.actions.append(Send(peer, refusal(call, problem, hint)))
         elif not message.resend:
             self._admit(call, now)
@@ -224,7 +224,7 @@ class CallStates:
         if call.phase is Phase.ANSWERED and call.error is not None:
             self.actions.append(Send(peer, call.error))
         elif call.phase is Phase.ANSWERED and call.replica is None:
-            self.actions.append(Send(peer, _replica_lost(call, "the answer is lost")))
+            self.actions.append(Send(peer, _replica_lost(call, "the result is lost")))
         elif call.replica is not None:
             if again.routers.keys() - {self._epoch}:
                 call.asked_elsewhere = again
@@ -683,7 +683,7 @@ class CallStates:
     def _answer_is_lost(self, call: OpenCall) -> None:
         """Notify the caller of a streamed result that chunks may have been lost with the replica."""
         if call.message.seen and call.error is None:
-            call.error = _replica_lost(call, "part of the answer may be lost")
+            call.error = _replica_lost(call, "the streamed result may be incomplete")
             self.actions.append(Send(call.caller.peer, call.error))
 
     def _try_again(self, call: OpenCall, error: Error, now: float) -> bool:
@@ -902,7 +902,7 @@ class CallStates:
                 # The caller didn't acknowledge the outcome in time.
                 if call.replica is not None:
                     self.actions.append(Send(call.replica, Ack(id=call.id)))
-                lost = _replica_lost(call, "the answer was given up") if call.message.seen else None
+                lost = _replica_lost(call, "the result has expired") if call.message.seen else None
                 self._close(call, now, call.error or lost)
             case _:
                 code = "deadline_exceeded" if now >= call.deadline else "cancelled"

@@ -92,7 +92,7 @@ def ask_back(replica: Replica) -> Iterator[Action]:
 def no_visits(call: OpenCall) -> Error:
     return Error(
         code=NO_VISITS,
-        message=f"{call.function} has no web server for visits",
+        message=f"{call.function} has no web server to proxy requests to",
         retry_safe=True,
     )
 

@@ -108,7 +108,7 @@ class Recovery:
             is_question = call.message.body is None
             return Lost("no replica knows the call") if is_question else NextStep.SAFE_TO_QUEUE
         if note == GIVEN_UP and not self._may_run_twice(call, now):
-            return Lost("the caller was silent for too long, so a router gave up the call")
+            return Lost("the caller was unreachable for too long, so a router abandoned the call")
         if (replica := self._replicas.get(note.peer)) is not None:
             return replica
         if _would_have_it(note, now) and self._replicas.has_left_without(note.peer, call.id):
@@ -137,7 +137,7 @@ class Recovery:
         if accepted_by := call.message.accepted_by:
             return Lost(f"{accepted_by} had accepted the call and is gone; the call may have run")
         if call.handout is None:
-            return Lost("the call's router is gone with its notes; the call may have run")
+            return Lost("the router failed and its dispatch log was lost; the call may have run")
         return Lost("the call went to a replica that is gone; the call may have run")
 
     def _may_run_twice(self, call: OpenCall, now: float) -> bool:

@@ -37,9 +37,9 @@ OLDER_S = 6.0
 class ControlPort(Enum):
     """The state of another router's control port, which only an active router opens."""
 
-    ANSWERS = "the router has answered a question since the last look"
-    LISTENS = "the port takes connections; the answer is still to come"
-    CLOSED = "the node refuses the connection: the router stands by, or is gone"
+    ANSWERS = "the router has replied to a query since the last probe"
+    LISTENS = "the port accepts connections, but no reply has arrived yet"
+    CLOSED = "the node refuses the connection: the router is a standby, or is gone"
     SILENT = "no reply: the node is dead or cut off, or packets were lost"
 
 

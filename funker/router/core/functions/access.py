@@ -37,7 +37,7 @@ NO_KEY = b"-" * FINGERPRINT
 #: Sentinel for a call whose permissions can't be checked yet.
 UNDECIDED = Error(
     code="router_unavailable",
-    message="the router doesn't know the valid keys yet",
+    message="the router hasn't received the list of valid keys yet",
     hint="is the reconciler running?",
     retry_safe=True,
 )
@@ -158,7 +158,7 @@ class Access:
         self.refused += 1
         if key is self._anybody:
             message = f"{function} isn't public: calls need a token"
-            hint = f"`funker keys create NAME --call {function}` makes one"
+            hint = f"`funker keys create NAME --call {function}` creates one"
             if not is_reserved(function):
                 hint += "; `deploy --public` needs none"
         elif key is None:
@@ -166,7 +166,7 @@ class Access:
             hint = "`funker keys ls` lists all valid keys"
         else:
             message = f"the key {key.name} may not call {function}"
-            hint = "`funker keys create` and `deploy --may-call` say what a key may call"
+            hint = "`funker keys create` and `deploy --may-call` set what a key may call"
         return Error(
             code="unauthorized", message=message, hint=hint, function=function, retry_safe=True
         )

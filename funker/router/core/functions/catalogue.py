@@ -127,7 +127,7 @@ class Names:
                 code="function_not_found",
                 message=f"the environment {environment} has no function {short}",
                 hint=f"`funker deploy {short} --environment {environment}` deploys it; `shared` in "
-                "the project's file gives the environment production's",
+                "the project file uses the production function instead",
                 function=name,
             )
         near = self._known.nearest(name)
@@ -229,7 +229,7 @@ def _unavailable(problem: Mapping[str, Any] | None) -> Error | None:
 
 def _names(names: object) -> tuple[str, ...]:
     if type(names) is not list or not all(type(name) is str for name in names):
-        raise TypeError("names: not a list of texts")
+        raise TypeError("names: not a list of strings")
     return tuple(names)
 
 

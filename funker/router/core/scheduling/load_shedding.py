@@ -42,10 +42,10 @@ def too_many_waiting(call: OpenCall, pool: FunctionPool, now: float) -> Error:
     served = pool.queue.served - call.served_before
     waited = now - call.queued_at
     message = (
-        f"{pool.function}: too many calls wait; {served} have started in {waited:.3g} s, and "
+        f"{pool.function}: too many calls are queued; {served} have started in {waited:.3g} s, and "
         "this call can't start before its deadline"
     )
-    hint = "call more slowly, add replicas (`funker scale`), or raise the deadline"
+    hint = "reduce the call rate, add replicas (`funker scale`), or raise the deadline"
     return refusal(call, message, hint)
 
 

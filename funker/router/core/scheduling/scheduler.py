@@ -200,8 +200,8 @@ class Scheduler:
         message = f"waited {waited:.3g} s in the queue; {replicas} replicas"
         hint = "raise the deadline or the number of replicas"
         if is_reserved(call.function):
-            message = f"waited {waited:.3g} s for {call.function}, a part of the controller"
-            hint = "`funker ls` says what is wrong with the controller"
+            message = f"waited {waited:.3g} s for {call.function}, a controller component"
+            hint = "`funker ls` shows what is wrong with the controller"
         if (failure := call.failure) is not None:
             message += f"; attempt {call.attempt - 1} failed: {failure.code}: {failure.message}"
         return Error(
