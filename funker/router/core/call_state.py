@@ -126,15 +126,15 @@ def enter(call: OpenCall, phase: Phase) -> None:
     call.phase = phase
 
 
-def _log_step(call: OpenCall, then: Phase | Error | None) -> None:
+def _log_step(call: OpenCall, target: Phase | Error | None) -> None:
     """Log the call's next phase or its error. `target` is None if the call has finished."""
     if log.isEnabledFor(logging.DEBUG):
-        if isinstance(then, Error):
-            step = f"{then.code}: {then.message}"
+        if isinstance(target, Error):
+            step = f"{target.code}: {target.message}"
         else:
-            step = f"{call.phase.name} → {then.name if then else 'over'}"
-        about = {"function": call.function, "call": call.id}
-        log.debug("call %s of %s: %s", call.id, call.function, step, extra=about)
+            step = f"{call.phase.name} → {target.name if target else 'over'}"
+        extra = {"function": call.function, "call": call.id}
+        log.debug("call %s of %s: %s", call.id, call.function, step, extra=extra)
 
 
 class CallStates:
@@ -175,16 +175,16 @@ class CallStates:
     # Messages from the caller
 
     def on_call(self, peer: bytes, message: Call, frames: Sequence[bytes], now: float) -> None:
-        known = self._open.get(message.id)
+        existing = self._open.get(message.id)
         ended = self.ended.get(message.id)
-        whose = known.caller.peer if known is not None else ended and ended.caller
-        if whose is not None and not self._access.is_same_owner(peer, whose):
+        owner = existing.caller.peer if existing is not None else ended and ended.caller
+        if owner is not None and not self._access.is_same_owner(peer, owner):
             self._access.refused += 1
-            said = "another caller has a call with this id"
-            self.actions.append(Send(peer, Error(code="unauthorized", message=said)))
+            reason = "another caller has a call with this id"
+            self.actions.append(Send(peer, Error(code="unauthorized", message=reason)))
             return
-        if known is not None:
-            self._on_repeated(known, peer, message, now)
+        if existing is not None:
+            self._on_repeated(existing, peer, message, now)
             return
         if ended is not None and ended.error is not STOPPED:
             if ended.error is not None:
@@ -210,7 +210,7 @@ class CallStates:
         else:
             self._locate(call, message, now)
 
-    def _on_repeated(self, call: OpenCall, peer: bytes, again: Call, now: float) -> None:
+    def _on_repeated(self, call: OpenCall, peer: bytes, resend: Call, now: float) -> None:
         """Handle a resend of an open call. If a replica holds the call, it repeats its response."""
         if call.caller.peer != peer:
             call.caller.calls.pop(call.id, None)
@@ -219,19 +219,19 @@ class CallStates:
             call.caller.take(call)
             if stalled is not None:
                 call.caller.stalled[call.id] = call
-        if again.seen:  # the caller has parts of the answer from another router
+        if resend.seen:  # the caller has received chunks of the result through another router
             self._mark_streaming(call, now)
         if call.phase is Phase.ANSWERED and call.error is not None:
             self.actions.append(Send(peer, call.error))
         elif call.phase is Phase.ANSWERED and call.replica is None:
             self.actions.append(Send(peer, _replica_lost(call, "the result is lost")))
         elif call.replica is not None:
-            if again.routers.keys() - {self._epoch}:
-                call.asked_elsewhere = again
+            if resend.routers.keys() - {self._epoch}:
+                call.asked_elsewhere = resend
             self._ask_for_outcome(call, now)
-        elif again.resend:
+        elif resend.resend:
             # Another router may have dispatched the call in the meantime.
-            self._locate(call, again, now)
+            self._locate(call, resend, now)
 
     def on_cancel(self, peer: bytes, id: str, now: float) -> None:
         call = self._open.get(id)
@@ -265,23 +265,25 @@ class CallStates:
         acks: dict[bytes, list[str]] = {}
         for id in ids:
             self._on_ack(
-                peer, id, now, lambda replica, its: acks.setdefault(replica, []).append(its)
+                peer, id, now, lambda replica, call_id: acks.setdefault(replica, []).append(call_id)
             )
-        for replica, its in acks.items():
-            row = self._replicas.get(replica)
-            if row is not None and row.ready.many_acks:
-                self.actions.append(Send(replica, Ack(id=its[0], ids=tuple(its[1:]))))
+        for replica, call_ids in acks.items():
+            target = self._replicas.get(replica)
+            if target is not None and target.ready.many_acks:
+                self.actions.append(Send(replica, Ack(id=call_ids[0], ids=tuple(call_ids[1:]))))
             else:
-                self.actions += [Send(replica, Ack(id=id)) for id in its]
+                self.actions += [Send(replica, Ack(id=id)) for id in call_ids]
 
-    def _on_ack(self, peer: bytes, id: str, now: float, tell: Callable[[bytes, str], None]) -> None:
+    def _on_ack(
+        self, peer: bytes, id: str, now: float, forward_ack: Callable[[bytes, str], None]
+    ) -> None:
         """Calls `forward_ack(replica, id)` if a replica holds the outcome."""
         call = self._open.get(id)
         if call is None:
             if (holder := self._replicas.orphan_holder(id)) is not None:
                 if not self._access.may_see(peer, "", holder.function):
                     return
-                tell(holder.peer, id)
+                forward_ack(holder.peer, id)
                 self._replicas.release_orphan(id)
             if id not in self.ended:
                 self.ended.add(id, None, now)
@@ -292,7 +294,7 @@ class CallStates:
         if call.replica is not None:
             if call.phase is not Phase.ANSWERED:  # the outcome came from another replica or router
                 self._tell_replica_cancel(call)
-            tell(call.replica, id)
+            forward_ack(call.replica, id)
         self._close(call, now)
 
     def abandon(self, call: OpenCall, now: float) -> None:
@@ -301,20 +303,20 @@ class CallStates:
         If the replica is silent as well, this router may be partitioned from both. It then only
         forgets the call, because the caller and the replica may come back.
         """
-        is_answered = call.phase is Phase.ANSWERED
-        if not is_answered:
+        is_completed = call.phase is Phase.ANSWERED
+        if not is_completed:
             gone = Error(code="cancelled", message="its caller is gone")
             self._log(call, gone, now)
         replica = self._replicas.get(call.replica) if call.replica is not None else None
-        if replica.is_suspect(now) if replica is not None else not is_answered:
+        if replica.is_suspect(now) if replica is not None else not is_completed:
             self._forget(call)
             return
         if call.replica is not None:
-            message = Ack(id=call.id) if is_answered else Cancel(id=call.id)
+            message = Ack(id=call.id) if is_completed else Cancel(id=call.id)
             self.actions.append(Send(call.replica, message))
         self.actions.append(NoteHandout(call.id, GIVEN_UP.peer))
-        why = "the caller was silent for too long, so the router gave up the call"
-        error = Error(id=call.id, code="replica_lost", message=why)
+        reason = "the caller was unreachable for too long, so the router abandoned the call"
+        error = Error(id=call.id, code="replica_lost", message=reason)
         may_run_again = self._replicas.may_run_twice(call.message, call.function)
         self._close(call, now, STOPPED if may_run_again else error)
 
@@ -356,8 +358,8 @@ class CallStates:
     def hand_out(self, pool: FunctionPool, now: float) -> None:
         if self.is_closed:
             self._give_back(pool)
-        while pool.queue and (turn := self._scheduler.next(pool, now)) is not None:
-            call, replica = turn
+        while pool.queue and (selected := self._scheduler.next(pool, now)) is not None:
+            call, replica = selected
             if replica is None:
                 enter(call, Phase.RETRYING)
                 self._deadlines.set(call.id, min(call.deadline, now + SWEEP_S))
@@ -379,10 +381,10 @@ class CallStates:
             call.started_at = None
             if call.failed_by:
                 call.failed_by -= {replica.peer}  # its next outcome belongs to this attempt
-            call.caller_name = whose = self._access.caller(
+            call.caller_name = caller_name = self._access.caller(
                 call.caller.peer, call.message.credential, call.message.caller
             )
-            forwarded = _forwarded(call, replica, whose, self._limits.body, now)
+            forwarded = _forwarded(call, replica, caller_name, self._limits.body, now)
             self.actions += [
                 NoteHandout(call.id, replica.peer),
                 Send(replica.peer, forwarded, call.id),
@@ -406,10 +408,10 @@ class CallStates:
         If another router may have dispatched the call in the meantime, start recovery instead.
         """
         self.actions.append(NoteHandout(call.id, NOT_HANDED_OUT.peer))
-        again = call.asked_elsewhere
+        resend = call.asked_elsewhere
         call.asked_elsewhere = None
-        if again is not None and self._recovery.note_of(call.id, again, now) != NOT_HANDED_OUT:
-            self._locate(call, again, now)
+        if resend is not None and self._recovery.note_of(call.id, resend, now) != NOT_HANDED_OUT:
+            self._locate(call, resend, now)
             return
         enter(call, Phase.QUEUED)
         call.replica = None
@@ -448,8 +450,8 @@ class CallStates:
         while error is not None and (call := pool.queue.pop()) is not None:
             # This attempt has not started, but earlier attempts may have.
             if not self._try_again(call, error.replace(retry_safe=True), now):
-                last = error.replace(retry_safe=not call.may_have_started)
-                self._end(call, _last_error(call, last), now)
+                final_error = error.replace(retry_safe=not call.may_have_started)
+                self._end(call, _last_error(call, final_error), now)
 
     def fail_unserved(self, now: float) -> None:
         """Fail the calls of functions whose replicas can't start, or can't join this router."""
@@ -533,8 +535,8 @@ class CallStates:
         # A replica responds to the dispatch before it responds to any query about the call.
         is_refused = call is not None and call.replica == peer and call.phase is Phase.SENT
         if call is not None and peer in call.questions and not is_refused:
-            open_ones, asked_at = call.questions[peer]
-            call.questions = {**call.questions, peer: (open_ones - 1, asked_at)}
+            pending, queried_at = call.questions[peer]
+            call.questions = {**call.questions, peer: (pending - 1, queried_at)}
         if call is None or call.replica != peer:
             if replica is not None:
                 # The router has already finished the call and freed the slot.
@@ -681,46 +683,46 @@ class CallStates:
             self._end(call, _last_error(call, error), now)
 
     def _answer_is_lost(self, call: OpenCall) -> None:
-        """Notify the caller of a streamed result that chunks may have been lost with the replica."""
+        """Notify a streaming caller that chunks may have been lost with the replica."""
         if call.message.seen and call.error is None:
             call.error = _replica_lost(call, "the streamed result may be incomplete")
             self.actions.append(Send(call.caller.peer, call.error))
 
     def _try_again(self, call: OpenCall, error: Error, now: float) -> bool:
         """Schedule a retry. Return False if the error is final."""
-        at = self._scheduler.next_try(call, error, now)
-        if at is None:
+        retry_at = self._scheduler.next_try(call, error, now)
+        if retry_at is None:
             return False
         enter(call, Phase.RETRYING)
         call.replica = None
         call.failure = error
         call.may_have_started = call.may_have_started or not error.retry_safe
         call.attempt += 1
-        self._deadlines.set(call.id, at)
+        self._deadlines.set(call.id, retry_at)
         return True
 
     # Recovery of calls from a previous router
 
-    def _locate(self, call: OpenCall, again: Call, now: float) -> None:
+    def _locate(self, call: OpenCall, resend: Call, now: float) -> None:
         """Locate a resent call that no known replica holds.
 
         `call` may be new to this router. `resend` is the caller's latest message.
         """
         is_new = call.id not in self._open
-        note = self._recovery.note_of(call.id, again, now)
-        if note == NOT_HANDED_OUT and call.phase is not Phase.RECOVERING:
+        dispatch = self._recovery.note_of(call.id, resend, now)
+        if dispatch == NOT_HANDED_OUT and call.phase is not Phase.RECOVERING:
             if not is_new:
                 return  # the call keeps waiting
-            if not again.accepted_by and again.body is not None:
+            if not resend.accepted_by and resend.body is not None:
                 self._admit(call, now)
                 return
-        call.message = again
+        call.message = resend
         call.resent_at = now
         if is_new:
             self._add(call)
         if call.phase is not Phase.RECOVERING:
             self._begin_recovery(call, now)
-        self._continue_from(call, self._recovery.place(call, note, now), now)
+        self._continue_from(call, self._recovery.place(call, dispatch, now), now)
 
     def _begin_recovery(self, call: OpenCall, now: float) -> None:
         if call.phase is Phase.QUEUED:
@@ -730,12 +732,12 @@ class CallStates:
         self._recovery.begin(call, now)
         self._deadlines.set(call.id, min(call.deadline, now + LOOK_S))
 
-    def _continue_from(self, call: OpenCall, place: Place, now: float) -> None:
-        if isinstance(place, Replica):
-            self._adopt(call, place, now)
-        elif isinstance(place, Lost):
-            self._end(call, Error(code="replica_lost", message=place.message), now)
-        elif place is NextStep.SAFE_TO_QUEUE:
+    def _continue_from(self, call: OpenCall, location: Place, now: float) -> None:
+        if isinstance(location, Replica):
+            self._adopt(call, location, now)
+        elif isinstance(location, Lost):
+            self._end(call, Error(code="replica_lost", message=location.message), now)
+        elif location is NextStep.SAFE_TO_QUEUE:
             self._resume(call, now)
         else:
             self._deadlines.set(call.id, min(call.deadline, now + LOOK_S))
@@ -757,9 +759,9 @@ class CallStates:
 
         The replica must serve the function, and no other replica may have begun to stream.
         """
-        begun_by = call.message.accepted_by if call.message.seen else ""
-        is_another = begun_by not in ("", replica.ready.replica)
-        return not is_another and self._lookup.is_meant(call, replica.function)
+        streaming_replica = call.message.accepted_by if call.message.seen else ""
+        is_pinned_elsewhere = streaming_replica not in ("", replica.ready.replica)
+        return not is_pinned_elsewhere and self._lookup.is_meant(call, replica.function)
 
     def _claim(self, call: OpenCall, replica: Replica) -> None:
         """Assign the call to the replica holding it."""
@@ -781,9 +783,9 @@ class CallStates:
         """Query the replica for the outcome. It responds with BUSY if it doesn't hold the call."""
         assert call.replica is not None
         replica = self._replicas.row(call.replica)
-        open_ones, _ = call.questions.get(call.replica, (0, now))
-        call.questions = {**call.questions, call.replica: (open_ones + 1, now)}
-        question = call.message.replace(
+        pending, _ = call.questions.get(call.replica, (0, now))
+        call.questions = {**call.questions, call.replica: (pending + 1, now)}
+        query = call.message.replace(
             function=replica.function,
             session=replica.ready.session,
             link=replica.ready.link,
@@ -794,7 +796,7 @@ class CallStates:
             accepted_by="",
             body=None,
         )
-        self.actions.append(Send(call.replica, question))
+        self.actions.append(Send(call.replica, query))
 
     def on_joined(self, replica: Replica, old: Replica | None, now: float) -> None:
         """Reconcile a replica's calls with the router's. `old` is its session's previous entry."""
@@ -811,8 +813,8 @@ class CallStates:
                 # The previous router may have made the replica discard the call, so read the
                 # dispatch log again.
                 waiting.resent_at = now
-                note = self._recovery.note_of(id, waiting.message, now)
-                self._continue_from(waiting, self._recovery.place(waiting, note, now), now)
+                dispatch = self._recovery.note_of(id, waiting.message, now)
+                self._continue_from(waiting, self._recovery.place(waiting, dispatch, now), now)
 
     def _on_held(self, id: str, replica: Replica, now: float) -> None:
         """Handle a call that a replica reports as held when it joins or reconnects."""
@@ -829,7 +831,8 @@ class CallStates:
                 self.actions.append(Send(replica.peer, Ack(id=id)))
                 return
             if call.phase is Phase.ANSWERED:
-                call.replica, replica.calls[id] = replica.peer, call
+                call.replica = replica.peer
+                replica.calls[id] = call
             else:
                 self._claim(call, replica)
             self._ask_for_outcome(call, now)
@@ -861,7 +864,9 @@ class CallStates:
         replica.calls[call.id] = call
         self._replicas.run_in_slot(replica, call.id)
         if reconnected:
-            others = {peer: asked for peer, asked in call.questions.items() if peer != replica.peer}
+            others = {
+                peer: pending for peer, pending in call.questions.items() if peer != replica.peer
+            }
             call.questions = others
         self._ask_for_outcome(call, now)
 
@@ -967,22 +972,22 @@ class CallStates:
         frames: Sequence[bytes] = (),
     ) -> None:
         """Log a finished call. `replica` and `frames` are the source of the outcome, if any."""
-        said = call.message
+        message = call.message
         peer = call.caller.peer
         if call.caller_name is None:
-            call.caller_name = self._access.caller(peer, said.credential, said.caller)
-        if said.visit and said.seen:  # the gateway reports the requests
+            call.caller_name = self._access.caller(peer, message.credential, message.caller)
+        if message.visit and message.seen:  # the gateway reports the requests of a lease
             return
-        source = said.source or ("call" if said.http is None else "http")
+        source = message.source or ("call" if message.http is None else "http")
         header = frames[1] if frames and error is None else b""
         ended = record(call, error, replica, now, source=source, frames=frames)
-        if said.parent is not None and (parent := self._open.get(said.parent)) is not None:
-            took = round((now - call.queued_at) * 1000) + parent.others.get(call.function, 0)
-            parent.others = {**parent.others, call.function: took}
-        contents = None
+        if message.parent is not None and (parent := self._open.get(message.parent)) is not None:
+            total_ms = round((now - call.queued_at) * 1000) + parent.others.get(call.function, 0)
+            parent.others = {**parent.others, call.function: total_ms}
+        sample = None
         if self._replicas.policy(call.function).record:
-            contents = _contents(call, error, frames)
-        self.actions.append(LogCall(ended, header, call.others, contents))
+            sample = _contents(call, error, frames)
+        self.actions.append(LogCall(ended, header, call.others, sample))
 
 
 def _contents(call: OpenCall, error: Error | None, frames: Sequence[bytes]) -> RawContents:
@@ -992,8 +997,8 @@ def _contents(call: OpenCall, error: Error | None, frames: Sequence[bytes]) -> R
     query = message.http["query"] if message.http else ""
     if error is not None:
         return RawContents(query, body, message.content_type, traceback=error.traceback)
-    answer = bytes(frames[2][: BEGINNING + 1]) if len(frames) > 2 and not message.seen else b""
-    return RawContents(query, body, message.content_type, answer)
+    result = bytes(frames[2][: BEGINNING + 1]) if len(frames) > 2 and not message.seen else b""
+    return RawContents(query, body, message.content_type, result)
 
 
 def _left_ms(call: OpenCall, now: float) -> int:
@@ -1009,12 +1014,14 @@ def _forwarded(
     Caps the result size at `max_body` bytes, the most that the router can forward.
     """
     message = call.message
-    left = _left_ms(call, now)
+    remaining_ms = _left_ms(call, now)
     if replica.max_body > max_body and not 0 < message.max_answer <= max_body:
         message = message.replace(max_answer=max_body)
     frames = [
         b"CALL",
-        header(message, replica.address, deadline_ms=left, attempt=call.attempt, caller=caller),
+        header(
+            message, replica.address, deadline_ms=remaining_ms, attempt=call.attempt, caller=caller
+        ),
     ]
     if message.body is not None:
         frames.append(message.body)
@@ -1043,8 +1050,8 @@ def _cannot_stream(call: OpenCall) -> Error:
 
 def _may_come_from_other_router(call: OpenCall, peer: bytes) -> bool:
     """Return whether another router may have dispatched the call to this peer."""
-    is_free = call.replica is None and call.phase is not Phase.ANSWERED
-    return is_free and peer not in call.failed_by
+    is_unassigned = call.replica is None and call.phase is not Phase.ANSWERED
+    return is_unassigned and peer not in call.failed_by
 
 
 def _last_error(call: OpenCall, error: Error) -> Error:

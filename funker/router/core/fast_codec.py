@@ -38,8 +38,8 @@ _KEPT = {name: value for name, value in Call._sent.items() if name not in _RENEW
 
 def addressed(function: str, session: str, link: int) -> bytes:
     """Encode the header fields that address a replica. They are the same for all its calls."""
-    said: dict[str, object] = {"function": function, "session": session}
-    return _fields(said | {"link": link} if link else said)
+    fields: dict[str, object] = {"function": function, "session": session}
+    return _fields(fields | {"link": link} if link else fields)
 
 
 def header(
@@ -47,12 +47,12 @@ def header(
 ) -> bytes:
     """Encode a CALL header. `address` comes from `encode_address`. The deadline is relative."""
     values = call.__dict__
-    said = {name: value for name, unsaid in _KEPT.items() if (value := values[name]) != unsaid}
+    fields = {name: value for name, default in _KEPT.items() if (value := values[name]) != default}
     if attempt != 1:
-        said["attempt"] = attempt
+        fields["attempt"] = attempt
     if caller:
-        said["caller"] = caller
-    rest = b"," + _fields(said) if said else b""
+        fields["caller"] = caller
+    rest = b"," + _fields(fields) if fields else b""
     return b'{"id":"%s",%s,"deadline_ms":%d%s}' % (call.id.encode(), address, deadline_ms, rest)
 
 
@@ -105,11 +105,11 @@ _FRAMES = {b"ACCEPT": 2, b"RESULT": 3, b"ACK": 2, b"PART": 3, b"MORE": 2}
 def read_id(frames: Sequence[bytes]) -> str | None:
     """Return the call id, or None if the message needs a full `decode`."""
     kind = frames[0]
-    matches = _headers.get(kind)
-    if matches is None or not 2 <= len(frames) <= _FRAMES[kind]:
+    fullmatch = _headers.get(kind)
+    if fullmatch is None or not 2 <= len(frames) <= _FRAMES[kind]:
         return None
-    found = matches(frames[1])
-    return found[1].decode() if found else None
+    match = fullmatch(frames[1])
+    return match[1].decode() if match else None
 
 
 def server_error(header: bytes) -> str:
@@ -117,11 +117,11 @@ def server_error(header: bytes) -> str:
 
     JSON escapes quotes inside strings, so the pattern can only match the field itself.
     """
-    found = _server_error(header) if b'"http"' in header else None
-    return f"answered with status {found[1].decode()}" if found else ""
+    match = _server_error(header) if b'"http"' in header else None
+    return f"responded with status {match[1].decode()}" if match else ""
 
 
 def read_figures(name: str, header: bytes) -> dict[str, int]:
     """Extract `times` or `process` from a RESULT header. Empty unless formatted as by `encode`."""
-    found = _figures[name](header)
-    return loads(found[1]) if found else {}
+    match = _figures[name](header)
+    return loads(match[1]) if match else {}

@@ -44,8 +44,8 @@ class Visits:
 
     def note(self, call: OpenCall) -> None:
         """Record the start of a lease."""
-        if (visit := self._visit(call)) is not None:
-            self._begun[call.id] = visit
+        if (lease := self._visit(call)) is not None:
+            self._begun[call.id] = lease
             if len(self._begun) > REMEMBERED:
                 self._begun.popitem(last=False)
 
@@ -53,22 +53,22 @@ class Visits:
         self, peer: bytes, id: str, served: ServedRequests, now: float
     ) -> Iterator[Action]:
         """Yield actions that log the reported requests. Only the lease's holder may report."""
-        visit = self._begun.get(id)
-        if visit is None and (call := self._open.get(id)) is not None:
-            visit = self._visit(call)
-        if visit is None or visit.gateway != peer:
+        lease = self._begun.get(id)
+        if lease is None and (call := self._open.get(id)) is not None:
+            lease = self._visit(call)
+        if lease is None or lease.gateway != peer:
             return
-        demand = self._replicas.pool(visit.function).demand
-        for status, took_ms, number in served.all():
-            demand.arrived(now, number)
+        demand = self._replicas.pool(lease.function).demand
+        for status, took_ms, count in served.all():
+            demand.arrived(now, count)
             if status != SWITCHING:
-                demand.service.add(took_ms / 1000, now, number)
-        for (status, took_ms), number in served.counts.items():
+                demand.service.add(took_ms / 1000, now, count)
+        for (status, took_ms), count in served.counts.items():
             code = "" if status else ReplicaLost.code
-            record = _record(visit, Receipt("", status, took_ms, code))
-            yield CountCalls(record, _header(status), number)
-        for receipt in served.receipts:
-            yield LogCall(_record(visit, receipt), _header(receipt.status))
+            record = _record(lease, Receipt("", status, took_ms, code))
+            yield CountCalls(record, _header(status), count)
+        for request in served.receipts:
+            yield LogCall(_record(lease, request), _header(request.status))
 
     def _visit(self, call: OpenCall) -> _Visit | None:
         replica = self._replicas.get(call.replica) if call.replica is not None else None
@@ -97,24 +97,24 @@ def no_visits(call: OpenCall) -> Error:
     )
 
 
-def _record(visit: _Visit, request: Receipt) -> CallRecord:
+def _record(lease: _Visit, request: Receipt) -> CallRecord:
     return CallRecord(
         request.id,
-        visit.function,
+        lease.function,
         request.code or "ok",
-        replica=visit.replica,
+        replica=lease.replica,
         queue_ms=request.waited_ms,
         start_ms=0,
         run_ms=max(request.took_ms - request.waited_ms, 0),
         attempt=1,
         message=request.message,
         output="",
-        caller=visit.caller,
+        caller=lease.caller,
         source="http",
-        image=visit.image,
+        image=lease.image,
         body_size=request.body_size,
         answer_size=request.answer_size,
-        cold_ms=min(visit.cold_ms, request.waited_ms) or None,
+        cold_ms=min(lease.cold_ms, request.waited_ms) or None,
     )
 
 

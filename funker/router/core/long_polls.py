@@ -7,8 +7,8 @@ as the version differs, or when the timeout expires.
   cost nothing.
 - Each router starts its versions at a different number, so a client with another router's version
   gets an immediate reply.
-- Replies on a topic are at least `MIN_REPLY_INTERVAL_S` apart, which coalesces the many changes of a
-  busy function.
+- Replies on a topic are at least `MIN_REPLY_INTERVAL_S` apart, which coalesces the many changes of
+  a busy function.
 """
 
 from __future__ import annotations
@@ -22,9 +22,11 @@ from funker.protocol.messages import Query
 TOPICS = ("status", "calls")
 #: Minimum interval between replies on the same topic.
 PAUSE_S = 0.1
-#: Longest wait of a question, and how long a topic without questions is remembered, in seconds.
-WAIT_S, FORGET_S = 60.0, 10.0
-#: How many questions may wait. The router answers all others at once.
+#: Upper bound of a long poll's timeout.
+WAIT_S = 60.0
+#: How long a topic without pending queries is kept.
+FORGET_S = 10.0
+#: Maximum number of pending long polls. Further queries get an immediate reply.
 QUESTIONS = 10_000
 
 
@@ -46,9 +48,9 @@ class _Topic:
     def due_at(self) -> float:
         if not self.questions:
             return self.answered_at + FORGET_S
-        if any(question.query.seen != self.version for question in self.questions):
+        if any(poll.query.seen != self.version for poll in self.questions):
             return self.answered_at + PAUSE_S
-        return min(question.until for question in self.questions)
+        return min(poll.until for poll in self.questions)
 
 
 class LongPolls:
@@ -69,8 +71,8 @@ class LongPolls:
         key = (query.what, query.function)
         if (topic := self._topics.get(key)) is None:
             topic = self._topics[key] = _Topic(next(self._versions))
-        until = now + min(query.wait_ms / 1000, WAIT_S)
-        topic.questions.append(Question(peer, query, until))
+        deadline = now + min(query.wait_ms / 1000, WAIT_S)
+        topic.questions.append(Question(peer, query, deadline))
         self._waiting += 1
         self.due_at = min(self.due_at, topic.due_at())
         return True
@@ -86,21 +88,21 @@ class LongPolls:
 
     def answerable(self, now: float) -> list[tuple[Question, int]]:
         """Remove and return the queries that are due for a reply, each with the reply's version."""
-        found = []
+        ready = []
         for key, topic in list(self._topics.items()):
-            may_answer = now >= topic.answered_at + PAUSE_S
+            may_reply = now >= topic.answered_at + PAUSE_S
             waiting = []
-            for question in topic.questions:
-                is_news = question.query.seen != topic.version
-                if question.until <= now or (is_news and may_answer):
-                    found.append((question, topic.version))
+            for poll in topic.questions:
+                has_changed = poll.query.seen != topic.version
+                if poll.until <= now or (has_changed and may_reply):
+                    ready.append((poll, topic.version))
                 else:
-                    waiting.append(question)
+                    waiting.append(poll)
             if len(waiting) < len(topic.questions):
                 topic.questions = waiting
                 topic.answered_at = now
             elif not waiting and now >= topic.answered_at + FORGET_S:
                 del self._topics[key]
-        self._waiting -= len(found)
+        self._waiting -= len(ready)
         self.due_at = min((topic.due_at() for topic in self._topics.values()), default=float("inf"))
-        return found
+        return ready

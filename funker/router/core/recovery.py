@@ -3,8 +3,8 @@
 This module only decides. `call_state` acts on its decisions.
 
 - A resent call lists the routers that may have received it. Their dispatch logs show which replica
-  got the call. If no log has an entry, the call has not run. If the replica is connected, the router
-  queries it. Otherwise the call waits for the replica.
+  got the call. If no log has an entry, the call has not run. If the replica is connected, the
+  router queries it. Otherwise the call waits for the replica.
 - The length of that wait depends on whether the call may run twice, and on whether the replica has
   been replaced. Afterwards, a call that may not run twice fails.
 - Time spent waiting at previous routers counts, because the replica could have joined those. Each
@@ -83,37 +83,44 @@ class Recovery:
         # Ids of recovering calls, by the routing id of the replica that they were dispatched to.
         self._awaited: dict[bytes, set[str]] = {}
 
-    def note_of(self, id: str, again: Call, after: float) -> Handout | None:
+    def note_of(self, id: str, resend: Call, after: float) -> Handout | None:
         """Return the call's entry in previous routers' dispatch logs, or None if not known yet.
 
         `resend` is the caller's latest message. This router's own log is skipped for calls that it
         is still tracking.
         """
         call = self._calls.get(id)
-        knows = call is not None and call.phase is not Phase.RECOVERING
-        routers = {e: at for e, at in again.routers.items() if not (knows and e == self._epoch)}
+        is_tracked = call is not None and call.phase is not Phase.RECOVERING
+        routers = {
+            epoch: stamp
+            for epoch, stamp in resend.routers.items()
+            if not (is_tracked and epoch == self._epoch)
+        }
         return self._handouts.find(routers, id, after)
 
     def begin(self, call: OpenCall, now: float) -> None:
-        call.awaited_since, call.missing_s = now, call.message.missing_ms / 1000
-        if now < self._started_at + RECOVERY_S:  # replicas have been connecting since the start
+        call.awaited_since = now
+        call.missing_s = call.message.missing_ms / 1000
+        if now < self._started_at + RECOVERY_S:  # replicas have been able to join since the start
             call.awaited_since = max(self._started_at, now + LEAST_S - RECOVERY_S)
 
-    def place(self, call: OpenCall, note: Handout | None, now: float) -> Place:
+    def place(self, call: OpenCall, dispatch: Handout | None, now: float) -> Place:
         """Locate a call from its entry in a previous router's dispatch log."""
-        call.handout = note
-        if note is None or (note == NOT_HANDED_OUT and call.message.accepted_by):
+        call.handout = dispatch
+        if dispatch is None or (dispatch == NOT_HANDED_OUT and call.message.accepted_by):
             return NextStep.WAIT
-        if note == NOT_HANDED_OUT:
-            is_question = call.message.body is None
-            return Lost("no replica knows the call") if is_question else NextStep.SAFE_TO_QUEUE
-        if note == GIVEN_UP and not self._may_run_twice(call, now):
+        if dispatch == NOT_HANDED_OUT:
+            is_query = call.message.body is None
+            return Lost("no replica knows the call") if is_query else NextStep.SAFE_TO_QUEUE
+        if dispatch == GIVEN_UP and not self._may_run_twice(call, now):
             return Lost("the caller was unreachable for too long, so a router abandoned the call")
-        if (replica := self._replicas.get(note.peer)) is not None:
+        if (replica := self._replicas.get(dispatch.peer)) is not None:
             return replica
-        if _would_have_it(note, now) and self._replicas.has_left_without(note.peer, call.id):
+        if _would_have_it(dispatch, now) and self._replicas.has_left_without(
+            dispatch.peer, call.id
+        ):
             return NextStep.SAFE_TO_QUEUE  # the call never arrived
-        self.wait_for(note.peer, call.id)
+        self.wait_for(dispatch.peer, call.id)
         return NextStep.WAIT
 
     def look(self, call: OpenCall, now: float) -> Place:
@@ -124,15 +131,15 @@ class Recovery:
         replica, unless the replica has been replaced.
         """
         if call.handout is None:  # fetching a dispatch log from another node takes a moment
-            found = self.place(call, self.note_of(call.id, call.message, call.resent_at), now)
-            if found is not NextStep.WAIT:
-                return found
+            location = self.place(call, self.note_of(call.id, call.message, call.resent_at), now)
+            if location is not NextStep.WAIT:
+                return location
         function = self._lookup.function_of(call, now)
         if isinstance(function, Error) or self._replicas.may_run_twice(call.message, function):
-            is_over = now >= call.awaited_since + RECOVERY_S
-            return NextStep.SAFE_TO_QUEUE if is_over else NextStep.WAIT
-        patience = REPLACED_S if self._replicas.is_whole(function) else LOST_S
-        if now < call.awaited_since + max(RECOVERY_S, patience - call.missing_s):
+            has_timed_out = now >= call.awaited_since + RECOVERY_S
+            return NextStep.SAFE_TO_QUEUE if has_timed_out else NextStep.WAIT
+        timeout_s = REPLACED_S if self._replicas.is_whole(function) else LOST_S
+        if now < call.awaited_since + max(RECOVERY_S, timeout_s - call.missing_s):
             return NextStep.WAIT
         if accepted_by := call.message.accepted_by:
             return Lost(f"{accepted_by} had accepted the call and is gone; the call may have run")
@@ -169,6 +176,6 @@ class Recovery:
         return self._awaited.pop(peer, set())
 
 
-def _would_have_it(note: Handout, now: float) -> bool:
+def _would_have_it(dispatch: Handout, now: float) -> bool:
     """Return whether the replica would still hold the call, had the call reached it."""
-    return not note.answered and now <= note.at + KEPT_S
+    return not dispatch.answered and now <= dispatch.at + KEPT_S

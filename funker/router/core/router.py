@@ -172,9 +172,11 @@ class Router:
     def status(self, now: float, *, each_replica: bool = True) -> dict[str, FunctionStatus]:
         """Return the status of all functions that have replicas, calls or a desired count."""
         pools = self._replicas.pools
-        wanted = self._replicas.wanted
+        desired = self._replicas.wanted
         functions = {
-            name: FunctionStatus(starting=n) for name, n in wanted.items() if name not in pools
+            name: FunctionStatus(starting=count)
+            for name, count in desired.items()
+            if name not in pools
         }
         for name, pool in pools.items():
             status = functions[name] = pool.status(now)
@@ -214,10 +216,10 @@ class Router:
     # Messages
 
     def _note_heard(self, peer: bytes, now: float) -> None:
-        known = self._replicas.get(peer) or self._callers.get(peer)
-        if known is not None:
-            known.heard_at = now
-            known.gone_at = None
+        sender = self._replicas.get(peer) or self._callers.get(peer)
+        if sender is not None:
+            sender.heard_at = now
+            sender.gone_at = None
 
     def _on_received(
         self, peer: bytes, message: Message, frames: Sequence[bytes], now: float
@@ -262,13 +264,14 @@ class Router:
         if self._calls.is_closed:
             return  # without a PONG, callers wait for the next router
         self.stamp += 1
-        known = peer in self._replicas
-        if not known:
+        is_known = peer in self._replicas
+        if not is_known:
             # Replicas send READY before their first PING, so any other peer is a caller.
-            known = peer in self._callers
+            is_known = peer in self._callers
             caller = self._callers.meet(peer, now)
             if caller.would_serve and self.access.may_serve(peer, caller.would_serve):
-                caller.would_serve, known = "", False  # so the replica repeats its READY
+                caller.would_serve = ""
+                is_known = False  # makes the replica repeat its READY
             if caller.note_echo(ping.echo):
                 self._calls.on_attached(caller, now)
             caller.note_pong(self.stamp, now)
@@ -279,7 +282,7 @@ class Router:
                     ping.number,
                     self._epoch_text,
                     stamp=self.stamp,
-                    known=known,
+                    known=is_known,
                     max_body=self._max_body,
                 ),
             )
@@ -399,9 +402,9 @@ class Router:
             # The router itself was stalled and hasn't read its peers' messages, so reset their
             # timers.
             peers: list[Peer] = [*self._replicas, *self._callers.values()]
-            for one in peers:
-                one.heard_at = now
-                one.gone_at = one.gone_at and now
+            for peer in peers:
+                peer.heard_at = now
+                peer.gone_at = peer.gone_at and now
         self._sweep_at = now + SWEEP_S
         if now >= self._settled_at:
             self.access.knows_tokens = True
@@ -468,7 +471,7 @@ class Router:
         )
 
     def _on_lost(self, peer: bytes, now: float, kept: set[str]) -> None:
-        """Handle a lost replica. Its calls are lost too, except those that its new session holds."""
+        """Handle a lost replica. Its calls are lost too, unless its new session holds them."""
         replica = self._replicas.row(peer)
         self._replicas.forget(peer)
         self.long_polls.changed("status", replica.function)

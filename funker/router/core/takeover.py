@@ -3,8 +3,8 @@
 One router is active, and the others are standbys. Two active routers never run a call twice
 (docs/internals/protocol.md), but the callers of one can't reach the replicas of the other. So:
 
-- A standby never replaces a router that is merely slow. An open control port proves that a router is
-  active, because the kernel accepts connections however busy the process is. `HUNG_TIMEOUT_S`
+- A standby never replaces a router that is merely slow. An open control port proves that a router
+  is active, because the kernel accepts connections however busy the process is. `HUNG_TIMEOUT_S`
   covers a process that hangs.
 - Silence counts only while the standby is probing. Time in which it got no CPU proves nothing.
 - If every node refuses the connection, no router is active, and the first standby to notice takes
@@ -19,9 +19,11 @@ from collections.abc import Collection
 from enum import Enum
 from typing import NamedTuple
 
-#: The questions to a serving router's control port: about itself, and for its last catalogue.
-STANDING, CATALOGUE = "standing", "catalogue"
-#: Seconds without a reply from a node until its router counts as lost.
+#: Control port query for a router's epoch and the age of its catalogue.
+STANDING = "standing"
+#: Control port query for a router's last catalogue.
+CATALOGUE = "catalogue"
+#: A router is considered lost if its node doesn't respond for this long.
 SILENCE_S = 3.0
 #: A router is considered hung if it accepts connections but doesn't reply for this long.
 MUTE_S = 30.0
@@ -54,31 +56,33 @@ class Standby:
 
     def __init__(self) -> None:
         self._looked_at = float("inf")
-        # For how long no router has answered, and for how long none has taken a connection.
-        self._mute_s = self._silent_s = 0.0
+        # How long no router has replied to a query.
+        self._mute_s = 0.0
+        # How long no router has accepted a connection.
+        self._silent_s = 0.0
 
     def takes_over(self, ports: Collection[ControlPort], now: float, *, ahead: int = 0) -> bool:
         """Return whether the standby should become active, given a probe of all other routers.
 
         `ahead` is the number of standbys that take precedence over this one.
         """
-        passed = max(0.0, min(now - self._looked_at, LOOK_S))
+        elapsed_s = max(0.0, min(now - self._looked_at, LOOK_S))
         self._looked_at = now
-        self._mute_s += passed
-        self._silent_s += passed
+        self._mute_s += elapsed_s
+        self._silent_s += elapsed_s
         if ControlPort.ANSWERS in ports:
             self._mute_s = self._silent_s = 0.0
             return False
         if ControlPort.LISTENS in ports:
             self._silent_s = 0.0
             return self._mute_s >= MUTE_S
-        patience = SILENCE_S if ControlPort.SILENT in ports else 0.0
-        return self._silent_s >= patience + ahead * HEAD_START_S
+        timeout_s = SILENCE_S if ControlPort.SILENT in ports else 0.0
+        return self._silent_s >= timeout_s + ahead * HEAD_START_S
 
 
-def should_leave(own: ServingRouter, others: Collection[ServingRouter]) -> bool:
+def should_leave(router: ServingRouter, others: Collection[ServingRouter]) -> bool:
     """Return whether an active router should yield to another. Two routers never both yield."""
-    return any(_is_worse(own, other) for other in others)
+    return any(_is_worse(router, other) for other in others)
 
 
 def _is_worse(router: ServingRouter, other: ServingRouter) -> bool:

@@ -1,7 +1,7 @@
 """Access control: what the owner of a key may do at the router. Pure.
 
-- A peer id starts with the fingerprint of the peer's key, so a peer can't hijack the routing id of a
-  peer with a different key.
+- A peer id starts with the fingerprint of the peer's key, so a peer can't hijack the routing id of
+  a peer with a different key.
 - The reconciler sends all valid keys with each catalogue. The router also has static keys.
 - A gateway calls on behalf of clients, with the permissions of the client's token.
 - The job service, which serves `funker.jobs`, calls on behalf of a key that it specifies by name.
@@ -151,9 +151,9 @@ class Access:
             return None
         if function == PAGE and key is not None and key is not self._anybody:
             return None
-        is_own = peer[:FINGERPRINT] in self._own and not is_job
+        is_static = peer[:FINGERPRINT] in self._own and not is_job
         is_known = self._knows_keys and (key is not None or not credential or self.knows_tokens)
-        if not is_own and not is_known:
+        if not is_static and not is_known:
             return UNDECIDED
         self.refused += 1
         if key is self._anybody:

@@ -111,18 +111,18 @@ class Names:
         """
         if self._known is None or is_reserved(name):
             return name
-        meant = self._known.meant_by(name, service)
-        if len(meant) == 1:
-            return meant[0]
-        if meant:
+        candidates = self._known.meant_by(name, service)
+        if len(candidates) == 1:
+            return candidates[0]
+        if candidates:
             return Error(
                 code="ambiguous_function",
-                message=f"{name!r} may be {' or '.join(meant)}",
+                message=f"{name!r} may be {' or '.join(candidates)}",
                 hint="call it by its full name",
                 function=name,
             )
-        if own := self.environments.missing(name):
-            environment, short = own
+        if missing := self.environments.missing(name):
+            environment, short = missing
             return Error(
                 code="function_not_found",
                 message=f"the environment {environment} has no function {short}",
@@ -130,11 +130,11 @@ class Names:
                 "the project file uses the production function instead",
                 function=name,
             )
-        near = self._known.nearest(name)
+        suggestion = self._known.nearest(name)
         return Error(
             code="function_not_found",
             message=f"no function {name!r}",
-            hint=f"did you mean {near!r}?" if near else "",
+            hint=f"did you mean {suggestion!r}?" if suggestion else "",
             function=name,
         )
 
@@ -158,8 +158,8 @@ class Reports:
             functions = {function: _checked(report) for function, report in reports.items()}
             environments = list(catalogue.get("environments", ()))
             jobs_problem = _unavailable(catalogue.get("jobs_problem"))
-            facts = [Fact.from_json(fields) for fields in catalogue.get("facts", ())]
-            own_names = tuple(Environment.from_json(fields) for fields in environments)
+            health_reports = [Fact.from_json(fields) for fields in catalogue.get("facts", ())]
+            parsed_environments = tuple(Environment.from_json(fields) for fields in environments)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
             raise ProtocolError(f"SNAPSHOT: not a catalogue: {error!r}") from None
         before = self.functions
@@ -173,7 +173,7 @@ class Reports:
         self.at = now
         self.functions = functions
         self.environments = environments
-        self._facts = facts
+        self._facts = health_reports
         return Catalogue(
             {name: fields["names"] for name, fields in functions.items()},
             unrouted=frozenset(name for name, fields in functions.items() if not fields["routed"]),
@@ -181,9 +181,9 @@ class Reports:
             policies={name: fields["policy"] for name, fields in functions.items()},
             keys=keys,
             public=frozenset(
-                name for name, each in functions.items() if each["http"].get("public")
+                name for name, fields in functions.items() if fields["http"].get("public")
             ),
-            environments=own_names,
+            environments=parsed_environments,
             changed=changed,
             jobs_problem=jobs_problem,
             redeployed=tuple(
@@ -201,7 +201,7 @@ class Reports:
 
     def facts(self, now: float) -> list[Fact]:
         """Return the reconciler's health reports, which list the nodes that are down."""
-        return [each.older(now - (self.at or now)) for each in self._facts]
+        return [report.older(now - (self.at or now)) for report in self._facts]
 
     def add_to(self, functions: Mapping[str, FunctionStatus]) -> None:
         """Fill in the reconciler's fields. `functions` must include all reported functions."""

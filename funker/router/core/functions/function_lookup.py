@@ -34,10 +34,10 @@ class FunctionLookup:
 
     def function_of(self, call: OpenCall, now: float) -> str | Error:
         """Return the full name of the call's function, or the error that rejects the call."""
-        said = call.message
+        message = call.message
         peer = call.caller.peer
         return self.meant_by(
-            said.function, peer, said.credential, said.caller, now, service=said.service
+            message.function, peer, message.credential, message.caller, now, service=message.service
         )
 
     def meant_by(
@@ -71,22 +71,24 @@ class FunctionLookup:
         """Translate a name within the caller's environment to its global name."""
         if not self._names.environments:
             return name
-        whose = self._access.caller(peer, credential, on_behalf_of)
-        return self._names.environments.full_name(name, service, whose)
+        key_name = self._access.caller(peer, credential, on_behalf_of)
+        return self._names.environments.full_name(name, service, key_name)
 
     def full_name(self, call: OpenCall) -> str:
         """Return the global name of the call's function."""
-        said = call.message
+        message = call.message
         peer = call.caller.peer
-        return self._own_name(said.function, peer, said.credential, said.caller, said.service)
+        return self._own_name(
+            message.function, peer, message.credential, message.caller, message.service
+        )
 
     def is_meant(self, call: OpenCall, function: str) -> bool:
         """Return whether the call may refer to this function, given the names known so far."""
         name = self.full_name(call)
         service = call.message.service
         return any(
-            name == each or self._names.may_mean(name, each, service)
-            for each in filter(None, (function, function_of_canary(function)))
+            name == candidate or self._names.may_mean(name, candidate, service)
+            for candidate in filter(None, (function, function_of_canary(function)))
         )
 
     @property

@@ -4,15 +4,15 @@ A call keeps its slot while its handler waits for nested calls. So if `order` ca
 `price` calls `order`, every slot of both functions can end up held by a call that needs another
 slot.
 
-- Detection: a running call is *stuck* if it has nested calls and all of them are stuck. A queued call
-  is stuck after a few seconds if stuck calls hold all slots of its function. Functions whose stuck
-  calls wait for each other form a `Deadlock`.
+- Detection: a running call is *stuck* if it has nested calls and all of them are stuck. A queued
+  call is stuck after a few seconds if stuck calls hold all slots of its function. Functions whose
+  stuck calls wait for each other form a `Deadlock`.
 - Recovery: the oldest call chain needs a slot that another chain holds. The router fails the queued
-  call of the youngest such chain, so that its handler fails and frees the slot. If the handler makes
-  another call instead, the same chain is preferred as the victim again.
-- Avoidance: for `AVOIDANCE_PERIOD_S` afterwards, other calls leave as many slots free as a chain has
-  ever needed, so the oldest chain can always proceed. Chains then finish in turn, and no more calls
-  fail unless a single chain needs more slots than exist.
+  call of the youngest such chain, so that its handler fails and frees the slot. If the handler
+  makes another call instead, the same chain is preferred as the victim again.
+- Avoidance: for `AVOIDANCE_PERIOD_S` afterwards, other calls leave as many slots free as a chain
+  has ever needed, so the oldest chain can always proceed. Chains then finish in turn, and no more
+  calls fail unless a single chain needs more slots than exist.
 
 Other functions aren't affected. A job starts a new chain, because no slot is waiting for it.
 """
@@ -29,9 +29,11 @@ from funker.router.core.state.liveness import SWEEP_S
 from funker.router.core.state.open_calls import OpenCall, Phase
 from funker.router.core.state.replicas import FunctionPool, Replicas
 
-#: Seconds until a waiting call may be stuck: usually, and while replicas start.
-STILL_S, STARTING_S = 5.0, 20.0
-#: The same within `STILL_S` after the router has ended a call of the circle.
+#: How long a call must be queued before it can count as stuck.
+STILL_S = 5.0
+#: Replaces `STUCK_AFTER_S` while replicas of the function are starting.
+STARTING_S = 20.0
+#: Replaces `STUCK_AFTER_S` if the router has failed a call of the same deadlock within that time.
 AGAIN_S = 2 * SWEEP_S
 #: How long slots stay reserved for the oldest chain after a deadlock was last broken.
 KEPT_S = 600.0
@@ -63,8 +65,8 @@ class Chains(NamedTuple):
         call = first
         while call is not None and call.id not in chain:
             chain[call.id] = call
-            made = self.made.get(call.id, {}).values() if call.phase in _IN_SLOT else ()
-            call = next((each for each in made if each.phase is not Phase.ANSWERED), None)
+            children = self.made.get(call.id, {}).values() if call.phase in _IN_SLOT else ()
+            call = next((child for child in children if child.phase is not Phase.ANSWERED), None)
         return list(chain.values())
 
 
@@ -96,25 +98,25 @@ class Circle:
 
     def has_made(self, call: OpenCall) -> bool:
         """Return whether a running call of these functions is waiting for this call."""
-        return any(each.function in self.functions for each in self._chains.above(call))
+        return any(ancestor.function in self.functions for ancestor in self._chains.above(call))
 
     def pop(self, pool: FunctionPool, now: float) -> OpenCall | None:
         """Dequeue the next call, unless the oldest chain may need the free slots."""
         chain = self._chains.down(self.oldest)
         function = pool.function
-        visits = [call for call in chain if call.function == function]
-        self._needed[function] = needed = max(self._needed[function], len(visits))
+        chain_calls = [call for call in chain if call.function == function]
+        self._needed[function] = needed = max(self._needed[function], len(chain_calls))
         if chain and pool.queue.take(chain[-1].id):
             return chain[-1]
         if not chain:  # the call that has waited longest starts the oldest chain
-            ready = [each for each in self.pools if each.free and each.room > 0]
-            heads = [head for each in ready if (head := each.queue.first()) is not None]
+            ready = [member for member in self.pools if member.free and member.room > 0]
+            heads = [head for member in ready if (head := member.queue.first()) is not None]
             is_next = pool.queue.first() is min(
                 heads, key=lambda call: call.queued_at, default=None
             )
             return pool.queue.pop() if is_next else None
         free = min(sum(replica.free for replica in pool.free.values()), pool.room)
-        held = sum(call.phase in _IN_SLOT for call in visits)
+        held = sum(call.phase in _IN_SLOT for call in chain_calls)
         may_pass = free + held > needed and now >= self.ended_at + STILL_S
         return pool.queue.pop() if may_pass else None
 
@@ -129,12 +131,12 @@ class Circles:
         self._chains.made[parent][call.id] = call
 
     def remove(self, call: OpenCall, parent: str) -> None:
-        made = self._chains.made[parent]
-        del made[call.id]
-        if not made:
+        children = self._chains.made[parent]
+        del children[call.id]
+        if not children:
             del self._chains.made[parent]
-        if (waits := self._chains.calls.get(parent)) is not None:
-            pool = self._replicas.pools.get(waits.function)
+        if (parent_call := self._chains.calls.get(parent)) is not None:
+            pool = self._replicas.pools.get(parent_call.function)
             if pool is not None and pool.circle is not None:
                 self._replicas.unblocked |= pool.circle.pools
 
@@ -147,62 +149,71 @@ class Circles:
                     pool.circle = None
         stuck = self._stuck(now)
         waiting = [call for call in stuck.values() if call.phase is Phase.QUEUED]
-        chains = [(call, above) for call in waiting if (above := self._chains.above(call))]
+        chains = [(call, ancestors) for call in waiting if (ancestors := self._chains.above(call))]
         waits_for: defaultdict[str, set[str]] = defaultdict(set)
-        for call, above in chains:
-            for each in above:
-                if each.id in stuck:
-                    waits_for[each.function].add(call.function)
-            if (known := self._replicas.pools[call.function].circle) is not None:
+        for call, ancestors in chains:
+            for ancestor in ancestors:
+                if ancestor.id in stuck:
+                    waits_for[ancestor.function].add(call.function)
+            if (existing := self._replicas.pools[call.function].circle) is not None:
                 # Free slots are reserved for the deadlock's oldest chain.
-                waits_for[call.function] |= {*known.functions}
+                waits_for[call.function] |= {*existing.functions}
         for functions in _circles(waits_for):
-            circle = self._circle(functions)
-            if (last := self._in_the_way(circle, stuck)) is not None:
-                circle.ended_at = now
-                yield last, _error(last, circle.functions)
+            deadlock = self._circle(functions)
+            if (victim := self._in_the_way(deadlock, stuck)) is not None:
+                deadlock.ended_at = now
+                yield victim, _error(victim, deadlock.functions)
 
-    def _in_the_way(self, circle: Circle, stuck: Mapping[str, OpenCall]) -> OpenCall | None:
+    def _in_the_way(self, deadlock: Circle, stuck: Mapping[str, OpenCall]) -> OpenCall | None:
         """Return the queued call to fail so that the oldest chain gets a free slot.
 
         Returns None if that chain can proceed, or is waiting for a different deadlock.
         """
-        oldest = self._chains.down(circle.oldest)
-        if not oldest or oldest[-1].id not in stuck or oldest[-1].function not in circle.functions:
+        oldest = self._chains.down(deadlock.oldest)
+        if (
+            not oldest
+            or oldest[-1].id not in stuck
+            or oldest[-1].function not in deadlock.functions
+        ):
             return None
         replicas = self._replicas.pools[oldest[-1].function].replicas.values()
-        running = {id for row in replicas if not row.leaving for id in row.running & stuck.keys()}
+        running = {
+            id
+            for replica in replicas
+            if not replica.leaving
+            for id in replica.running & stuck.keys()
+        }
         others = running - {call.id for call in oldest}
         if not others:
             return oldest[-1]  # the chain needs more slots than exist
 
-        def turn(id: str) -> tuple[int, float]:
-            first = [stuck[id], *self._chains.above(stuck[id])][-1]
-            return -circle.ended[id], first.queued_at
+        def victim_priority(id: str) -> tuple[int, float]:
+            root = [stuck[id], *self._chains.above(stuck[id])][-1]
+            return -deadlock.ended[id], root.queued_at
 
-        last = max(sorted(others), key=turn)
-        circle.ended = Counter({id: n for id, n in circle.ended.items() if id in stuck})
-        circle.ended[last] += 1
-        return self._chains.down(stuck[last])[-1]
+        victim = max(sorted(others), key=victim_priority)
+        deadlock.ended = Counter({id: count for id, count in deadlock.ended.items() if id in stuck})
+        deadlock.ended[victim] += 1
+        return self._chains.down(stuck[victim])[-1]
 
     def _circle(self, functions: frozenset[str]) -> Circle:
         """Return the `Deadlock` for these functions, merged with earlier ones that overlap."""
         pools = {self._replicas.pools[function] for function in functions}
-        for circle in [pool.circle for pool in pools if pool.circle is not None]:
-            pools |= circle.pools
-        known = next(iter(pools)).circle
-        if isinstance(known, Circle) and known.pools == pools:
-            return known
-        circle = Circle(pools, self._chains)
+        for deadlock in [pool.circle for pool in pools if pool.circle is not None]:
+            pools |= deadlock.pools
+        existing = next(iter(pools)).circle
+        if isinstance(existing, Circle) and existing.pools == pools:
+            return existing
+        deadlock = Circle(pools, self._chains)
         for pool in pools:
-            pool.circle = circle
-        return circle
+            pool.circle = deadlock
+        return deadlock
 
     def _stuck(self, now: float) -> dict[str, OpenCall]:
-        """Return the stuck calls by id: those that neither can proceed nor wait for one that can."""
+        """Return the stuck calls by id: calls that depend only on other blocked calls."""
         pools = self._replicas.pools
         stuck = dict[str, OpenCall]()
-        going = list[OpenCall]()
+        progressing = list[OpenCall]()
         full = {pool for pool in pools.values() if self._is_full(pool)}
         for call in self._chains.calls.values() if full else ():
             if call.phase is Phase.QUEUED and call.parent is None:
@@ -210,19 +221,19 @@ class Circles:
             if self._may_be_stuck(call, full, now):
                 stuck[call.id] = call
             else:
-                going.append(call)
-        while going:
-            call = going.pop()
+                progressing.append(call)
+        while progressing:
+            call = progressing.pop()
             waiting = [call.parent]
             pool = pools.get(call.function)
             if pool is not None and call.phase in _IN_SLOT:
                 freed = {pool}
                 if pool.circle is not None and pool.circle.oldest is call:
                     freed = pool.circle.pools  # their other calls are waiting only for this chain
-                for each in full & freed:
-                    full.remove(each)
-                    waiting += [queued.id for queued in each.queue.awaited()]
-            going += [stuck.pop(id) for id in waiting if id in stuck]
+                for freed_pool in full & freed:
+                    full.remove(freed_pool)
+                    waiting += [queued.id for queued in freed_pool.queue.awaited()]
+            progressing += [stuck.pop(id) for id in waiting if id in stuck]
         return stuck
 
     def _is_full(self, pool: FunctionPool) -> bool:
@@ -243,21 +254,22 @@ class Circles:
         pool = self._replicas.pools.get(call.function)
         if pool is None or pool not in full:
             return False
-        patience = STARTING_S if pool.starting else STILL_S
+        threshold_s = STARTING_S if pool.starting else STILL_S
         if pool.circle is not None and now < pool.circle.ended_at + STILL_S:
-            patience = AGAIN_S
-        return now >= call.queued_at + patience
+            threshold_s = AGAIN_S
+        return now >= call.queued_at + threshold_s
 
 
 def _circles(waits_for: Mapping[str, set[str]]) -> set[frozenset[str]]:
     """Return the cycles (strongly connected components) of the wait-for graph."""
     reached = {}
     for function in waits_for:
-        reached[function], ahead = set[str](), [function]
-        while ahead:
-            new = waits_for.get(ahead.pop(), set()) - reached[function]
+        reached[function] = set[str]()
+        frontier = [function]
+        while frontier:
+            new = waits_for.get(frontier.pop(), set()) - reached[function]
             reached[function] |= new
-            ahead += new
+            frontier += new
     return {
         frozenset(other for other in others if function in reached.get(other, ()))
         for function, others in reached.items()
@@ -266,8 +278,8 @@ def _circles(waits_for: Mapping[str, set[str]]) -> set[frozenset[str]]:
 
 
 def _error(call: OpenCall, functions: Sequence[str]) -> Error:
-    who = f"{functions[0]} waits for itself"
+    cycle = f"{functions[0]} waits for itself"
     if len(functions) > 1:
-        who = f"{', '.join(functions[:-1])} and {functions[-1]} wait for each other"
-    hint = "add replicas (`funker scale`, `--max`), or let these functions call each other less"
-    return refusal(call, f"{who}: calls that wait hold all replicas", hint)
+        cycle = f"{', '.join(functions[:-1])} and {functions[-1]} wait for each other"
+    hint = "add replicas (`funker scale`, `--max`), or reduce the calls between these functions"
+    return refusal(call, f"{cycle}: deadlock, all replicas are held by waiting calls", hint)

@@ -29,10 +29,10 @@ def hopeless(pools: Iterable[FunctionPool], now: float) -> Iterator[tuple[OpenCa
         for call in list(pool.queue.awaited()):
             waited = now - call.queued_at
             served = pool.queue.served - call.served_before
-            left = call.deadline - now
-            left -= min(run_s, (waited + left) * RUN_SHARE)
-            is_clear = served > 0 and waited > left
-            if is_clear and ahead * waited / served >= left * (1 + left / waited):
+            remaining = call.deadline - now
+            remaining -= min(run_s, (waited + remaining) * RUN_SHARE)
+            can_estimate = served > 0 and waited > remaining
+            if can_estimate and ahead * waited / served >= remaining * (1 + remaining / waited):
                 yield call, too_many_waiting(call, pool, now)
             else:
                 ahead += 1

@@ -64,9 +64,9 @@ class Scheduler:
             if not call.caller.is_attached(now):
                 call.caller.stalled[call.id] = call
                 continue
-            return call, self._replica_without_question(
-                call, pool, now
-            ) if call.questions else replica
+            if call.questions:
+                return call, self._replica_without_question(call, pool, now)
+            return call, replica
         return None
 
     @staticmethod
@@ -76,8 +76,8 @@ class Scheduler:
         A late BUSY for such a query would be mistaken for a rejection of the call while it runs.
         """
         for replica in pool.free.values():
-            open_ones, asked_at = call.questions.get(replica.peer, (0, now))
-            if not replica.is_suspect(now) and (open_ones <= 0 or now > asked_at + LOST_S):
+            pending, queried_at = call.questions.get(replica.peer, (0, now))
+            if not replica.is_suspect(now) and (pending <= 0 or now > queried_at + LOST_S):
                 return replica
         return None
 
@@ -97,21 +97,23 @@ class Scheduler:
         function = self._present_or_canary(function, call)
         pool = self._replicas.pools.get(function)
         if pool is None:
-            known = len(self._replicas.pools)
-            if known >= self._limits.names and function not in self._names:
-                message = f"calls wait for {known} unknown functions, which is the limit"
+            pool_count = len(self._replicas.pools)
+            if pool_count >= self._limits.names and function not in self._names:
+                message = f"calls are queued for {pool_count} unknown functions, which is the limit"
                 hint = "the router has no list of functions: is the reconciler running?"
                 return refusal(call, message, hint)
             pool = self._replicas.pool(function)
         call.function = function
-        is_old = call.message.resend
+        is_resend = call.message.resend
         call.served_before = pool.queue.served
         try:
-            is_first = is_old or (pool.circle is not None and pool.circle.has_made(call))
-            pool.queue.push(call.id, call, call.size, returned=is_first, patient=call.is_patient)
+            has_priority = is_resend or (pool.circle is not None and pool.circle.has_made(call))
+            pool.queue.push(
+                call.id, call, call.size, returned=has_priority, patient=call.is_patient
+            )
         except QueueFull as full:
             return refusal(call, f"{function}: {full}", full.hint)
-        if not is_old:  # else the call arrived long ago, and may be running
+        if not is_resend:  # a resent call isn't a new arrival, and may already be running
             pool.demand.arrived(now, 0 if call.message.visit else 1)
         return pool
 
@@ -120,11 +122,11 @@ class Scheduler:
 
         The choice is a hash of the call id, or of the job id for a job, so all routers agree.
         """
-        tried = self._replicas.pools.get(canary_of(function))
-        if tried is None or not tried.free or not tried.policy.share:
+        canary = self._replicas.pools.get(canary_of(function))
+        if canary is None or not canary.free or not canary.policy.share:
             return function
         id = call.message.source if ":" in call.message.source else call.id
-        return tried.function if crc32(id.encode()) < tried.policy.share * 2**32 else function
+        return canary.function if crc32(id.encode()) < canary.policy.share * 2**32 else function
 
     def requeue(self, call: OpenCall, *, at_head: bool) -> FunctionPool:
         """Queue a call again, before all new calls."""
