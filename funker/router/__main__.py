@@ -1,4 +1,4 @@
-"""`python -m funker.router`: the router's process."""
+"""The entry point of the router process: `python -m funker.router`."""
 
 from funker.router.server import main
 

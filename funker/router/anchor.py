@@ -1,6 +1,6 @@
-"""The anchor of a node: it keeps the node's network and the volume with the notes of its routers.
+"""The anchor: a per-node agent that keeps the overlay network and the dispatch log volume alive.
 
-Routers on other nodes ask the anchor for these notes (`handout_ring`).
+Routers on other nodes fetch this node's dispatch logs (`failover.dispatch_log_file`) from it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ log = logging.getLogger("funker.router.anchor")  # not `__name__`, which is `__m
 
 
 def serve(endpoint: str, directory: Path, keys: RouterKeys | None) -> None:
-    """Answer routers forever. `keys` are the anchor's key pair, and the router's public key."""
+    """Serve routers forever. `keys` holds the anchor's key pair and the router's public key."""
     context = zmq.Context()
     listener = Listener(context, endpoint, keys=keys, domain=PUBLIC_DOMAIN, max_body=0)
     poller = zmq.Poller()
@@ -60,8 +60,8 @@ def _answer(message: object, directory: Path) -> Reply:
 def main() -> None:
     """Run `python -m funker.router.anchor`.
 
-    FUNKER_LISTEN is the endpoint for routers, FUNKER_HANDOUTS the directory with the notes. The
-    keys are a caller's: see `funker.protocol.key_files`.
+    FUNKER_LISTEN is the endpoint for routers, and FUNKER_HANDOUTS the dispatch log directory. The
+    anchor uses the client key file (see `funker.protocol.key_files`).
     """
     process_log.start("funker-anchor")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))

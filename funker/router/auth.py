@@ -1,7 +1,7 @@
-"""Which keys may connect to which socket (ZAP, RFC 27). `core.access` decides what their owners may
-do.
+"""Authenticates connections by key, using the ZeroMQ Authentication Protocol (ZAP, RFC 27).
 
-The reconciler has a socket of its own, and the router's key: with that key, a process could be the
+`core.functions.access` decides what an authenticated peer may do. The control socket accepts only
+the router's own key, which the reconciler shares. A process with that key could impersonate the
 router anyway.
 """
 
@@ -17,15 +17,15 @@ from funker.router.core.functions.access import fingerprint
 #: The ZAP domains of the router's two sockets.
 PUBLIC_DOMAIN, CONTROL_DOMAIN = b"funker", b"funker-control"
 
-#: Returns whether the owner of a public key in Z85 may connect; None: not known yet.
+#: Returns whether a Z85-encoded public key may connect, or None if that isn't known yet.
 Judge = Callable[[str], bool | None]
 
 
 class Authenticator:
-    """Answers ZeroMQ's authentication requests, with one judge for each domain.
+    """A ZAP handler with one key check per domain.
 
-    A refused client never dials again by itself. So while the judge doesn't know, the client waits
-    in its handshake. After 30 s the client dials again.
+    ZeroMQ clients never reconnect after a rejection. So while a check is undecided, the request
+    stays pending and the client waits in its handshake. After 30 s, the client reconnects.
     """
 
     def __init__(
@@ -33,9 +33,9 @@ class Authenticator:
     ) -> None:
         self._judges = judges
         self._waiting: list[list[bytes]] = []
-        #: How many connections were refused because of the key.
+        #: Number of connections that were rejected because of their key.
         self.refused = 0
-        self.socket = context.socket(zmq.ROUTER)  # unlike a REP socket, it may answer later
+        self.socket = context.socket(zmq.ROUTER)  # unlike REP, this allows deferred replies
         self.socket.bind("inproc://zeromq.zap.01")
 
     def answer(self) -> None:

@@ -1,10 +1,10 @@
-"""The router's process: two sockets, and one loop.
+"""The router process: two sockets and one event loop.
 
-The process has no access to Docker. `core` decides what becomes of calls; here are the sockets and
-the clock. Bodies pass through untouched: the router only reads headers.
+The process has no access to Docker. `core` makes all decisions about calls, and this module
+supplies the I/O and the clock. The router reads only headers, and forwards bodies untouched.
 
-Callers and replicas connect to one socket, the reconciler to the other. Only the reconciler tells
-which functions there are, so the owner of a caller's key can't make functions appear or vanish.
+Callers and replicas connect to the public socket, and the reconciler to the control socket. Only
+the control socket accepts the function catalogue, so a caller's key can't add or remove functions.
 """
 
 from __future__ import annotations
@@ -75,28 +75,28 @@ from funker.util import malloc_trim, process_log
 
 log = logging.getLogger(__name__)
 
-#: How many messages the loop takes from a socket before it sends the resulting messages. In
-#: batches, ZeroMQ's own thread wakes up less often.
+#: Maximum number of messages to read from a socket before sending the resulting ones. Batching
+#: reduces wakeups of ZeroMQ's I/O thread.
 BATCH = 64
-#: Bytes of a call's header. Later messages about the call repeat parts of the header, and must fit
-#: too.
+#: Maximum size of a CALL header. Below the protocol's limit, because later messages about the call
+#: repeat some of its fields and must fit too.
 MAX_CALL_HEADER = 16 * 1024
-#: Shortest pause in seconds between two DEMANDs.
+#: Minimum interval between DEMAND messages.
 DEMAND_S = 0.1
-#: Seconds after which a batch ends. Large bodies take long to read, but a call must be sent soon
-#: after the router hands it out (`LATE_S`).
+#: Time limit for reading one batch. Large bodies are slow to read, but a call must be sent within
+#: `MAX_SEND_DELAY_S` of its dispatch.
 BATCH_S = 0.1
-#: Seconds for which an ending router still passes on answers, and returns new calls.
+#: During graceful shutdown, how long the router keeps forwarding outcomes and returning new calls.
 GOODBYE_S = 0.3
-#: Milliseconds to flush the last messages.
+#: How long to wait for unsent messages on exit.
 LINGER_MS = 500
-#: New objects between two garbage collections. Calls leave no garbage, and a collection takes
-#: longer the more calls wait.
+#: Net allocations between garbage collections. High, because calls create no reference cycles, and
+#: collections get slower the more calls are queued.
 GARBAGE = 100_000
 
 
 class RouterServer:
-    """Serves callers, replicas and the reconciler until `stop`."""
+    """Serves callers, replicas and the reconciler until `stop` is called."""
 
     def __init__(self, settings: RouterSettings) -> None:
         self.epoch = secrets.token_hex(16)
@@ -105,11 +105,11 @@ class RouterServer:
         # The peer that sent the last snapshot, and the earliest time of the next DEMAND.
         self._reconciler: bytes | None = None
         self._demand_at = self._started_at
-        # The keys of gateways, and when a gateway last asked a question.
+        # The key fingerprints of gateways, and when a gateway last sent a query.
         self._gateways: frozenset[bytes] = frozenset()
         self._gateway_at: float | None = None
         self._facts = ReportedFacts()
-        # What to note and send, and when the first of these actions was decided.
+        # Pending dispatch log entries and messages, and when the first of them was decided.
         self._notes: list[NoteHandout] = []
         self._outbox: list[Send] = []
         self._decided_at = self._started_at
@@ -136,7 +136,8 @@ class RouterServer:
             domain=CONTROL_DOMAIN,
             max_body=settings.limits.body,
         )
-        # Open the ring last: a router that can't serve must not delete older notes.
+        # Open the dispatch log last, so that a router that fails to start doesn't delete older
+        # logs.
         self._ring = _open_ring(settings, self.epoch)
         self._core = Router(
             epoch=self.epoch,
@@ -149,7 +150,7 @@ class RouterServer:
         self._settle_at = self._started_at
         self._directory = Path(settings.handouts) if settings.handouts else None
         if self._directory and (body := catalogue_cache.kept(self._directory)) is not None:
-            with contextlib.suppress(ProtocolError):  # from another release
+            with contextlib.suppress(ProtocolError):  # written by an incompatible release
                 self._on_catalogue(self._reports.recall(body), self._started_at)
 
     def run(self) -> None:
@@ -171,7 +172,7 @@ class RouterServer:
         self._context.destroy(linger=LINGER_MS)
 
     def _serve(self, poller: zmq.Poller) -> None:
-        """Wait for messages or a deadline, and act."""
+        """Run one iteration of the event loop: wait for messages or a timer, and handle them."""
         wait = self._wakeup() - time.monotonic()
         ready = dict(poller.poll(int(max(wait, 0) * 1000) + 1))
         if self._authenticator is not None and self._authenticator.socket in ready:
@@ -198,7 +199,7 @@ class RouterServer:
         self._stopping = True
 
     def standing(self) -> tuple[str, float | None]:
-        """Return the router's epoch, and the seconds since the last catalogue, if there was one."""
+        """Return the router's epoch, and the age of its catalogue in seconds (None if none)."""
         at = self._reports.at
         return self.epoch, None if at is None else time.monotonic() - at
 
@@ -212,7 +213,7 @@ class RouterServer:
             self._public.send(peer, encode(reply.replace(version=version)))
 
     def _send_demand(self, now: float) -> None:
-        """Tell the reconciler at once about calls without replicas, but not too often."""
+        """Notify the reconciler of functions that need replicas. Rate limited."""
         if now < self._demand_at:
             return
         self._demand_at = now + DEMAND_S
@@ -234,8 +235,8 @@ class RouterServer:
                 peer, frames = listener.receive()
             except zmq.Again:
                 return
-            # Read the clock for each message: a large body takes long, and callers are attached
-            # only briefly.
+            # Read the clock for each message, because a large body is slow to read and a caller's
+            # attachment expires quickly.
             now = time.monotonic()
             try:
                 if listener is self._control:
@@ -244,11 +245,11 @@ class RouterServer:
                     if isinstance(message, Snapshot):
                         self._reconciler = peer
                         if self._authenticator is not None:
-                            self._authenticator.answer()  # connections may wait for keys
+                            self._authenticator.answer()  # handshakes may be waiting for new keys
                 else:
                     self._handle(peer, frames, now)
             except (ProtocolError, Unauthorized) as error:
-                # Never answer an ERROR with an ERROR: two confused peers would never stop.
+                # Never respond to an ERROR with an ERROR, or two peers could loop forever.
                 if frames[0] != b"ERROR":
                     said = Error(code=error.code, message=error.message, hint=error.hint)
                     listener.send(peer, encode(said))
@@ -293,7 +294,7 @@ class RouterServer:
         if not self._outbox:
             self._decided_at = now
         for action in actions:
-            # The most frequent action first: this loop runs for every message.
+            # Most frequent action first, because this loop runs for every message.
             if type(action) is Send:
                 self._outbox.append(action)
             elif type(action) is NoteHandout:
@@ -313,10 +314,10 @@ class RouterServer:
                     self._log.printed(action.id, action.text)
 
     def _flush(self) -> None:
-        """Write the notes, and send the messages. A failed send is an event with new actions.
+        """Write the dispatch log, then send the messages. A failed send becomes a new event.
 
-        First write the notes, then read the clock. If this router was suspended meanwhile, the next
-        router may have read the notes too early, so the calls must not be sent any more.
+        The clock is checked after the log is written. If this router was suspended before that, the
+        next router may have read an incomplete log, so the calls must no longer be sent.
         """
         while self._outbox or self._notes:
             outbox = self._outbox
@@ -339,12 +340,12 @@ class RouterServer:
         try:
             frames = encode(what) if isinstance(what, Message) else what
         except PayloadTooLarge as error:
-            # A peer with a name of 60 KiB, for example, must not take the router down.
+            # A peer with a 60 KiB name, for example, must not crash the router.
             log.error("to %r: %s", peer, error)
             return False
         return self._public.send(peer, frames)
 
-    # Questions
+    # Queries
 
     def _reply(self, peer: bytes, message: Message, listener: Listener) -> Reply:
         match message:
@@ -378,7 +379,7 @@ class RouterServer:
             log.error("%s: can't keep the catalogue there: %s", self._directory, error)
 
     def _answer(self, peer: bytes, query: Query) -> object:
-        """Answer a question, as far as the asker may see the functions."""
+        """Return the reply to a query, limited to the functions that the client may see."""
         may_see = functools.partial(self._core.access.may_see, peer, query.credential)
         match query.what:
             case "status" | "controller" as what:
@@ -394,7 +395,7 @@ class RouterServer:
                 }
                 for each in status.functions.values():
                     each.circle = tuple(name for name in each.circle if may_see(name))
-                # Without a function, only for keys that may call all functions.
+                # Reports without a function are visible only to keys that may call all functions.
                 status.facts = [each for each in status.facts if may_see(each.function)]
                 return status.to_json()
             case "calls":
@@ -403,7 +404,7 @@ class RouterServer:
                 return [record.to_json() for record in islice(seen, query.limit or None)]
             case "call":
                 record = self._core.record(query.id)
-                # An answered call stays open until its caller acknowledges the outcome.
+                # A completed call stays open until its caller acknowledges the outcome.
                 if record is None or record.outcome == Phase.ANSWERED.value:
                     record = self._log.find(query.id) or record
                 if record is None or not may_see(record.function):
@@ -440,9 +441,9 @@ class RouterServer:
         return reply.replace(version=last)
 
     def _status(self, *, for_reconciler: bool = False, has_functions: bool = True) -> RouterStatus:
-        """Return the status. The reconciler gets neither single replicas nor its own reports.
+        """Return the status. For the reconciler, omit the replica lists and its own reports.
 
-        For a thousand functions these take long to collect.
+        Those are slow to collect for a thousand functions.
         """
         now = time.monotonic()
         functions: dict[str, FunctionStatus] = {}
@@ -467,9 +468,9 @@ class RouterServer:
 
 
 def _own_keys(keys: RouterKeys) -> list[Key]:
-    """Return the router's key, which the reconciler shares, and the command line's key.
+    """Return the router's key, which the reconciler shares, and the CLI's key.
 
-    Stack files have the command line's key, too.
+    Stack files also use the CLI's key.
     """
     return [
         Key(CONTROL, keys.public.decode(), call=("*", f"{RESERVED}*"), serve=(f"{RESERVED}*",)),
@@ -507,14 +508,14 @@ def _on_signals(stop: Callable[[], None]) -> None:
 
 
 def main() -> None:
-    """Run `python -m funker.router`; see `settings`."""
+    """Run `python -m funker.router`. See `settings` for its configuration."""
     process_log.start("funker-router")
     told = threading.Event()
     _on_signals(told.set)
     try:
         chosen = settings(os.environ)
         if chosen.routers > 1:
-            from funker.router.failover import standby  # a lone router starts faster without
+            from funker.router.failover import standby  # lazy: a single router starts faster
 
             others = standby.OtherRouters(chosen.keys, standby.all_routers)
             if not standby.stand_by(others, chosen.handouts, told.is_set):

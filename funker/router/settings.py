@@ -1,19 +1,19 @@
 """The router's environment variables.
 
-FUNKER_LISTEN           where callers and replicas connect, as a ZeroMQ endpoint (tcp://*:5571)
-FUNKER_CONTROL          where the reconciler connects (tcp://*:5572)
-FUNKER_ROUTER_KEY_FILE  the file with the router's keys (/run/secrets/funker-router-key)
-FUNKER_INSECURE         `1`: no keys, and any client may do anything. For tests only
-FUNKER_MAX_BODY         the largest body that the router passes on, in bytes (268435456). Each
-                        function also has a limit of its own
-FUNKER_QUEUE_LIMIT      how many calls may wait for one function (16384)
-FUNKER_QUEUE_BYTES      how many bytes all waiting calls may have (268435456)
-FUNKER_HANDOUTS         the directory for notes on which replica has which call. The next router
-                        reads these notes, so they belong on a tmpfs that outlives the router (none:
+FUNKER_LISTEN           the ZeroMQ endpoint for callers and replicas (tcp://*:5571)
+FUNKER_CONTROL          the ZeroMQ endpoint for the reconciler (tcp://*:5572)
+FUNKER_ROUTER_KEY_FILE  the router's key file (/run/secrets/funker-router-key)
+FUNKER_INSECURE         `1` disables keys, so that any client may do anything. For tests only
+FUNKER_MAX_BODY         the maximum body size that the router forwards, in bytes (268435456). Each
+                        function also has its own limit
+FUNKER_QUEUE_LIMIT      the maximum number of queued calls per function (16384)
+FUNKER_QUEUE_BYTES      the maximum total size of all queued calls, in bytes (268435456)
+FUNKER_HANDOUTS         the directory for the dispatch log, which records the replica of each call.
+                        The next router reads it, so use a tmpfs that outlives the router (none:
                         if a router dies, calls may be lost)
-FUNKER_ROUTERS          how many routers there are, each on a node of its own: one serves, and the
-                        others stand by (1)
-FUNKER_ANCHORS          the `HOST:PORT` of all anchors, which have the notes of other nodes
+FUNKER_ROUTERS          the number of routers, each on its own node. One is active, and the others
+                        are standbys (1)
+FUNKER_ANCHORS          the `HOST:PORT` of the anchors, which serve the dispatch logs of other nodes
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from funker.router.core.state.queue import Limits
 
 
 class RouterSettings(NamedTuple):
-    """The settings of a router. `keys` is None if any client may do anything."""
+    """The router's settings. `keys` is None if authentication is disabled."""
 
     listen: str
     control: str
@@ -66,7 +66,7 @@ def settings(environ: Mapping[str, str]) -> RouterSettings:
 
 
 def _host_and_port(environ: Mapping[str, str], name: str) -> str:
-    """Read a variable of the form HOST:PORT, or nothing. Raises `FunkerError`."""
+    """Read an optional HOST:PORT variable. Raises `FunkerError` if it is malformed."""
     value = environ.get(name) or ""
     if value and not is_host_and_port(value):
         raise FunkerError(f"{name}: expected HOST:PORT, got {value!r}")

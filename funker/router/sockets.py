@@ -1,4 +1,4 @@
-"""A ZeroMQ socket for many peers."""
+"""The ZeroMQ ROUTER socket that peers connect to."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from funker.protocol.connection import guard, receive, send
 from funker.protocol.key_files import RouterKeys
 from funker.router.core.functions.access import FINGERPRINT, NO_KEY
 
-#: Connections that wait to be accepted: after a restart a thousand replicas may dial at once.
+#: The listen backlog. After a restart, a thousand replicas may connect at once.
 BACKLOG = 4096
 _NOBLOCK = int(zmq.NOBLOCK)
 
 
 class Listener:
-    """A ROUTER socket that never blocks. Peers are named by their key and their routing id."""
+    """A non-blocking ROUTER socket. A peer id is the key's fingerprint plus the routing id."""
 
     def __init__(
         self,
@@ -29,12 +29,12 @@ class Listener:
     ) -> None:
         self._has_keys = keys is not None
         self.socket = sock = context.socket(zmq.ROUTER)
-        # A send to a missing peer fails. Without high-water marks, a slow reader neither blocks the
-        # router nor loses messages: the core has limits of its own.
+        # Sending to a disconnected peer fails. High-water marks are off, so a slow reader neither
+        # blocks the router nor loses messages. The core enforces its own limits.
         sock.setsockopt(zmq.ROUTER_MANDATORY, 1)
         sock.setsockopt(zmq.SNDHWM, 0)
         sock.setsockopt(zmq.RCVHWM, 0)
-        # Peers keep their routing ids when they reconnect, and the new connection counts.
+        # Peers keep their routing ids when they reconnect, and the new connection replaces the old.
         sock.setsockopt(zmq.ROUTER_HANDOVER, 1)
         guard(sock, max_body)
         sock.setsockopt(zmq.BACKLOG, BACKLOG)
@@ -46,13 +46,13 @@ class Listener:
         sock.bind(endpoint)
 
     def receive(self) -> tuple[bytes, list[bytes]]:
-        """Return the sender and the frames of the next message. Raises `zmq.Again` without one."""
+        """Return the next message's sender and frames. Raises `zmq.Again` if there is none."""
         first = self.socket.recv(_NOBLOCK, False, False)
         owner = str(first.get("User-Id")).encode() if self._has_keys else NO_KEY
         return owner + first.bytes, receive(self.socket)
 
     def send(self, peer: bytes, frames: Sequence[bytes]) -> bool:
-        """Return whether the frames went to a connection; False if the peer is gone."""
+        """Send a message. Return False if the peer is disconnected."""
         try:
             send(self.socket, [peer[FINGERPRINT:], *frames])
         except zmq.ZMQError as error:

@@ -1,7 +1,6 @@
-"""The reconciler's last catalogue, kept for the next router, which then knows names and keys at
-once.
+"""Caches the reconciler's last catalogue, so that the next router has names and keys at startup.
 
-The file lies beside the notes of `handout_ring`, in memory that outlives the router.
+The file is stored next to the dispatch logs, in memory that outlives the router.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ def keep(directory: Path, body: bytes) -> None:
 
 
 def kept(directory: Path) -> bytes | None:
-    """Return the catalogue kept by an earlier router; None if there is none."""
+    """Return the catalogue that a previous router cached, or None if there is none."""
     try:
         return (directory / _NAME).read_bytes()
     except OSError:

@@ -1,8 +1,8 @@
-"""Notes on which replica got which call, in a ring file for each router.
+"""The dispatch log on disk: one memory-mapped ring buffer file per router.
 
-The files belong on a tmpfs that outlives the routers: adding a note copies some ninety bytes, and
-never waits for a disk. A restarted node has lost all notes, so incomplete notes are never taken for
-complete ones. `remote_handouts` fetches the notes of routers on other nodes.
+The files belong on a tmpfs that outlives the routers. Appending an entry then copies about 90 bytes
+and never waits for a disk. A reboot loses the logs entirely, so a partial log is never mistaken for
+a complete one. `dispatch_log_remote` fetches the logs of routers on other nodes.
 """
 
 from __future__ import annotations
@@ -18,19 +18,19 @@ from typing import NamedTuple, Protocol
 
 from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT, Handout
 
-#: The call's id, the replica's routing id, the time, the router's stamp, and whether the outcome
-#: was passed on. A longer routing id is cut and matches no replica, which is safe.
+#: A log entry: call id, replica routing id, time, router stamp, and whether the outcome was
+#: forwarded. A longer routing id is truncated and then matches no replica, which is safe.
 _ENTRY = struct.Struct("=32s40sdQ?")
-#: Notes in a ring. Older notes are overwritten, and nobody can tell whether a call was among them.
+#: Entries per ring buffer. Older entries are overwritten, and the fate of their calls is unknown.
 ENTRIES = 1 << 16
 _COUNT = struct.Struct("=Q")
-#: How many files are kept, each of 5.5 MiB.
+#: Number of router logs to keep. Each takes 5.5 MiB.
 KEPT = 8
 _is_epoch = re.compile(r"[0-9a-f]{32}").fullmatch
 
 
 class RemoteNotes(NamedTuple):
-    """The notes of a router on another node, copied at `at`. Add `shift` to their times."""
+    """A copy, taken at `at`, of a log on another node. Add `clock_offset` to its timestamps."""
 
     notes: bytes
     at: float
@@ -38,16 +38,16 @@ class RemoteNotes(NamedTuple):
 
 
 class RemoteSource(Protocol):
-    """Fetches notes from other nodes."""
+    """Fetches dispatch logs from other nodes."""
 
     def fetch(self, epoch: str, after: float) -> RemoteNotes | None:
-        """Return a router's notes, copied after the given time; None while they are missing."""
+        """Return a copy of a router's log taken no earlier than `after`, or None if unavailable."""
 
 
 class HandoutRing:
-    """The notes of this router and of earlier ones, below `directory`.
+    """Writes this router's dispatch log, and reads those of previous routers, in `directory`.
 
-    Raises `OSError` if the directory can't hold the notes.
+    Raises `OSError` if the log file can't be created.
     """
 
     def __init__(self, directory: Path, epoch: str, remote: RemoteSource | None = None) -> None:
@@ -61,7 +61,8 @@ class HandoutRing:
         self._previous = old[-1].name if old else ""
         descriptor = os.open(directory / epoch, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
         with open(descriptor, "r+b") as file:
-            # Fill the file now: writing to the map without free memory would kill the router.
+            # Allocate the file now. A write to a sparse mapping on a full tmpfs would kill the
+            # router.
             file.write(bytes(_size(ENTRIES)))
             file.flush()
             self._map = mmap.mmap(file.fileno(), 0)
@@ -70,10 +71,10 @@ class HandoutRing:
         self._fetched: dict[str, tuple[RemoteNotes, _Notes]] = {}
 
     def note(self, id: str, peer: bytes, stamp: int, *, answered: bool = False) -> None:
-        """Note that the router is about to send the call to `peer`.
+        """Record that the router is about to send the call to `peer`.
 
-        `answered`: the router is about to pass the outcome on. With the peer of `NOT_HANDED_OUT`
-        the call waits again.
+        With `completed`, the router is about to forward the outcome instead. The peer of
+        `NOT_DISPATCHED` records that the call is queued again.
         """
         at = _size(self._count % ENTRIES)
         _ENTRY.pack_into(self._map, at, id.encode(), peer, time.monotonic(), stamp, answered)
@@ -88,7 +89,7 @@ class HandoutRing:
             return GIVEN_UP
         known = [given for given in found if given is not None]
         away = [given for given in known if given != NOT_HANDED_OUT]
-        # The clocks of two nodes can't tell which of two hand-outs came later.
+        # Clocks on different nodes are too imprecise to order two dispatches.
         if len(known) < len(found) or (len(away) > 1 and any(n and n.shift for n in notes)):
             return None
         latest = max(away, key=lambda given: given.at, default=NOT_HANDED_OUT)
@@ -119,7 +120,7 @@ class HandoutRing:
 
 
 def written(directory: Path, epoch: str) -> bytes:
-    """Return a router's notes so far, for another node; nothing if this node has none."""
+    """Return a copy of a router's log for another node. Empty if this node doesn't have it."""
     if not _is_epoch(epoch):
         return b""
     try:
@@ -128,8 +129,8 @@ def written(directory: Path, epoch: str) -> bytes:
             if len(notes) != _size(ENTRIES):
                 return b""
             (count,) = _COUNT.unpack_from(notes)
-            # Read the oldest note again, last of all: the router overwrites that note first, and
-            # the new stamp then tells that notes are missing.
+            # Re-read the oldest entry last. If the router has appended meanwhile, it overwrote that
+            # entry first, and the newer stamp shows the reader that entries are missing.
             oldest = _size(count % ENTRIES)
             file.seek(oldest)
             notes[oldest : oldest + _ENTRY.size] = file.read(_ENTRY.size)
@@ -139,15 +140,15 @@ def written(directory: Path, epoch: str) -> bytes:
 
 
 def _size(entries: int) -> int:
-    """Return the size of a file with so many notes."""
+    """Return the size in bytes of a log file with this many entries."""
     return _COUNT.size + entries * _ENTRY.size
 
 
 class _Notes:
-    """The notes of one router, which may still be adding notes."""
+    """An index over one router's log, which that router may still be appending to."""
 
     def __init__(self, ring: mmap.mmap | bytes, shift: float = 0.0) -> None:
-        #: Seconds from the router's clock to this node's; 0 on the same node.
+        #: Seconds to add to the router's clock to get this node's. 0 on the same node.
         self.shift = shift
         self._ring = ring
         self._seen = 0
@@ -155,7 +156,7 @@ class _Notes:
 
     @classmethod
     def of(cls, path: Path) -> _Notes | None:
-        """Open a file; None if it is missing or incomplete."""
+        """Open a log file. Return None if it is missing or incomplete."""
         try:
             with path.open("rb") as file:
                 ring = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
@@ -165,7 +166,7 @@ class _Notes:
 
     def find(self, id: str, stamp: int) -> Handout | None:
         (count,) = _COUNT.unpack_from(self._ring, 0)
-        if len(self._given) > 2 * ENTRIES:  # mostly overwritten notes
+        if len(self._given) > 2 * ENTRIES:  # mostly overwritten entries, so rebuild the index
             self._given = {}
             self._seen = 0
         for n in range(max(self._seen, count - ENTRIES), count):
@@ -174,7 +175,7 @@ class _Notes:
         self._seen = count
         if (given := self._given.get(id.encode())) is not None:
             return GIVEN_UP if given.peer == GIVEN_UP.peer else given
-        # Complete, if all overwritten notes are from before this stamp.
+        # A missing entry is conclusive only if all overwritten entries predate this stamp.
         is_whole = count <= ENTRIES or self._entry(count - ENTRIES)[3] < stamp
         return NOT_HANDED_OUT if is_whole else None
 

@@ -1,6 +1,6 @@
-"""Fetches the notes of routers that ran on other nodes, from the anchors there.
+"""Fetches the dispatch logs of routers that ran on other nodes, from those nodes' anchors.
 
-A killed router may restart on any node, and its notes (`handout_ring`) stay behind.
+A router that was killed may restart on any node, while its log (`dispatch_log_file`) stays behind.
 """
 
 from __future__ import annotations
@@ -22,28 +22,28 @@ from funker.router.failover.dispatch_log_file import KEPT, RemoteNotes
 
 log = logging.getLogger(__name__)
 
-#: The question for an anchor.
+#: The `what` of the QUERY that requests a dispatch log from an anchor.
 HANDOUTS = "handouts"
-#: Seconds to wait for an answer. The times in the notes may be too early by as much.
+#: How long to wait for an anchor's reply. Timestamps in a fetched log may be early by up to this.
 PATIENCE_S = 2.0
-#: Seconds between two rounds of questions.
+#: Delay between two rounds of fetches.
 PAUSE_S = 0.1
-#: How many routers' notes may be wanted at a time. Callers name the routers, so there is a limit.
+#: Maximum number of logs waiting to be fetched. Bounded because callers supply the router epochs.
 WANTED = 64
-#: The anchor's clock, sent before the notes.
+#: The anchor's monotonic clock, which precedes the log in a reply.
 CLOCK = struct.Struct("=d")
 
 
 class RemoteHandouts:
-    """Asks the anchors from a thread, so that the router never waits.
+    """Queries the anchors from a background thread, so that the router never blocks.
 
-    `address` is the name of all anchors, with their port.
+    `address` is `HOST:PORT`, where HOST resolves to all anchors.
     """
 
     def __init__(self, address: str, keys: RouterKeys | None) -> None:
         host, _, port = address.rpartition(":")
         self._address = (host, int(port))
-        # For the anchor the router is a client, and the anchor has the callers' key pair.
+        # The roles are reversed here: the router is the client, and the anchor uses the client key.
         self._keys = keys and Keys(keys.client, keys.public, keys.secret)
         self._wanted: set[str] = set()
         self._notes: dict[str, RemoteNotes] = {}
@@ -82,7 +82,7 @@ class RemoteHandouts:
             time.sleep(PAUSE_S)
 
     def _ask(self, context: zmq.Context[zmq.Socket[bytes]], epoch: str) -> RemoteNotes | None:
-        """Return the first answer with notes; None if no reachable anchor has them."""
+        """Fetch a router's log. Return None if no reachable anchor has it."""
         asked_at = time.monotonic()
         question = Query(number=0, what=HANDOUTS, id=epoch)
         answer = self._first_answer(context, question)
@@ -98,7 +98,7 @@ class RemoteHandouts:
             yield from (f"tcp://{address}:{port}" for address in addresses)
 
     def _first_answer(self, context: zmq.Context[zmq.Socket[bytes]], question: Query) -> bytes:
-        """Return the first answer with a body; nothing if none comes in time."""
+        """Query all anchors. Return the first nonempty reply body, or empty bytes if none comes."""
         until = time.monotonic() + PATIENCE_S
         poller = zmq.Poller()
         sockets = []

@@ -1,9 +1,9 @@
-"""A router on standby, and a serving router with a rival.
+"""The standby router, and split-brain detection for the active router.
 
-FUNKER_ROUTERS is the number of routers. They find each other by the name that callers use, and look
-at each other's control port, which only a serving router opens. `core.takeover_decision` decides
-from these looks. A standby copies the last catalogue, and forwards the connections of clients that
-dial any router.
+FUNKER_ROUTERS is the number of routers. They discover each other through the DNS name that callers
+use, and probe each other's control port, which only an active router opens. `core.takeover` makes
+the decisions from these probes. A standby also copies the active router's catalogue, and forwards
+the connections of clients that connect to an arbitrary router.
 """
 
 from __future__ import annotations
@@ -42,39 +42,40 @@ log = logging.getLogger(__name__)
 STANDBY_LOOK_S, SERVING_LOOK_S = 0.25, 1.0
 #: Seconds for a node to take or refuse a connection. The node's kernel does that, not the router.
 _PATIENCE_S = 0.3
-#: Seconds until a question is repeated: its connection may have broken.
+#: A query without a reply is repeated after this long, because its connection may have broken.
 _REPEAT_S = 5.0
 _CHUNK = 2**18
 
 
 class View(NamedTuple):
-    """The result of a look at all routers."""
+    """The result of probing all routers."""
 
-    #: By address. An empty address stands for routers that DNS may know while it doesn't answer.
+    #: Control port states by address. An empty address stands for unknown routers while DNS is
+    #: down.
     ports: dict[str, ControlPort]
-    #: This router's own address; empty if the look didn't show the address.
+    #: This router's address. Empty if the probe didn't reveal it.
     own: str = ""
-    #: The serving routers with an answer since the previous look.
+    #: The active routers that have replied since the previous probe.
     answers: tuple[ServingRouter, ...] = ()
 
     @property
     def serving(self) -> str:
-        """The address of a serving router; empty if the look shows none."""
+        """The address of an active router. Empty if the probe found none."""
         by_port = {port: address for address, port in self.ports.items()}
         return by_port.get(ControlPort.ANSWERS) or by_port.get(ControlPort.LISTENS) or ""
 
     @property
     def ahead(self) -> int:
-        """The number of other standbys that go first."""
+        """The number of standbys that take precedence over this one."""
         closed = [address for address, port in self.ports.items() if port is ControlPort.CLOSED]
         return sum(address < self.own for address in closed)
 
 
 class OtherRouters:
-    """Looks at the other routers. Only one thread at a time may use it."""
+    """Probes the other routers. Not thread-safe."""
 
     def __init__(self, keys: RouterKeys | None, find: Callable[[], Collection[str] | None]) -> None:
-        """`find` returns the addresses of all routers, or None while DNS doesn't answer."""
+        """`find` returns the addresses of all routers, or None if the DNS lookup fails."""
         self._keys = keys
         self._find = find
         self._context = zmq.Context()
@@ -82,11 +83,11 @@ class OtherRouters:
         self._found: Collection[str] | None = None
 
     def look(self) -> View:
-        """Look at all routers. The answer to a question may come with a later look."""
+        """Probe all routers. The reply to a query may only show up in a later probe."""
         found = self._find()
         self._found = self._found if found is None else found
-        # Include routers that served before: DNS leaves out the containers of a node that is too
-        # busy to vouch for them.
+        # Include routers that were active before, because DNS omits the containers of a node that
+        # is too overloaded to announce them.
         addresses = {*(self._found or ()), *self._links}
         ports = dict.fromkeys(addresses, ControlPort.SILENT)
         own = ""
@@ -110,20 +111,20 @@ class OtherRouters:
         return View(ports, own, tuple(answers))
 
     def catalogue(self, address: str) -> bytes:
-        """Ask the router for its last catalogue. Return an earlier question's answer, if any."""
+        """Request the router's last catalogue. Return the reply to an earlier request, if any."""
         return self._links[address].ask(CATALOGUE) or b""
 
 
 class _ControlLink:
-    """A lasting connection to a serving router's control port.
+    """A persistent connection to an active router's control port.
 
-    With a new handshake for each question, a busy router would never answer in time.
+    If each query needed a new handshake, a busy router would never reply in time.
     """
 
     def __init__(
         self, context: zmq.Context[zmq.Socket[bytes]], address: str, keys: RouterKeys | None
     ) -> None:
-        # When each question without an answer was sent.
+        # When each pending query was sent.
         self._asked_at: dict[str, float] = {}
         self._answers: dict[str, bytes] = {}
         self._socket = context.socket(zmq.DEALER)
@@ -131,7 +132,7 @@ class _ControlLink:
         self._socket.connect(f"tcp://{address}:{CONTROL_PORT}")
 
     def ask(self, what: str) -> bytes | None:
-        """Send the question, unless an answer is pending. Return a new answer, if any."""
+        """Send the query unless it is pending. Return a reply that has arrived since, if any."""
         for message in incoming(self._socket):
             if isinstance(message, Reply) and message.number < len(_QUESTIONS):
                 self._asked_at.pop(_QUESTIONS[message.number], None)
@@ -146,23 +147,24 @@ class _ControlLink:
         self._socket.close(linger=0)
 
 
-#: The number of a question is its index.
+#: The supported queries. A query's index is its `number` on the wire.
 _QUESTIONS = (STANDING, CATALOGUE)
 
 
 def _serving_router(epoch: str, told_s: float | None) -> ServingRouter:
+    # Called with the JSON fields of a `standing` reply, so the parameter names are on the wire.
     return ServingRouter(epoch, float("inf") if told_s is None else told_s)
 
 
 def all_routers() -> list[str] | None:
-    """Return the addresses behind the router's name; None if DNS doesn't answer."""
+    """Return the addresses that the router's name resolves to, or None if the lookup fails."""
     return dns.look_up(ROUTER_NAME)
 
 
 def stand_by(others: OtherRouters, directory: str, is_stopping: Callable[[], bool]) -> bool:
-    """Return True when this router takes over, False when it is to stop.
+    """Run as a standby. Return True to take over, or False if the process is stopping.
 
-    The standby keeps the last catalogue in `directory`.
+    The standby caches the active router's catalogue in `directory`.
     """
     standby = Standby()
     copied_at = float("-inf")
@@ -184,7 +186,7 @@ def stand_by(others: OtherRouters, directory: str, is_stopping: Callable[[], boo
 def watch_for_rivals(
     others: OtherRouters, own: Callable[[], tuple[str, float | None]], leave: Callable[[], None]
 ) -> None:
-    """In a thread, look for other serving routers. Call `leave` if this router is the worse one."""
+    """Watch for other active routers in a thread. Call `step_down` if this one should yield."""
 
     def watch() -> None:
         while True:
@@ -200,20 +202,20 @@ def watch_for_rivals(
 
 
 class Forwarder:
-    """Forwards connections to the serving router, for clients that dial any router.
+    """A TCP proxy to the active router, for clients that connect to an arbitrary router.
 
-    While the serving router can't be reached, the forwarder holds connections. It closes them when
-    another router serves: then the clients choose again. If it closed them at once, a client would
-    dial again and again, and conclude that the router has another key.
+    While the active router is unreachable, connections are held open. They are closed once another
+    router is active, which makes the clients select again. If they were closed immediately, a
+    client would reconnect repeatedly and conclude that the router's key is wrong.
 
-    Needed until 0.3: only clients of 0.1.0 dial any router.
+    Needed until 0.3, because only 0.1.0 clients connect to an arbitrary router.
     """
 
     def __init__(self, host: str | None = None, port: int = ROUTER_PORT) -> None:
-        """Without a host, listen on all addresses."""
+        """If `host` is None, listen on all addresses."""
         self._host = host
         self._port = port
-        #: Connections that wait for a serving router.
+        #: Number of connections that are waiting for an active router.
         self.held = 0
         self._serving = ""
         self._changed = asyncio.Event()
@@ -235,7 +237,7 @@ class Forwarder:
         self._runner.close()  # closes all connections
 
     def forward_to(self, serving: str) -> None:
-        """Set the serving router's address; empty if no router serves.
+        """Set the active router's address, or an empty string if no router is active.
 
         The first call opens the port, and raises `OSError` if the port is taken.
         """
@@ -255,7 +257,7 @@ class Forwarder:
         self._serving = serving
 
     async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        changed = self._changed  # set when another router serves
+        changed = self._changed  # set when a different router becomes active
         with contextlib.closing(writer):
             while not changed.is_set():
                 if (serving := await self._connect()) is not None:
@@ -268,7 +270,7 @@ class Forwarder:
                 self.held -= 1
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | None:
-        """Connect to the serving router; None if unreachable."""
+        """Connect to the active router. Return None if it is unreachable."""
         with contextlib.suppress(OSError):
             if self._serving:
                 opening = asyncio.open_connection(self._serving, self._port)

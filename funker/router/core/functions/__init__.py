@@ -1,1 +1,1 @@
-"""Which functions exist, who may call them, and whether they can start. Pure."""
+"""The function catalogue, name resolution and access control. Pure."""

@@ -1,7 +1,7 @@
-"""A single heap for all deadlines of the router. Pure.
+"""A single timer heap for all of the router's deadlines. Pure.
 
-Most calls end before their deadline, so cancelling is O(1): the entry stays in the heap and is
-skipped later. The heap is rebuilt when it has more than twice as many entries as deadlines.
+Most calls finish before their deadline, so cancellation is lazy and O(1): the entry stays in the
+heap and is skipped later. The heap is rebuilt when cancelled entries outnumber live ones.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import itertools
 from collections.abc import Hashable, Iterator
 from typing import Generic, TypeVar
 
-#: Entries allowed in the heap beyond two for each deadline.
+#: Extra cancelled entries to tolerate, so that a small heap isn't rebuilt constantly.
 SPARE = 1024
 
 Item = TypeVar("Item", bound=Hashable)
@@ -24,7 +24,7 @@ class Deadlines(Generic[Item]):
         #: Nothing is due before this time.
         self.next_at = float("inf")
         self._due: dict[Item, float] = {}
-        # Entries with the same time keep their order by the number between time and item.
+        # The sequence number in the middle keeps entries with equal times in insertion order.
         self._heap: list[tuple[float, int, Item]] = []
         self._numbers = itertools.count()
 
@@ -43,7 +43,7 @@ class Deadlines(Generic[Item]):
         self._due.pop(item, None)
 
     def pop_due(self, now: float) -> Iterator[Item]:
-        """Yield all items after their deadline, and remove the deadline."""
+        """Remove and yield the items whose deadline has passed."""
         while self._heap and self._heap[0][0] <= now:
             at, _, item = heapq.heappop(self._heap)
             if self._due.get(item) == at:

@@ -1,23 +1,22 @@
-"""How much a function is called, and how long its calls take: λ, S and R. Pure.
+"""A function's load metrics: arrival rate λ, service time S and recycle time R. Pure.
 
-By Little's law λ·(S+R) replicas are busy or being replaced on average, which is what an autoscaler
-needs to know. Every call adds samples, in O(1). Times are seconds on one monotonic clock, rates are
+By Little's law, λ·(S+R) replicas are busy or being replaced on average, which is the autoscaler's
+input. Each call adds its samples in O(1). Times are seconds on a monotonic clock, and rates are
 calls per second.
 
-    λ   arrivals ÷ window, over the last 60 s and the last 6 s. A *sliding window counter* with
-        buckets of 1 s: all whole seconds in the window, and a share of the second at its far end.
-        (The windows are the stable and the panic window of Knative's autoscaler.) A window that
-        began before the measurement is shortened to it, but not below 6 s, so that a new router
-        doesn't report half of the load.
-    S   from handing out a call to its outcome
-    R   from the outcome of a one-shot replica to the READY of its replacement, which has the same
-        NAME.SLOT in its name NAME.SLOT.TASK
+    λ   arrivals ÷ window, over the last 60 s and the last 6 s (the stable and panic windows of
+        Knative's autoscaler). A sliding window counter with 1 s buckets, which prorates the oldest
+        bucket. A window that reaches back before the start of measurement is shortened, to no less
+        than 6 s, so that a new router doesn't underreport the load.
+    S   the time from dispatching a call to its outcome
+    R   the time from a one-shot replica's outcome to the READY of its replacement, which is matched
+        by the NAME.SLOT prefix of the replica name NAME.SLOT.TASK
 
-    S and R are means with fading weights: m = Σ xᵢ·e^(-(t-tᵢ)/30 s) ÷ Σ e^(-(t-tᵢ)/30 s).
-    The samples are 30 s old on average, as in a window of 60 s, but a function that is called once
-    an hour has a mean as well.
+    S and R are exponentially weighted moving averages (EWMA):
+    m = Σ xᵢ·e^(-(t-tᵢ)/30 s) ÷ Σ e^(-(t-tᵢ)/30 s). Samples are 30 s old on average, as in a 60 s
+    window, but a function that is called once an hour still has an average.
 
-Each attempt of a call counts, since each is work.
+Every attempt of a call counts, because each one is work.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ from funker.protocol.status import BUCKETS_S
 
 WINDOW = 60
 FAST_WINDOW = 6
-#: Seconds after which a sample's weight has fallen to 1/e.
+#: The EWMA's time constant: a sample's weight falls to 1/e after this long.
 FADE_S = 30.0
 #: Seconds within which a replacement joins; a later replica means that the function was scaled down
 #: and up. And how many replicas without a replacement are remembered.
@@ -38,15 +37,15 @@ RECYCLE_MAX_S, DEPARTURES = 30.0, 10_000
 
 
 class Rate:
-    """Events per second over windows that end now."""
+    """A sliding window counter of events per second."""
 
     __slots__ = ("_counts", "_second", "_since")
 
     def __init__(self, since: float) -> None:
-        """`since` is the start of the measurement."""
+        """`since` is when measurement started."""
         self._since = since
         self._second = floor(since)
-        # Events by second, modulo the length: a window, and the second at its far end.
+        # A ring buffer of per-second counts: a full window, plus the partial second before it.
         self._counts = [0] * (WINDOW + 1)
 
     def note(self, now: float, number: int = 1) -> None:
@@ -56,7 +55,7 @@ class Rate:
         self._counts[second % (WINDOW + 1)] += number
 
     def over(self, window: int, now: float) -> float:
-        """Return the events per second in the last `window` seconds, at most `WINDOW`."""
+        """Return the events per second over the last `window` seconds (up to `STABLE_WINDOW_S`)."""
         second = floor(now)
         self._advance(second)
         counts = self._counts
@@ -95,8 +94,7 @@ class Histogram:
     __slots__ = ("counts", "sum")
 
     def __init__(self) -> None:
-        #: Samples by their smallest bucket in `BUCKETS_S`, and in the last place all longer
-        #: samples.
+        #: Non-cumulative counts for the buckets in `BUCKETS_S`, followed by the overflow bucket.
         self.counts = [0] * (len(BUCKETS_S) + 1)
         self.sum = 0.0
 
@@ -113,18 +111,19 @@ class DemandMeter:
 
     def __init__(self, since: float) -> None:
         self._rate = Rate(since)
-        #: When the last call came; None: never.
+        #: When the last call arrived. None if none has.
         self.last_at: float | None = None
-        #: S and R.
+        #: The service time S.
         self.service = Mean()
+        #: The recycle time R.
         self.recycle = Mean()
         self.recycles = Histogram()
-        # When replicas without a replacement left, by place, and all of them in order.
+        # Departure times of replicas that await a replacement: by task slot, and chronologically.
         self._places: dict[str, deque[float]] = {}
         self._departures: deque[tuple[float, str]] = deque()
 
     def arrived(self, now: float, number: int = 1) -> None:
-        """`number`: 0 for a visit, whose requests are counted later."""
+        """Record `number` arrivals. Pass 0 for a lease, whose requests are counted later."""
         self.last_at = now
         self._rate.note(now, number)
 
@@ -132,14 +131,14 @@ class DemandMeter:
         return self._rate.over(window, now)
 
     def departed(self, replica: str, now: float) -> None:
-        """A replica has answered the only call of its life."""
+        """Record that a one-shot replica has completed its call."""
         place = _place(replica)
         self._forget(now)
         self._departures.append((now, place))
         self._places.setdefault(place, deque()).append(now)
 
     def joined(self, replica: str, now: float) -> None:
-        """A replica has joined, perhaps as a replacement."""
+        """Record that a replica has joined, possibly as a replacement."""
         self._forget(now)
         place = _place(replica)
         waiting = self._places.get(place)
@@ -164,5 +163,5 @@ class DemandMeter:
 
 
 def _place(replica: str) -> str:
-    """Return NAME.SLOT of NAME.SLOT.TASK. Names without dots share one place."""
+    """Return the NAME.SLOT prefix of NAME.SLOT.TASK. All names without dots share one slot."""
     return replica.rpartition(".")[0]

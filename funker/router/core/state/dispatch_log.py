@@ -1,8 +1,8 @@
-"""Which replica has which call: what a router leaves to the next one. Pure.
+"""The dispatch log: records call → replica, so that at-most-once holds across a failover. Pure.
 
-When a router and a replica are both gone, only the router's notes can tell whether the replica ever
-got a resent call. So a router notes each call before sending it, in memory that outlives the
-process (`handout_ring`).
+If a router and a replica are both gone, only this log shows whether a resent call ever reached the
+replica. So a router logs each dispatch before sending it, in memory that outlives the process
+(`funker.router.failover.dispatch_log_file`).
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from typing import NamedTuple, Protocol
 
 
 class Handout(NamedTuple):
-    """The replica that last got a call, by its routing id, and the time on this router's clock.
+    """A log entry: the routing id of a call's latest replica, and the time on this router's clock.
 
-    `answered`: at that time the router passed the outcome on to the caller.
+    `completed` means that the router forwarded the outcome to the caller at that time.
     """
 
     peer: bytes
@@ -22,23 +22,23 @@ class Handout(NamedTuple):
     answered: bool = False
 
 
-#: No replica has the call.
+#: No replica holds the call.
 NOT_HANDED_OUT = Handout(b"", 0.0)
-#: The replica was told to forget the call, since the caller seemed to be gone.
+#: The caller appeared to be gone, so the router made the replica discard the call.
 GIVEN_UP = Handout(b"-", float("inf"))
 
 
 class Handouts(Protocol):
     def find(self, routers: Mapping[str, int], id: str, after: float) -> Handout | None:
-        """Return what these routers did with a call; None while some of their notes are missing.
+        """Return the call's latest entry in these routers' logs, or None while a log is missing.
 
-        `routers` has the epochs, each with a stamp that the router had reached before the call
-        came. By the time `after` the caller had left all these routers, so older copies of notes
-        don't count.
+        `routers` maps each epoch to a stamp that the router had reached before the call arrived.
+        `after` is a time by which the caller had left all these routers. Copies of a log from
+        before that time may be incomplete, and aren't used.
         """
 
     def is_answered(self, id: str) -> bool:
-        """Return whether the last router passed on the outcome of a one-shot replica, if known."""
+        """Return whether the previous router is known to have forwarded a one-shot's outcome."""
 
 
 class Unrecorded:

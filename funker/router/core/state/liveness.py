@@ -1,12 +1,11 @@
-"""When a caller or replica counts as silent or lost. Pure.
+"""Failure detection: when a caller or replica counts as suspect or lost. Pure.
 
-- A silent replica is *suspect* first, and gets no new calls.
-- After more silence the router sends a PING. A broken connection shows when a message can't be
-  sent.
-- After `LOST_S` seconds, or a short time with a broken connection, the peer is *lost*.
-- Any message brings a peer back.
+- A silent replica first becomes *suspect*, and gets no new calls.
+- The router sends PINGs to a silent peer. A failed send reveals a broken connection.
+- After `LOST_AFTER_S` of silence, or a shorter time with a broken connection, the peer is *lost*.
+- Any message revives a peer.
 
-Only this module decides when a caller's calls may be handed out: see `Caller`.
+`open_calls.Caller` uses the limits below to decide when a caller's calls may be dispatched.
 """
 
 from __future__ import annotations
@@ -17,26 +16,26 @@ from typing import ClassVar
 SUSPECT_S, LOST_S = 1.5, 8.0
 #: Longest time in seconds for which calls may go on without their caller.
 KEEP_MAX_S = 3600.0
-#: Seconds of silence between two PINGs.
+#: Interval between PINGs to a silent peer.
 PROBE_S = 1.0
-#: Seconds for a caller to reconnect.
+#: How long a caller has to reconnect after its connection breaks.
 RETURN_S = 1.5
-#: Seconds for a replica to notice a broken connection and to connect again, perhaps over a network
-#: that was just repaired.
+#: How long a replica has to notice a broken connection and reconnect, possibly over a network that
+#: has only just recovered.
 REJOIN_S = 4.0
-#: Seconds between two checks of all peers.
+#: Interval between liveness checks of all peers.
 SWEEP_S = 0.25
-#: Seconds after sending a PONG in which the caller's calls may be handed out.
+#: A caller's calls may be dispatched until this long after the router sent the last echoed PONG.
 DISPATCH_S = 1.5
-#: Seconds between the decision to hand out a call and the last moment to send it. A router that was
-#: suspended must not continue where it stopped.
+#: A call that isn't sent within this time of the dispatch decision isn't sent at all. This keeps a
+#: router that was suspended from acting on stale decisions.
 LATE_S = 0.4
-#: PONGs per caller that the router remembers until their echo.
+#: Number of recent PONGs per caller whose echo the router accepts.
 PONGS = 8
 
 
 class Peer:
-    """A caller or replica, by its ZeroMQ routing id."""
+    """A caller or replica, identified by its ZeroMQ routing id."""
 
     __slots__ = ("gone_at", "heard_at", "peer", "silent_at")
     return_s: ClassVar[float] = RETURN_S
@@ -44,9 +43,9 @@ class Peer:
     def __init__(self, peer: bytes, now: float) -> None:
         self.peer = peer
         self.heard_at = now
-        #: When the connection was found broken; None: the connection works.
+        #: When the connection was found to be broken. None while it works.
         self.gone_at: float | None = None
-        #: When the peer was last found silent in spite of open calls.
+        #: When the peer was last found to be silent while it had open calls.
         self.silent_at = float("-inf")
 
     def unreachable(self, now: float) -> None:
@@ -62,6 +61,6 @@ class Peer:
         return now - self.heard_at > LOST_S
 
     def is_to_be_asked(self, now: float) -> bool:
-        """Return True once in each `PROBE_S` of silence, for a check every `SWEEP_S`."""
+        """Return True once per `PROBE_INTERVAL_S` of silence, if called on every sweep."""
         silent = now - self.heard_at
         return self.gone_at is None and silent // PROBE_S > max(0, silent - SWEEP_S) // PROBE_S

@@ -1,11 +1,11 @@
-"""What happens when a function's replicas can't load the handler. Pure.
+"""Backoff for replicas that fail to load their handler. Pure.
 
-- A replica that can't load its handler waits before the swarm may start the next one. The wait
-  doubles with each round of failures, however many replicas fail in a round.
-- Callers hear why, until a replica has had the time to start and load after that wait.
-- A replica whose process was killed while it loaded had an accident: the next one starts at once,
-  and callers wait. Only when all replicas are killed again and again is the function to blame: it
-  needs more memory than it gets, for example.
+- A replica that fails to load waits before exiting, which delays its replacement. The delay doubles
+  with each round of failures, however many replicas fail in that round.
+- Calls fail with the load error until a new replica has had time to start and load after the delay.
+- A process that is killed while loading is assumed to be a transient failure: the next replica
+  starts immediately, and calls keep waiting. Only repeated kills are attributed to the function,
+  which may need more memory, for example.
 """
 
 from __future__ import annotations
@@ -13,22 +13,21 @@ from __future__ import annotations
 from funker.protocol.defaults import FAILED_S
 from funker.protocol.messages import Failed
 
-#: The most seconds that a replica waits after a failure. The first waits `FAILED_S`, and each next
-#: one twice as long.
+#: Upper bound of the backoff, which starts at `LOAD_FAILURE_DELAY_S` and doubles each round.
 FAILED_MAX_S = 60.0
-#: Seconds after that wait in which callers still hear of the failure: the time to start and load.
+#: How long after the backoff calls still fail with the load error: the time to start and load.
 FAILURE_S = 10.0
 #: How many kills in a row count as accidents. Kills within `KILLED_S` seconds count once.
 KILLED, KILLED_S = 3, 1.0
 
 
 class LoadFailures:
-    """A function's failures since a replica last loaded the handler."""
+    """A function's load failures since a replica last loaded the handler."""
 
     __slots__ = ("_killed", "_killed_at", "_wait_s", "_wait_until", "last")
 
     def __init__(self) -> None:
-        #: None: the handler can be loaded, as far as the router knows.
+        #: The most recent failure. None if the handler isn't known to be failing.
         self.last: Failed | None = None
         self._killed = 0
         self._killed_at = float("-inf")
@@ -40,7 +39,7 @@ class LoadFailures:
         self._killed = 0
 
     def add(self, failed: Failed, now: float) -> float:
-        """Return how many seconds the replica is to wait."""
+        """Record a failure. Return how many seconds the replica must wait before exiting."""
         if failed.killed and self.last is None:
             if now >= self._killed_at + KILLED_S:
                 self._killed = self._killed + 1
@@ -54,5 +53,5 @@ class LoadFailures:
         return self._wait_until - now
 
     def current(self, now: float) -> Failed | None:
-        """Return the last failure; None once the next replica may have loaded the handler."""
+        """Return the last failure, or None once the next replica may have loaded the handler."""
         return self.last if now <= self._wait_until + FAILURE_S else None

@@ -1,6 +1,6 @@
-"""What the router knows of each open call, and of calls that ended lately. Pure.
+"""The router's state for open calls, recently ended calls and callers. Pure.
 
-Only `call_state` changes these rows.
+Only `call_state` changes the phase of a call.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from funker.protocol.messages import Call, Error
 from funker.router.core.state.dispatch_log import NOT_HANDED_OUT, Handout
 from funker.router.core.state.liveness import DISPATCH_S, KEEP_MAX_S, PONGS, Peer
 
-#: Seconds after a deadline or a CANCEL in which the replica may still report the outcome.
+#: How long after a deadline or a CANCEL the replica may still report the outcome.
 GRACE_S = 0.4
 #: How many ended calls the router remembers, and for how many seconds.
 REMEMBERED, REMEMBER_S = 100_000, 60.0
@@ -24,7 +24,7 @@ STOPPED = Error(code="cancelled", message="its caller was silent for too long")
 
 
 class Phase(Enum):
-    """How far a call has come. The docstring of `call_state` explains each phase."""
+    """The state of a call. See `call_state`. The values are public: they appear in call records."""
 
     RECOVERING = "recovering"
     QUEUED = "queued"
@@ -54,73 +54,73 @@ class OpenCall:
 
     def __init__(self, message: Call, caller: Caller, size: int, now: float) -> None:
         self.id = message.id
-        #: The caller's latest message, without the body once the router doesn't need the body any
-        #: more.
+        #: The caller's latest message. Its body is dropped once the router no longer needs it.
         self.message = message
         self.has_message = True
         self.function = message.function
         self.caller = caller
-        #: The name of the caller's key, as told to the replica; None: no replica was told.
+        #: The name of the caller's key, as sent to the replica. None before the first dispatch.
         self.caller_name: str | None = None
-        #: Bytes of header and body, and of the body alone.
+        #: Combined size of header and body, in bytes.
         self.size = size
         self.body_size = 0 if message.body is None else len(message.body)
-        #: The beginning of a body that was dropped from the message, if the call is recorded.
+        #: The first bytes of a dropped body, if the function records payload samples.
         self.beginning = b""
-        #: Milliseconds in calls of other functions, by name.
+        #: Milliseconds spent calling other functions, by function name.
         self.others = _NO_OTHERS
-        #: The call that waits for this call in a slot, by id. None: no such call.
+        #: The id of the call that occupies a slot while waiting for this one, if any.
         self.parent = None if message.keep_ms else message.parent
         self.phase = Phase.QUEUED
-        #: The replica that may have the call: see `Phase`.
+        #: The replica that may hold the call, depending on the phase.
         self.replica: bytes | None = None
         self.attempt = message.attempt
         self.deadline = now + patience(message)
         self.queued_at = now
-        #: How many calls of the function had left the queue when this call joined.
+        #: The queue's `served` count when this call was queued, for estimating throughput.
         self.served_before = 0
-        #: When this router sent the call to the replica; None: another router did.
+        #: When this router dispatched the call. None if it hasn't, or if another router did.
         self.sent_at: float | None = None
-        #: When the replica accepted the call; None: not yet, or a short call without ACCEPT.
+        #: When the replica accepted the call. None until then. Short calls have no ACCEPT.
         self.started_at: float | None = None
-        #: Whether the call may have started in an earlier attempt, or under an earlier router.
+        #: Whether the call may have started in an earlier attempt, or under a previous router.
         self.may_have_started = message.resend or message.attempt != 1
-        #: The error of the last attempt, and the replicas with errors that led to another attempt.
+        #: The error of the previous attempt.
         self.failure: Error | None = None
+        #: The replicas whose errors led to a retry.
         self.failed_by = _NO_PEERS
-        #: By replica: how many questions about this call are unanswered, and when the last one was
-        #: sent.
+        #: By replica: the number of pending outcome queries, and when the last one was sent.
         self.questions: Mapping[bytes, tuple[int, float]] = _NO_QUESTIONS
-        #: The message of a caller that came back from another router while a replica seemed to have
-        #: the call. That router may have handed the call to a different replica.
+        #: The resend of a caller that returned from another router while a replica appeared to hold
+        #: the call. That router may have dispatched the call to a different replica.
         self.asked_elsewhere: Call | None = None
         self.cancelled = False
-        #: When the call ends, whatever the replica says.
+        #: When the router ends the call even if the replica hasn't reported an outcome.
         self.give_up_at = self.deadline + GRACE_S
         #: For recovery: since when the router waits for the call's replica, when the caller last
         #: resent the call, and the replica noted by an earlier router (None: not known yet).
         self.awaited_since = self.resent_at = now
         #: Seconds for which earlier routers had waited for the replica.
         self.missing_s = 0.0
+        #: During recovery, the entry in a previous router's dispatch log. None if not known yet.
         self.handout: Handout | None = NOT_HANDED_OUT
         self.error: Error | None = None
 
     @property
     def is_patient(self) -> bool:
-        """Whether the call goes on without its caller, like a job."""
+        """Whether the call continues without its caller, as a job does."""
         return self.message.keep_ms > 0
 
 
 class EndedCall(NamedTuple):
     at: float
-    #: The answer for a caller that asks again; None: the caller has the outcome.
+    #: The response if the caller resends the call. None if the caller has the outcome.
     error: Error | None
-    #: None: not known.
+    #: The caller's peer id. None if unknown.
     caller: bytes | None
 
 
 class EndedCalls:
-    """Remembers ended calls, so that late duplicates start nothing."""
+    """Remembers ended calls, so that late duplicates don't run again."""
 
     def __init__(self) -> None:
         self._calls: OrderedDict[str, EndedCall] = OrderedDict()
@@ -137,7 +137,7 @@ class EndedCalls:
             self._calls.popitem(last=False)
 
     def forget(self, id: str) -> None:
-        """Let the call start again."""
+        """Allow the call to start again."""
         del self._calls[id]
 
     def forget_old(self, now: float) -> None:
@@ -146,12 +146,12 @@ class EndedCalls:
 
 
 class Caller(Peer):
-    """A peer with calls. The router hands out calls only while their caller is attached.
+    """A peer that makes calls. Its calls are dispatched only while it is attached.
 
-    A caller is attached while it echoes this router's PONGs: until `DISPATCH_S` after the router
-    sent the last echoed PONG. The router sends a call within `LATE_S` of handing it out, or not at
-    all. The caller turns to another router later than that. So no call runs on two routers, and the
-    next router finds complete notes.
+    A caller is attached until `ATTACHMENT_TTL_S` after the router sent the last PONG that the
+    caller echoed. The router sends a call within `MAX_SEND_DELAY_S` of the dispatch decision, or
+    not at all. The caller waits longer than both together before it switches routers. So two
+    routers never dispatch the same call, and the next router finds a complete dispatch log.
     """
 
     __slots__ = ("_attached_until", "_keep_s", "_pongs", "calls", "stalled", "would_serve")
@@ -159,14 +159,13 @@ class Caller(Peer):
     def __init__(self, peer: bytes, now: float) -> None:
         super().__init__(peer, now)
         self.calls: dict[str, OpenCall] = {}
-        # Seconds for which the calls go on without their caller.
+        # How long the calls continue without their caller.
         self._keep_s = 0.0
-        #: Calls that could have been handed out while the caller was silent. They go first
-        #: afterwards.
+        #: Calls whose turn came while the caller wasn't attached. They go first once it is.
         self.stalled: dict[str, OpenCall] = {}
-        #: The function of a replica that was refused because of its key.
+        #: If this peer is a replica whose key was rejected, the function that it tried to serve.
         self.would_serve = ""
-        # When each PONG without an echo was sent, by stamp.
+        # Send times of recent PONGs, by stamp.
         self._pongs: OrderedDict[int, float] = OrderedDict()
         self._attached_until = float("-inf")
 
@@ -175,7 +174,7 @@ class Caller(Peer):
         self._keep_s = max(self._keep_s, min(call.message.keep_ms / 1000, KEEP_MAX_S))
 
     def is_away(self, now: float) -> bool:
-        """Return whether the calls go on without their caller, if they may."""
+        """Return whether the caller would be lost if its calls had no `keep_ms`."""
         return super().is_lost(now)
 
     def is_lost(self, now: float) -> bool:
@@ -190,7 +189,7 @@ class Caller(Peer):
             self._pongs.popitem(last=False)
 
     def note_echo(self, stamp: int) -> bool:
-        """Accept the echo of a PONG. Return False if the caller wasn't sent this PONG lately."""
+        """Record the echo of a PONG. Return False if the stamp isn't one of the recent ones."""
         sent_at = self._pongs.get(stamp)
         if sent_at is None:
             return False

@@ -1,10 +1,10 @@
-"""A function's waiting calls: first in, first out, and how many may wait. Pure.
+"""A function's call queue, and its limits. Pure.
 
-Calls that have waited before, here or under an earlier router, come before new calls. Calls that go
-on without their caller come last. All operations are O(1).
+The queue is FIFO within three priority classes: calls that were queued before (here or at a
+previous router), new calls, and background calls. All operations are O(1).
 
-All queues share the memory for waiting calls fairly: one queue may use as many bytes as are still
-free. So a single long queue takes half of the memory, and other queues always find room. (These are
+All queues share one memory budget, and each may use only as many bytes as are still free. So a
+single long queue takes at most half of the budget, and other queues always have space. (These are
 the dynamic queue length thresholds of Choudhury and Hahne, with a factor of 1.)
 """
 
@@ -20,22 +20,22 @@ Item = TypeVar("Item")
 
 
 class Limits(NamedTuple):
-    """How much may wait, and how large a body may be.
+    """The router's limits on queueing and body size."""
 
-    `queue` and `caller` are calls for one function and of one caller, `queued_bytes` and `body` are
-    bytes. `names` is the number of functions that may have waiting calls before the first
-    catalogue.
-    """
-
+    #: Maximum queued calls per function.
     queue: int = 16_384
+    #: Maximum open calls per caller.
     caller: int = 16_384
+    #: Maximum total size of all queued calls.
     queued_bytes: int = 256 << 20
+    #: Maximum number of functions with queued calls before the first catalogue arrives.
     names: int = 16_384
+    #: Maximum body size in bytes.
     body: int = 256 << 20
 
 
 class Budget:
-    """The bytes of waiting calls in all queues."""
+    """The memory budget that all queues share, in bytes."""
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
@@ -43,7 +43,7 @@ class Budget:
 
 
 class Queue(Generic[Item]):
-    """Waiting items by id, in order. `limit` bounds the items, `budget` bounds the bytes."""
+    """An ordered queue of items with ids. `limit` bounds their number, and `budget` their size."""
 
     def __init__(self, *, limit: int, budget: Budget) -> None:
         self._limit = limit
@@ -58,7 +58,7 @@ class Queue(Generic[Item]):
         return len(self._returned) + len(self._new) + len(self._patient)
 
     def awaited(self) -> Iterator[Item]:
-        """Yield the items in order, without patient ones."""
+        """Yield the items in order, except background items."""
         for item, _ in (*self._returned.values(), *self._new.values()):
             yield item
 
@@ -68,7 +68,7 @@ class Queue(Generic[Item]):
     def push(
         self, id: str, item: Item, size: int, *, returned: bool = False, patient: bool = False
     ) -> None:
-        """Add an item at the end of its class: returned items first, then new, then patient ones.
+        """Append an item to its priority class: returned, new or background, in that order.
 
         Raises `QueueFull`, whose message names the limit.
         """
@@ -92,12 +92,12 @@ class Queue(Generic[Item]):
     def push_back(
         self, id: str, item: Item, size: int, *, returned: bool = False, patient: bool = False
     ) -> None:
-        """Add an item that has waited elsewhere, in spite of the limits."""
+        """Append an item that was already admitted elsewhere, ignoring the limits."""
         self._line(returned=returned, patient=patient)[id] = (item, size)
         self._account(size)
 
     def push_front(self, id: str, item: Item, size: int, *, patient: bool = False) -> None:
-        """Put an item back at the head, in spite of the limits."""
+        """Put an item back at the head, ignoring the limits."""
         line = self._line(returned=True, patient=patient)
         line[id] = (item, size)
         line.move_to_end(id, last=False)
@@ -117,7 +117,7 @@ class Queue(Generic[Item]):
         return item
 
     def remove(self, id: str) -> bool:
-        """Remove an item from anywhere in the queue. Return False for a missing item."""
+        """Remove an item from anywhere in the queue. Return False if it isn't queued."""
         lines = (self._returned, self._new, self._patient)
         found = next((line.pop(id) for line in lines if id in line), None)
         if found is None:

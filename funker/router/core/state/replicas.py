@@ -1,15 +1,15 @@
-"""Replicas with slots, and functions with replicas. Pure.
+"""Replicas with their slots, and each function's pool of replicas. Pure.
 
-Only this module changes how many slots are free and how many calls run.
+Only this module changes the counts of free slots and running calls.
 
-- A replica is in `FunctionPool.free` only while it has a free slot. The longest idle replica is
-  first.
-- Free slots and running calls never exceed a replica's `slots`.
-- A slot may be taken by a direct call. The replica then says BUSY, and the router tries the slot
-  again after a pause, which doubles each time.
-- `FunctionPool.inflight` is the number of `running` calls and orphans of all its replicas.
-- A leaving replica gets no slot back, and is forgotten with its last call.
-- An orphan is a call held by a replica, whose caller this router has not heard yet.
+- A replica is in `FunctionPool.free` only while it has a free slot. The replica that has been idle
+  longest comes first.
+- Free slots plus running calls never exceed a replica's `slots`.
+- A direct call may occupy a slot unknown to the router. The replica then responds with BUSY, and the
+  router retries the slot with exponential backoff.
+- `FunctionPool.inflight` is the number of `running` calls and orphans across the pool's replicas.
+- A draining replica's slots aren't freed again, and it is removed when its last call finishes.
+- An orphan is a call that a replica holds, but that its caller hasn't yet resent to this router.
 """
 
 from __future__ import annotations
@@ -53,16 +53,17 @@ class Replica(Peer):
         self.function = ready.function
         self.pool = pool
         self.joined_at = now
-        #: The fields of a CALL to address this replica.
+        #: The pre-encoded CALL header fields that address this replica.
         self.address = addressed(ready.function, ready.session, ready.link)
         self.leaving = False
-        #: Whether the replica may get calls. Replicas with another protocol may not.
+        #: Whether the replica may receive calls. False if it is incompatible with this router.
         self.accepted = True
-        #: All slots, and the free slots as far as the router knows.
+        #: The total number of slots.
         self.slots = max(ready.slots, ready.free)
+        #: The number of free slots, as far as the router can tell.
         self.free = ready.free
         self.calls: dict[str, OpenCall] = {}
-        #: Calls handed to the replica without an outcome yet.
+        #: Ids of the calls dispatched to the replica that have no outcome yet.
         self.running: set[str] = set()
         self.orphans: set[str] = set()
         #: Seconds of the last pause before trying a taken slot, and the time of the last such BUSY.
@@ -70,9 +71,10 @@ class Replica(Peer):
 
     @property
     def max_body(self) -> int:
-        """The largest body in bytes that the replica takes.
+        """The replica's maximum body size in bytes.
 
-        Replicas of earlier releases don't say. A larger body would end their connection for good.
+        Replicas of earlier releases don't report it, and a larger body would permanently close
+        their connection.
         """
         return self.ready.max_body or self.pool.policy.max_body
 
@@ -87,9 +89,9 @@ class Replica(Peer):
 
     @property
     def has_crashed(self) -> bool:
-        """Whether this lost replica has died by itself.
+        """Whether this lost replica died on its own, rather than from a call or with its node.
 
-        It had no calls, and its node is up: another replica has joined from there since.
+        True if it had no calls, and another replica has since joined from the same node.
         """
         if self.leaving or self.calls or not self.ready.node:
             return False
@@ -114,13 +116,13 @@ class Replica(Peer):
 
 
 class Orphan(NamedTuple):
-    """A call held by a replica, without a word from the caller yet."""
+    """A call that a replica holds, but that its caller hasn't yet resent to this router."""
 
     id: str
     replica: Replica
 
 
-#: What can have a deadline: a call by its id, a replica with a taken slot to try, or an orphan.
+#: What a timer can belong to: a call (by id), a replica in BUSY backoff, or an orphan.
 Due = str | Replica | Orphan
 
 
@@ -134,7 +136,7 @@ class WaitCycle(Protocol):
 
     @property
     def oldest(self) -> OpenCall | None:
-        """The running call that began first."""
+        """The oldest running call."""
 
     def has_made(self, call: OpenCall) -> bool:
         """Return whether a running call of the cycle waits for this call."""
@@ -144,7 +146,7 @@ class WaitCycle(Protocol):
 
 
 class FunctionPool:
-    """A function with replicas, waiting calls and measurements."""
+    """A function's replicas, queued calls and load metrics."""
 
     def __init__(
         self,
@@ -158,27 +160,29 @@ class FunctionPool:
         self.function = function
         self.policy = policy
         self.wanted = wanted
-        #: Slots of the replica that joined last. Starting replicas will have as many.
+        #: Slot count of the replica that joined last. Starting replicas are assumed to match it.
         self.slots = 1
-        #: Whether that replica takes visits (`Call.visit`).
+        #: Whether the replica that joined last supports leases (`Call.visit`).
         self.visits = False
-        #: How many replicas get no more calls.
+        #: Number of draining replicas.
         self.leaving = 0
-        #: How many calls may be running.
+        #: Number of calls that may be running.
         self.inflight = 0
         self.demand = DemandMeter(since)
         self.free: OrderedDict[bytes, Replica] = OrderedDict()
         self.queue = queue
         self.replicas: dict[bytes, Replica] = {}
-        #: When a replica last joined or failed to load; None: never.
+        #: When a replica last joined or failed to load. None if none has.
         self.joined_at: float | None = None
-        #: Since when a function without replicas has been waking, and how long it took last time.
+        #: When the current cold start began. None if there is none in progress.
         self.woken_at: float | None = None
+        #: The duration of the last cold start.
         self.start_s: float | None = None
+        #: When the last cold start ended.
         self.awake_at = -math.inf
         self.load_failures = LoadFailures()
         self.crashes = CrashHistory()
-        #: Functions that wait for each other, if this function is among them.
+        #: The recent deadlock that this function is part of, if any.
         self.circle: WaitCycle | None = None
 
     @property
@@ -186,14 +190,14 @@ class FunctionPool:
         return max(0, self.wanted - len(self.replicas) + self.leaving)
 
     def cold_ms(self, since: float, until: float) -> int | None:
-        """Return how long a wait overlaps with the start of the first replica. None: not at all."""
+        """Return how much of the interval overlaps the last cold start, or None if none does."""
         if self.awake_at <= since or self.start_s is None:
             return None
         overlap_s = min(until, self.awake_at) - max(since, self.awake_at - self.start_s)
         return round(overlap_s * 1000) if overlap_s > 0 else None
 
     def status(self, now: float) -> FunctionStatus:
-        """Return everything but the reconciler's reports and the state of each replica."""
+        """Return the status, without the reconciler's fields and the list of replicas."""
         states = [replica.state(now) for replica in self.replicas.values()]
         demand = self.demand
         first = self.queue.first()
@@ -223,7 +227,7 @@ class FunctionPool:
 
     @property
     def room(self) -> float:
-        """How many more calls the function's limit allows."""
+        """How many more concurrent calls `max_inflight` allows."""
         limit = self.policy.max_inflight
         return inf if limit is None else limit - self.inflight
 
@@ -235,12 +239,12 @@ class Replicas:
         self._since = now
         self.wanted: Mapping[str, int] = {}
         self._policies: Mapping[str, CallPolicy] = {}
-        #: Functions that have just fallen below `max_inflight` calls.
+        #: Pools that may be able to dispatch again, for example after falling below `max_inflight`.
         self.unblocked: set[FunctionPool] = set()
         self.budget = Budget(limits.queued_bytes)
         self.pools: dict[str, FunctionPool] = {}
         self._rows: dict[bytes, Replica] = {}
-        # Replicas that have left in order, each with the calls left at that time.
+        # Replicas that left gracefully, each with the calls that it still held at that time.
         self._left: OrderedDict[bytes, Container[str]] = OrderedDict()
         self._orphans: dict[str, Orphan] = {}
 
@@ -297,7 +301,7 @@ class Replicas:
                 self.unblocked.add(pool)
 
     def drop_empty(self, known: Container[str]) -> list[str]:
-        """Forget unknown functions without replicas and calls. Return their names."""
+        """Remove unknown functions that have neither replicas nor calls. Return their names."""
         dropped = [
             function
             for function, pool in self.pools.items()
@@ -307,7 +311,7 @@ class Replicas:
             del self.pools[function]
         return dropped
 
-    # Replicas come and go
+    # Replicas joining and leaving
 
     def join(self, peer: bytes, ready: Ready, now: float) -> Replica:
         is_new = self.forget(peer) is None
@@ -324,12 +328,12 @@ class Replicas:
         if is_new and ready.once:
             pool.demand.joined(ready.replica, now)
         elif not ready.once and replica.free < replica.slots:
-            # The other slots run calls, perhaps direct calls. Held outcomes take no slot.
+            # The other slots are busy, possibly with direct calls. Held outcomes occupy no slot.
             self._rest(replica, REST_MAX_S, now)
         return replica
 
     def forget(self, peer: bytes) -> Replica | None:
-        """Remove the replica and its orphans. `call_state` deals with its calls."""
+        """Remove the replica and its orphans. `call_state` handles its calls."""
         replica = self._rows.pop(peer, None)
         if replica is not None:
             pool = replica.pool
@@ -344,12 +348,12 @@ class Replicas:
         return replica
 
     def refuse(self, replica: Replica) -> None:
-        """Keep the replica for its status and held calls only."""
+        """Dispatch nothing to the replica, but keep it for its status and held calls."""
         replica.accepted = False
         replica.free = 0
 
     def leave(self, replica: Replica, held: Container[str] = ()) -> None:
-        """Hand out no more calls to the replica, which still has the `held` calls."""
+        """Mark the replica as draining. `held` are the calls that it still holds."""
         self._left[replica.peer] = held
         if len(self._left) > LEFT:
             self._left.popitem(last=False)
@@ -360,15 +364,15 @@ class Replicas:
         self.set_aside(replica)
 
     def has_left_without(self, peer: bytes, id: str) -> bool:
-        """Return whether the replica has left in order, and didn't have this call."""
+        """Return whether the replica left gracefully and didn't hold this call."""
         return peer in self._left and id not in self._left[peer]
 
     def set_aside(self, replica: Replica) -> None:
-        """Hand out no calls to the replica until `make_available`."""
+        """Stop dispatching to the replica until `make_available` is called."""
         replica.pool.free.pop(replica.peer, None)
 
     def make_available(self, replica: Replica) -> bool:
-        """Make the replica available if a slot is free. Return whether this changed anything."""
+        """Make the replica available if it has a free slot. Return whether that is a change."""
         free = replica.pool.free
         if not replica.free or replica.peer in free:
             return False
@@ -381,7 +385,7 @@ class Replicas:
         replica.running.add(id)
         pool.inflight += 1
         if replica.free:
-            pool.free.move_to_end(replica.peer)  # the other replicas go first
+            pool.free.move_to_end(replica.peer)  # round robin
         else:
             del pool.free[replica.peer]
 
@@ -415,20 +419,20 @@ class Replicas:
     def free_slot(self, replica: Replica) -> None:
         room = replica.free + len(replica.running) < replica.slots
         if room and replica.accepted and not replica.leaving:
-            # else the slot was returned before: the replica repeats an outcome
+            # Otherwise the slot may have been freed already, and the outcome is a duplicate.
             replica.free += 1
             replica.pool.free[replica.peer] = replica
 
-    # Slots taken by direct calls
+    # Slots occupied by direct calls
 
     def on_slot_taken(self, replica: Replica, now: float) -> None:
-        """Note a BUSY from a replica that seemed to have a free slot."""
+        """Handle a BUSY from a replica that appeared to have a free slot."""
         if replica.ready.once:
-            return  # a direct call was the only call of its life
+            return  # a direct call has used up this one-shot replica
         replica.free = 0
         self.set_aside(replica)
         if replica in self._deadlines:
-            return  # this BUSY crossed with the first BUSY
+            return  # already backing off; this BUSY was in flight with the first
         calm = now - replica.full_at > CALM_S
         replica.full_at = now
         self._rest(replica, REST_S if calm else min(2 * replica.rest_s, REST_MAX_S), now)
@@ -443,7 +447,7 @@ class Replicas:
         self._deadlines.set(replica, now + seconds)
 
     def add_orphan(self, id: str, replica: Replica, until: float) -> None:
-        """Keep an orphan until the caller asks for the call, or until the given time."""
+        """Track an orphan until its caller resends the call, or until the time `until`."""
         if id not in self._orphans:
             self._orphans[id] = orphan = Orphan(id, replica)
             self._deadlines.set(orphan, until)

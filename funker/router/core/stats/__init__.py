@@ -1,1 +1,1 @@
-"""What the router records about calls. Pure."""
+"""Call records, statistics and health reports that the router collects. Pure."""

@@ -1,7 +1,7 @@
-"""The last calls of each function, with their output. Pure.
+"""An in-memory log of each function's recent calls, with their output. Pure.
 
-Each call passes through `CallLog.add`, so the log keeps raw records and renders them on request.
-When the log is full, the oldest calls go first, and the functions that were quiet longest.
+`CallLog.add` is on the hot path, so the log stores raw records and renders them on demand. When the
+log is full, it evicts the oldest calls and the least recently called functions.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ from funker.telemetry.rollups import MINUTE_S, CallMinute
 CALLS, FUNCTIONS = 200, 1000
 #: Approximate bytes of all calls together.
 BYTES = 64 << 20
-#: How many of the last calls tell how many cores a call needs.
+#: Number of recent calls from which the CPU usage per call is estimated.
 _LAST = 20
 _NO_FIGURES: Mapping[str, int] = {}
-#: Phases of a call that a replica has had.
+#: Phases in which a call has been dispatched to a replica.
 _GIVEN = frozenset({Phase.SENT, Phase.ASKED, Phase.RUNNING})
 
 
@@ -45,22 +45,22 @@ def record(
     source: str = "call",
     frames: Sequence[bytes] = (),
 ) -> CallRecord:
-    """Return what became of a call. `replica` and `frames` are the source of the outcome, if any.
+    """Build a finished call's record. `replica` and `frames` are the outcome's source, if any.
 
-    The log adds the time of day. Of an answer it reads the use of CPU and memory only on request.
+    The log adds the timestamp, and parses a result's CPU and memory usage only on demand.
     """
     sent = now
     if call.replica is not None or call.phase in _GIVEN:
         sent = call.queued_at if call.sent_at is None else call.sent_at
-    # Without an ACCEPT, as for a short call, all the time counts as run time. A start before `sent`
+    # Short calls have no ACCEPT, so all their time counts as run time. A start before `sent`
     # belongs to an earlier attempt.
     started = max(sent, call.started_at or sent)
     run_ms = round((now - started) * 1000)
     if call.sent_at is None and error is None and frames:
-        # An earlier router handed out the call, so only the replica knows the run time.
+        # A previous router dispatched the call, so only the replica has measured the run time.
         run_ms = read_figures("times", frames[1]).get("run", run_ms)
     process = _NO_FIGURES if error is None else error.process
-    # By position, three times faster than by name: each call passes here.
+    # Positional construction is three times faster than keywords, and this is the hot path.
     return CallRecord._make(
         (
             call.id,
@@ -97,8 +97,9 @@ class CallLog:
         *,
         first: int = 1,
     ) -> None:
-        """`first` is the first number of a `Handover`."""
-        #: What the jobs process has not stored yet, by the name of the question.
+        """`first` is the initial sequence number of each `Outbox`."""
+        #: Rows that the job service hasn't stored yet, by the `what` of the query that fetches
+        #: them.
         self.handovers = {
             "receipts": Handover(first, CallRecord._fields, name="calls"),
             "minutes": Handover(first, CallMinute._fields),
@@ -107,14 +108,14 @@ class CallLog:
         self.receipts = self.handovers["receipts"]
         # The reconciler's last reports.
         self._told: Mapping[str, Mapping[str, Any]] = {}
-        # The present minute, in minutes since 1970.
+        # The current minute, counted from the Unix epoch.
         self._minute = 0
         self._calls = calls
         self._most_functions = functions
         self._most_bytes = size
-        # The function that was quiet longest comes first.
+        # The least recently called function comes first.
         self._functions: OrderedDict[str, deque[Receipt]] = OrderedDict()
-        # The oldest call comes first. A call that came back has only its newer entry here.
+        # Oldest first. A call that was logged twice has only its newer entry here.
         self._by_id: OrderedDict[str, Receipt] = OrderedDict()
         self._size = 0
         self.totals: dict[str, Totals] = {}
@@ -128,12 +129,12 @@ class CallLog:
         others: Mapping[str, int] = _NO_FIGURES,
         contents: RawContents | None = None,
     ) -> None:
-        """Add an ended call. `at` is the wall clock, in seconds since 1970.
+        """Add a finished call. `at` is a Unix timestamp.
 
-        `others` are the milliseconds in calls of other functions, by name.
+        `downstream_ms` is the time spent calling other functions, by function name.
         """
         entry = Receipt(record, at, header)
-        if not is_reserved(record.function):  # calls of Funker's own functions are not stored
+        if not is_reserved(record.function):  # calls to built-in functions aren't stored
             self.receipts.add(entry)
             if contents is not None:
                 self.handovers["contents"].add(ContentsRow(record, at, header, contents))
@@ -159,7 +160,7 @@ class CallLog:
         number: int = 1,
         others: Mapping[str, int] = _NO_FIGURES,
     ) -> None:
-        """Count ended calls without keeping them."""
+        """Add finished calls to the statistics without logging them."""
         self.end_minute(at)
         self._functions.setdefault(record.function, deque())
         if record.function not in self.totals:
@@ -168,7 +169,7 @@ class CallLog:
         self.totals[record.function].add(record, header, number, others)
 
     def end_minute(self, at: float, *, is_last: bool = False) -> None:
-        """Hand over the counts of the last minute if `at` is in another minute, or `is_last`."""
+        """Move the current rollups to the outbox if `at` is in another minute, or if `is_last`."""
         if (minute := int(at // MINUTE_S)) != self._minute or is_last:
             for name, totals in self.totals.items():
                 self._hand_over(name, totals)
@@ -180,13 +181,13 @@ class CallLog:
                 self.handovers["minutes"].add(MinuteRow(counted))
 
     def learn(self, functions: Mapping[str, Mapping[str, Any]]) -> None:
-        """Take in which versions run now. `functions` has the reconciler's reports."""
+        """Update each function's current version from the reconciler's reports."""
         self._told = functions
         for name in self.totals:
             self._is_told(name)
 
     def on_joined(self, function: str, image: str) -> None:
-        """Note a new replica. During a rollout, replicas of the version before start, too."""
+        """Record a new replica, except during a rollout, when old replicas may also start."""
         if function in self.totals and not self._told.get(function, {}).get("updating"):
             self.totals[function].on_joined(image)
 
@@ -194,11 +195,11 @@ class CallLog:
         if told := self._told.get(name):
             totals = self.totals[name]
             if totals.is_namesake(told["created"]):
-                self._hand_over(name, totals)  # the calls until now
+                self._hand_over(name, totals)  # the calls of the removed function
             totals.is_now(told["image"], told["created"], told["version"], told["digest"])
 
     def add_to(self, functions: Mapping[str, FunctionStatus], at: float) -> None:
-        """Fill in how the functions' calls have ended. `at` is the wall clock."""
+        """Fill in the functions' call statistics. `at` is a Unix timestamp."""
         self.end_minute(at)
         for name, status in functions.items():
             if (totals := self.totals.get(name)) is None:
@@ -211,7 +212,7 @@ class CallLog:
                 status.recent = replace(status.recent, cores=self._cores(name))
 
     def _cores(self, function: str) -> float | None:
-        """Return how many cores a running call of the function keeps busy, by its last calls."""
+        """Estimate how many CPU cores a running call uses, from the function's recent calls."""
         entries = islice(reversed(self._functions[function]), _LAST)
         records = [entry.render() for entry in entries]
         run_ms = sum(record.run_ms or 0 for record in records if record.cpu_us is not None)
@@ -235,7 +236,7 @@ class CallLog:
         self._size -= entry.size
 
     def printed(self, id: str, text: str) -> None:
-        """Add the output of an ended call, which arrives after the outcome."""
+        """Attach output to a finished call. The output arrives after the outcome."""
         if (entry := self._by_id.get(id)) is not None:
             before = len(entry.output)
             entry.output = text[-OUTPUT:]
@@ -255,10 +256,10 @@ class CallLog:
         return entry.render() if entry else None
 
     def last(self, function: str = "") -> Iterator[CallRecord]:
-        """Return the function's last calls, newest first.
+        """Yield the function's recent calls, newest first.
 
-        Without a name, return those of all functions but Funker's own: asking is itself such a
-        call.
+        Without a name, yields the calls of all functions except built-in ones, because requesting
+        this list is itself a call to a built-in function.
         """
         entries = self._functions.get(function, ()) if function else self._by_id.values()
         for entry in reversed(entries):

@@ -1,6 +1,4 @@
-"""How many calls of a function failed, and how long they took: in all, and in the last minutes.
-Pure.
-"""
+"""A function's error counts and latencies, in total and for the last few minutes. Pure."""
 
 from __future__ import annotations
 
@@ -23,47 +21,49 @@ from funker.router.core.fast_codec import server_error
 from funker.router.core.state.demand import Histogram
 from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, START, CallMinute, place_of, quantile_ms
 
-#: How many versions of a function are remembered.
+#: Number of versions per function whose image is remembered.
 VERSIONS = 8
-#: In place of an image: the version that the reconciler has named.
+#: Used in place of an image to mean the current version, as reported by the reconciler.
 _NAMED = ""
 _NOTHING: Mapping[str, int] = {}
-#: Longest error message in characters.
+#: Error messages in the status are truncated to this length.
 _MESSAGE = 200
-#: Outcomes that are the function's own fault, rather than a node's or a caller's.
+#: Outcomes that are the function's fault, rather than a node's or a caller's.
 _FAULTS = frozenset(
     error.code for error in (FunctionCrashed, FunctionError, FunctionTimeout, InitFailed)
 )
 
 
 class Totals:
-    """All ended calls of a function."""
+    """Statistics of all finished calls of a function."""
 
     def __init__(self) -> None:
         self.outcomes: Counter[str] = Counter()
-        #: Calls that failed because of the function, by an error or an HTTP status.
+        #: Calls that failed because of the function, with an error or an HTTP 5xx status.
         self.faults = 0
-        #: Seconds in the queue, and by outcome the seconds with a replica.
+        #: Time spent in the queue, in seconds.
         self.queued = Histogram()
+        #: Time spent on a replica, in seconds, by outcome.
         self.runs: defaultdict[str, Histogram] = defaultdict(Histogram)
-        # The present version's calls of this minute and of the last ones; their last error, and the
-        # calls since that error. The reconciler may be late in naming a new version. So the calls
-        # of an image that isn't known to be older count here, too, under that image.
+        # The current version's counters for this minute and recent minutes, its last error, and the
+        # successes since. The reconciler may report a new version late, so calls from an image that
+        # isn't known to be older also count here, under that image.
         self._now: defaultdict[str, Minute] = defaultdict(Minute)
         self._before: deque[tuple[int, Mapping[str, Minute]]] = deque(maxlen=RECENT_MIN)
         self._error = ""
         self._good = 0
-        # These fields tell when the version or the function changes.
+        # Used to detect a new version, or a recreated function.
         self._image: str | None = None
         self._created: float | None = None
-        #: The number of the version. 0: unknown.
+        #: The version number. 0 if unknown.
         self.version = 0
-        #: What replicas of the present version call their image. Empty: unknown.
+        #: The image identifier that replicas of the current version report. Empty if unknown.
         self._digest = ""
-        # The last versions by their image, and the other calls of this minute by version.
+        # Recent version numbers by image.
         self._versions: dict[str, int] = {}
+        # This minute's counters that are no longer part of the current version's, by version.
         self._others: defaultdict[int, Minute] = defaultdict(Minute)
-        # The images of earlier versions that no replica has joined with since.
+        # Images of earlier versions with which no replica has joined since they were superseded.
         self._older: set[str] = set()
 
     def add(
@@ -73,8 +73,10 @@ class Totals:
         number: int = 1,
         others: Mapping[str, int] = _NOTHING,
     ) -> None:
-        """Add an ended call, or several alike. `header` comes from the call's RESULT, `others` are
-        the milliseconds in calls of other functions."""
+        """Add `number` identical finished calls.
+
+        `header` is the RESULT header. `downstream_ms` is the time spent calling other functions.
+        """
         outcome = record.outcome
         queue_ms = record.queue_ms or 0
         run_ms = (record.start_ms or 0) + (record.run_ms or 0)
@@ -88,12 +90,12 @@ class Totals:
             error = record.message or outcome
         if error is not None and (outcome == "ok" or outcome in _FAULTS):
             self.faults += number
-        if outcome != FunctionNotFound.code:  # the call came before the function
+        if outcome != FunctionNotFound.code:  # otherwise the function didn't exist yet
             image = record.image
             if not image or not self._digest or image == self._digest:
                 image = _NAMED
             if image in self._older:
-                # After a deploy, replicas of the version before still end their calls.
+                # After a deploy, replicas of the previous version still finish their calls.
                 minute = self._others[self._versions[image]]
             else:
                 minute = self._now[image]
@@ -116,9 +118,9 @@ class Totals:
     def is_now(
         self, image: str, created: float | None, version: int | None = None, digest: str | None = ""
     ) -> None:
-        """Start the recent calls anew if the version or the function itself is another one.
+        """Set the current version. Resets the recent calls if the version or function has changed.
 
-        `digest` is what the version's replicas call their image.
+        `digest` is the image identifier that the version's replicas report.
         """
         created = created or self._created
         version = version or self.version
@@ -138,11 +140,11 @@ class Totals:
             self._older = self._versions.keys() - {digest}
 
     def on_joined(self, image: str) -> None:
-        """A replica with this image has started, so the image may be back after a rollback."""
+        """Record that a replica started with this image, which may be back after a rollback."""
         self._older.discard(image)
 
     def _keep_only(self, digest: str) -> None:
-        """Forget the recent calls, except those of the new version from before it was named."""
+        """Reset the recent calls, except those that the new version served before its report."""
         early = self._now.pop(digest, None) if digest else None
         self._end_minute()
         if early is not None:
@@ -151,30 +153,30 @@ class Totals:
         self._before = deque(kept, maxlen=RECENT_MIN)
 
     def is_namesake(self, created: float | None) -> bool:
-        """Whether this is another function than the one counted."""
+        """Return whether the function was removed and recreated under the same name."""
         return created is not None and self._created is not None and created != self._created
 
     def take_minutes(self, function: str, minute: int) -> Iterator[CallMinute]:
-        """Yield the calls of each version since the last time, and start anew."""
+        """Yield one rollup per version for the calls since the last flush, and reset them."""
         self._before.append((minute, self._now))
         self._end_minute()
         minutes = self._others
         self._others = defaultdict(Minute)
         first = minute * MINUTE_S
-        # A removed function of the same name may have had the minute until then.
+        # A removed function of the same name may own the part of the minute before `_created`.
         at = min(max(first, ceil(self._created or 0)), first + MINUTE_S - 1)
         for version, each in minutes.items():
             counts = each.calls, each.errors, each.queue_ms, each.run_ms, each.took, each.others
             yield CallMinute(function, version, at, *counts)
 
     def _end_minute(self) -> None:
-        """Put the present version's calls beside those of other versions."""
+        """Merge the current version's counters into the per-version counters of this minute."""
         for image, counts in self._now.items():
             self._others[self._versions.get(image, self.version)].include(counts)
         self._now = defaultdict(Minute)
 
     def recent(self, minute: int) -> RecentCalls:
-        """Sum up the present version's calls of this minute and of the `RECENT_MIN` before."""
+        """Summarize the current version's calls in this minute and the few minutes before it."""
         errors = 0
         took = dict[int, int]()
         for at, by_image in (*self._before, (minute, self._now)):
@@ -209,13 +211,15 @@ class Totals:
 
 
 class Minute:
-    """The counters behind a `CallMinute`."""
+    """The mutable counters from which a `Rollup` is built."""
 
     def __init__(self) -> None:
         self.calls = self.errors = self.queue_ms = self.run_ms = 0
         #: Calls by duration: those with an answer, and those without.
         self.took: Counter[int] = Counter()
+        #: Latency histogram of failed and cancelled calls.
         self.unanswered: Counter[int] = Counter()
+        #: Milliseconds spent in cold starts and in calls to other functions, by function name.
         self.others: Counter[str] = Counter()
 
     def include(self, other: Minute) -> None:

@@ -1,4 +1,4 @@
-"""What the jobs' processes report: that they run, and what has stopped there. Pure."""
+"""Health reports from job service processes, which also serve as their heartbeats. Pure."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ import json
 from funker.protocol.errors import ProtocolError
 from funker.protocol.status import Fact
 
-#: Seconds for which a report counts while another process reports, too.
+#: A process's report is dropped when another process reports and it is older than this.
 GOOD_FOR_S = 30.0
 
 
 class ReportedFacts:
     def __init__(self) -> None:
-        # By process, when it last reported, and what.
+        # The time and contents of each process's last report.
         self._reports: dict[bytes, tuple[float, list[Fact]]] = {}
 
     def learn(self, peer: bytes, text: str, now: float) -> None:
-        """Read a report. Raises `ProtocolError`."""
+        """Parse and store a report. Raises `ProtocolError` if it is malformed."""
         try:
             facts = [Fact.from_json(each) for each in json.loads(text)]
         except (ValueError, TypeError, AttributeError, RecursionError) as error:
@@ -26,7 +26,7 @@ class ReportedFacts:
         self._reports = {**recent, peer: (now, facts)}
 
     def age_s(self, now: float) -> float | None:
-        """Return the seconds since the last report. None: there is none yet."""
+        """Return the seconds since the last report, or None if there has been none."""
         ages = [now - at for at, _ in self._reports.values()]
         return round(min(ages), 1) if ages else None
 

@@ -1,9 +1,9 @@
-"""Rows that the jobs process hasn't stored yet. Pure.
+"""Buffers rows until the job service has stored them (at-least-once delivery). Pure.
 
-The jobs process repeats a QUERY for the rows. Each question names the last stored row (`seen`), so
-that the router can drop all rows up to that one. The router sends a row between one and two times
-`SETTLE_S` after adding the row: a call's output usually arrives by then. If something arrives
-later, the router sends the row again. When memory runs out the oldest rows are dropped and counted.
+The job service long-polls for rows. Each query acknowledges the last stored row (`seen`), and the
+router then drops all rows up to it. A row becomes available one to two `SETTLE_INTERVAL_S` after it
+was added, by which time a call's output has usually arrived. If the output arrives later, the row
+is sent again. When the buffer is full, the oldest rows are dropped and counted.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ QUESTIONS = 64
 
 
 class Row:
-    """Something to store. `at` is the wall clock, `size` the approximate bytes."""
+    """A row to store. `at` is a Unix timestamp, and `size` the approximate size in bytes."""
 
     __slots__ = ("at", "is_told", "kept", "size")
 
@@ -34,14 +34,14 @@ class Row:
         self.kept, self.is_told = 0, False
 
     def values(self) -> Sequence[object]:
-        """Return the values of the fields, ready for JSON."""
+        """Return the field values, ready for JSON encoding."""
         raise NotImplementedError
 
 
 class Handover:
-    """Rows have consecutive numbers. `first` is the router's own first number.
+    """A buffer of rows with consecutive sequence numbers, starting at the router-specific `first`.
 
-    An answer has the names of the `fields` once, and the rows as `name`.
+    A reply lists the column names once under `fields`, and the rows under the key `name`.
     """
 
     def __init__(
@@ -53,7 +53,8 @@ class Handover:
         self._rows: deque[Row] = deque()
         self.size = 0
         self._first = first
-        # The rows before `_settled` may be sent; after the next step, the rows before `_settling`.
+        # Rows before `_settled` may be sent. Rows before `_settling` follow after the next
+        # interval.
         self._settled = self._settling = first
         self._questions: list[Question] = []
         #: How many rows were dropped, and the time of the last one.
@@ -70,10 +71,10 @@ class Handover:
             self._let_go()
 
     def ask(self, peer: bytes, query: Query, now: float) -> bool:
-        """Drop the stored rows. Keep the question, or return False to answer at once."""
+        """Drop acknowledged rows and hold the query. Return False to reply immediately instead."""
         while self._first <= query.seen < self._settled:
             self._let_go()
-        if not query.wait_ms:  # a jobs process that is about to end asks for everything
+        if not query.wait_ms:  # a job service that is shutting down fetches everything
             self._settled = self._settling = self._first + len(self._rows)
         if self._settled > self._first or not query.wait_ms or len(self._questions) >= QUESTIONS:
             return False
@@ -82,7 +83,7 @@ class Handover:
         return True
 
     def answerable(self, now: float) -> list[Question]:
-        """Return the questions to answer now. Called every `SETTLE_S`."""
+        """Remove and return the queries due for a reply. Call this every `SETTLE_INTERVAL_S`."""
         end = self._first + len(self._rows)
         self._settled = end if self.is_ending else self._settling
         self._settling = end
@@ -95,9 +96,9 @@ class Handover:
         return found
 
     def answer(self, *, at_once: bool = False) -> tuple[dict[str, object], int]:
-        """Return the oldest rows as JSON, and the number of the last one.
+        """Return a reply body with the oldest rows, and the sequence number of its last row.
 
-        `at_once`: the asker doesn't wait for rows to settle.
+        `at_once` means that the client doesn't wait for rows to settle.
         """
         rows = []
         size = 0
@@ -110,7 +111,7 @@ class Handover:
         told = {
             "dropped": self.dropped,
             "dropped_at": self.dropped_at,
-            # Whether these are all rows, if the router or the asker ends now.
+            # During shutdown of the router or the client: whether no rows remain after these.
             "complete": (self.is_ending or at_once) and len(rows) == len(self._rows),
             "fields": self._fields,
             self._name: rows,

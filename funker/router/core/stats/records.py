@@ -1,4 +1,4 @@
-"""What the jobs process stores of calls, in the rows of a `Handover`. Pure."""
+"""The `Outbox` rows that the job service stores: call records, rollups, payload samples. Pure."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from funker.util.fast_json import loads
 _AT, _OUTPUT, _CPU, _MEMORY = map(CallRecord._fields.index, ("at", "output", "cpu_us", "memory"))
 #: Bytes of a row without its texts.
 _ENTRY = 1000
-#: Characters of output that the router keeps of each call.
+#: How much of the tail of each call's output the router keeps.
 OUTPUT = 8192
 
 
 class Receipt(Row):
-    """An ended call, kept raw: `render` takes longer than adding a call."""
+    """A finished call. Stored unparsed, because `render` costs more than adding a call does."""
 
     __slots__ = ("header", "output", "record")
 
@@ -55,7 +55,7 @@ class MinuteRow(Row):
 
 
 class RawContents(NamedTuple):
-    """The beginnings of what went in and came out of a call, as they came."""
+    """The first bytes of a call's input and result, not yet decoded."""
 
     query: str
     body: bytes
