@@ -51,8 +51,8 @@ def serve(endpoint: str, directory: Path, keys: RouterKeys | None) -> None:
 
 def _answer(message: object, directory: Path) -> Reply:
     if not isinstance(message, Query) or message.what != HANDOUTS:
-        raise ProtocolError("an anchor only answers questions for notes")
-    clock = CLOCK.pack(time.monotonic())  # before reading the notes
+        raise ProtocolError("an anchor only accepts queries for dispatch logs")
+    clock = CLOCK.pack(time.monotonic())  # must be read before the log
     notes = written(directory, message.id)
     return Reply(number=message.number, body=notes and clock + notes)
 

@@ -265,7 +265,7 @@ class RouterServer:
                     return
                 case Query(what=what) as query if what in self._log.handovers:
                     if not self._core.access.may_serve(peer, JOBS):
-                        raise Unauthorized(f"{what} are for the process that stores them")
+                        raise Unauthorized(f"only the job service may query {what}")
                     if not self._log.handovers[what].ask(peer, query, now):
                         self._public.send(peer, encode(self._handed_over(query)))
                     return
@@ -364,19 +364,19 @@ class RouterServer:
                 return _json_reply(number, self._answer(peer, message))
             case Snapshot():
                 raise Unauthorized(
-                    "SNAPSHOT isn't heard here",
-                    hint="the reconciler speaks to the router's control socket",
+                    "SNAPSHOT isn't accepted on this socket",
+                    hint="the reconciler must connect to the router's control socket",
                 )
             case _:
-                raise ProtocolError(f"{message.kind} isn't heard on the control socket")
+                raise ProtocolError(f"{message.kind} isn't accepted on the control socket")
 
     def _keep_catalogue(self, catalogue: bytes) -> None:
         if self._directory is None:
             return
         try:
             catalogue_cache.keep(self._directory, catalogue)
-        except OSError as error:  # then the next router waits for the reconciler
-            log.error("%s: can't keep the catalogue there: %s", self._directory, error)
+        except OSError as error:  # not fatal: the next router then waits for the reconciler
+            log.error("can't cache the catalogue in %s: %s", self._directory, error)
 
     def _answer(self, peer: bytes, query: Query) -> object:
         """Return the reply to a query, limited to the functions that the client may see."""
@@ -385,7 +385,7 @@ class RouterServer:
             case "status" | "controller" as what:
                 if query.facts:
                     if not self._core.access.may_serve(peer, JOBS):
-                        raise Unauthorized("only the jobs' process reports facts")
+                        raise Unauthorized("only the job service may send health reports")
                     self._facts.learn(peer, query.facts, time.monotonic())
                 status = self._status(has_functions=what == "status")
                 if self._core.access.may_serve(peer, JOBS):
@@ -485,8 +485,8 @@ def _open_ring(settings: RouterSettings, epoch: str) -> HandoutRing | None:
     try:
         return HandoutRing(Path(settings.handouts), epoch, remote)
     except OSError as error:
-        # Serve anyway. If this router dies, calls may be lost without having run.
-        log.error("%s: can't keep notes on calls there: %s", settings.handouts, error)
+        # Serve anyway. If this router dies, calls that never ran may be reported as lost.
+        log.error("can't create the dispatch log in %s: %s", settings.handouts, error)
         return None
 
 

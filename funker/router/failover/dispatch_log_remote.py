@@ -70,8 +70,8 @@ class RemoteHandouts:
             for epoch in epochs:
                 try:
                     notes = self._ask(context, epoch)
-                except (zmq.ZMQError, struct.error) as error:  # no free descriptors, for example
-                    log.error("notes of %s: %s", epoch, error)
+                except (zmq.ZMQError, struct.error) as error:  # out of descriptors, for example
+                    log.error("can't fetch the dispatch log of router %s: %s", epoch, error)
                     continue
                 if notes is not None:
                     with self._changed:

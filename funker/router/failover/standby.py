@@ -195,7 +195,7 @@ def watch_for_rivals(
             if should_leave(this, [other for other in answers if other.epoch != this.epoch]):
                 break
             time.sleep(SERVING_LOOK_S)
-        log.warning("another router serves as well: this one leaves")
+        log.warning("another router is also active, so this one is stepping down")
         leave()
 
     threading.Thread(target=watch, name="other-routers", daemon=True).start()

@@ -75,7 +75,7 @@ class Queue(Generic[Item]):
         if len(self) >= self._limit:
             raise QueueFull(
                 f"{len(self)} calls are waiting, which is the limit",
-                hint="call more slowly, add replicas (`funker scale`), or raise "
+                hint="reduce the call rate, add replicas (`funker scale`), or raise "
                 "FUNKER_QUEUE_LIMIT of the router",
             )
         left = self._budget.limit - self._budget.used

@@ -21,7 +21,7 @@ class ReportedFacts:
         try:
             facts = [Fact.from_json(each) for each in json.loads(text)]
         except (ValueError, TypeError, AttributeError, RecursionError) as error:
-            raise ProtocolError(f"QUERY: no list of facts: {error!r}") from None
+            raise ProtocolError(f"QUERY: not a list of health reports: {error!r}") from None
         recent = {one: each for one, each in self._reports.items() if now < each[0] + GOOD_FOR_S}
         self._reports = {**recent, peer: (now, facts)}
 
