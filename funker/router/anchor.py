@@ -53,8 +53,8 @@ def _answer(message: object, directory: Path) -> Reply:
     if not isinstance(message, Query) or message.what != HANDOUTS:
         raise ProtocolError("an anchor only accepts queries for dispatch logs")
     clock = CLOCK.pack(time.monotonic())  # must be read before the log
-    notes = written(directory, message.id)
-    return Reply(number=message.number, body=notes and clock + notes)
+    entries = written(directory, message.id)
+    return Reply(number=message.number, body=entries and clock + entries)
 
 
 def main() -> None:
@@ -67,8 +67,8 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     try:
         keys = client_keys(os.environ)
-        own = keys and RouterKeys(keys.public, keys.secret, keys.router)
-        serve(os.environ["FUNKER_LISTEN"], Path(os.environ["FUNKER_HANDOUTS"]), own)
+        server_keys = keys and RouterKeys(keys.public, keys.secret, keys.router)
+        serve(os.environ["FUNKER_LISTEN"], Path(os.environ["FUNKER_HANDOUTS"]), server_keys)
     except (FunkerError, zmq.ZMQError) as error:
         log.error(error)
         sys.exit(1)

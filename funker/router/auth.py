@@ -14,8 +14,10 @@ from zmq.utils import z85
 
 from funker.router.core.functions.access import fingerprint
 
-#: The ZAP domains of the router's two sockets.
-PUBLIC_DOMAIN, CONTROL_DOMAIN = b"funker", b"funker-control"
+#: The ZAP domain of the socket for callers and replicas.
+PUBLIC_DOMAIN = b"funker"
+#: The ZAP domain of the control socket.
+CONTROL_DOMAIN = b"funker-control"
 
 #: Returns whether a Z85-encoded public key may connect, or None if that isn't known yet.
 Judge = Callable[[str], bool | None]
@@ -29,9 +31,9 @@ class Authenticator:
     """
 
     def __init__(
-        self, context: zmq.Context[zmq.Socket[bytes]], judges: Mapping[bytes, Judge]
+        self, context: zmq.Context[zmq.Socket[bytes]], key_checks: Mapping[bytes, Judge]
     ) -> None:
-        self._judges = judges
+        self._judges = key_checks
         self._waiting: list[list[bytes]] = []
         #: Number of connections that were rejected because of their key.
         self.refused = 0
@@ -44,13 +46,17 @@ class Authenticator:
         self._waiting = [request for request in self._waiting if not self._answered(request)]
 
     def _answered(self, request: list[bytes]) -> bool:
-        asker, _, version, number, domain, _address, _identity, mechanism, *credentials = request
+        sender, _, version, request_id, domain, _address, _identity, mechanism, *credentials = (
+            request
+        )
         public = z85.encode(credentials[0]).decode() if mechanism == b"CURVE" else ""
-        may_come = bool(public) and self._judges[domain](public)
-        if may_come is None:
+        is_allowed = bool(public) and self._judges[domain](public)
+        if is_allowed is None:
             return False
-        self.refused += not may_come
-        known = [b"200", b"OK", fingerprint(public)]
-        status = known if may_come else [b"400", b"unknown key", b""]
-        self.socket.send_multipart([asker, b"", version, number, *status, b""])
+        if is_allowed:
+            status = [b"200", b"OK", fingerprint(public)]
+        else:
+            self.refused += 1
+            status = [b"400", b"unknown key", b""]
+        self.socket.send_multipart([sender, b"", version, request_id, *status, b""])
         return True

@@ -120,8 +120,11 @@ class RouterServer:
         self._authenticator = None
         if keys is not None:
             router = keys.public.decode()
-            judges = {PUBLIC_DOMAIN: access.may_connect, CONTROL_DOMAIN: lambda key: key == router}
-            self._authenticator = Authenticator(self._context, judges)
+            key_checks = {
+                PUBLIC_DOMAIN: access.may_connect,
+                CONTROL_DOMAIN: lambda key: key == router,
+            }
+            self._authenticator = Authenticator(self._context, key_checks)
         self._public = Listener(
             self._context,
             settings.listen,
@@ -165,8 +168,8 @@ class RouterServer:
         self._do(self._core.close(now), now)
         self._flush()
         self._log.end_minute(time.time(), is_last=True)
-        for handover in self._log.handovers.values():
-            handover.is_ending = True
+        for outbox in self._log.handovers.values():
+            outbox.is_ending = True
         while time.monotonic() < now + GOODBYE_S:
             self._serve(poller)
         self._context.destroy(linger=LINGER_MS)
@@ -189,8 +192,8 @@ class RouterServer:
         if now >= self._settle_at or self._stopping:
             self._settle_at = now + SETTLE_S
             self._log.end_minute(time.time())
-            for handover in self._log.handovers.values():
-                for peer, query, _ in handover.answerable(now):
+            for outbox in self._log.handovers.values():
+                for peer, query, _ in outbox.answerable(now):
                     self._public.send(peer, encode(self._handed_over(query)))
         if self._core.is_demanding:
             self._send_demand(time.monotonic())
@@ -221,8 +224,8 @@ class RouterServer:
         if self._reconciler is None or not functions:
             return
         self._log.add_to(functions, time.time())
-        told = {name: status.to_json() for name, status in functions.items()}
-        demand = Demand(body=json.dumps({"functions": told}).encode())
+        statuses = {name: status.to_json() for name, status in functions.items()}
+        demand = Demand(body=json.dumps({"functions": statuses}).encode())
         if not self._control.send(self._reconciler, encode(demand)):
             self._reconciler = None  # the reconciler will reconnect
 
@@ -251,8 +254,8 @@ class RouterServer:
             except (ProtocolError, Unauthorized) as error:
                 # Never respond to an ERROR with an ERROR, or two peers could loop forever.
                 if frames[0] != b"ERROR":
-                    said = Error(code=error.code, message=error.message, hint=error.hint)
-                    listener.send(peer, encode(said))
+                    response = Error(code=error.code, message=error.message, hint=error.hint)
+                    listener.send(peer, encode(response))
 
     def _handle(self, peer: bytes, frames: Sequence[bytes], now: float) -> None:
         """Handle a message from a caller or a replica. Raises `ProtocolError`, `Unauthorized`."""
@@ -269,8 +272,8 @@ class RouterServer:
                     if not self._log.handovers[what].ask(peer, query, now):
                         self._public.send(peer, encode(self._handed_over(query)))
                     return
-                case (Query() | Snapshot()) as question:
-                    self._public.send(peer, encode(self._reply(peer, question, self._public)))
+                case (Query() | Snapshot()) as request:
+                    self._public.send(peer, encode(self._reply(peer, request, self._public)))
                     return
                 case Ready(function=function, image=image, link=0 | 1):  # not a reconnect
                     if self._core.access.may_serve(peer, function):
@@ -300,9 +303,9 @@ class RouterServer:
             elif type(action) is NoteHandout:
                 self._notes.append(action)
             elif type(action) is LogCall:
-                record, header, others, contents = action
+                record, header, downstream_ms, sample = action
                 self._log.add(
-                    record, at=time.time(), header=header, others=others, contents=contents
+                    record, at=time.time(), header=header, others=downstream_ms, contents=sample
                 )
                 self._core.long_polls.changed("calls", record.function)
             elif type(action) is CountCalls:
@@ -322,23 +325,23 @@ class RouterServer:
         while self._outbox or self._notes:
             outbox = self._outbox
             self._outbox = []
-            notes = self._notes
+            dispatches = self._notes
             self._notes = []
             if self._ring is not None:
-                for id, peer, answered in notes:
-                    self._ring.note(id, peer, self._core.stamp, answered=answered)
+                for id, peer, completed in dispatches:
+                    self._ring.note(id, peer, self._core.stamp, answered=completed)
             late = time.monotonic() > self._decided_at + LATE_S
-            gone = [
+            failures = [
                 Unreachable(peer, call)
-                for peer, what, call in outbox
-                if (late and call) or not self._deliver(peer, what)
+                for peer, message, call in outbox
+                if (late and call) or not self._deliver(peer, message)
             ]
-            for event in gone:
+            for event in failures:
                 self._on_event(event, time.monotonic())
 
-    def _deliver(self, peer: bytes, what: Message | Sequence[bytes]) -> bool:
+    def _deliver(self, peer: bytes, message: Message | Sequence[bytes]) -> bool:
         try:
-            frames = encode(what) if isinstance(what, Message) else what
+            frames = encode(message) if isinstance(message, Message) else message
         except PayloadTooLarge as error:
             # A peer with a 60 KiB name, for example, must not crash the router.
             log.error("to %r: %s", peer, error)
@@ -355,11 +358,11 @@ class RouterServer:
                 self._keep_catalogue(body or b"")
                 return _json_reply(number, self._status(for_reconciler=True).to_json())
             case Query(number=number, what=takeover.STANDING) if listener is self._control:
-                epoch, told_s = self.standing()
-                return _json_reply(number, {"epoch": epoch, "told_s": told_s})
+                epoch, catalogue_age_s = self.standing()
+                return _json_reply(number, {"epoch": epoch, "told_s": catalogue_age_s})
             case Query(number=number, what=takeover.CATALOGUE) if listener is self._control:
-                kept = catalogue_cache.kept(self._directory) if self._directory else None
-                return Reply(number=number, body=kept or b"")
+                cached = catalogue_cache.kept(self._directory) if self._directory else None
+                return Reply(number=number, body=cached or b"")
             case Query(number=number):
                 return _json_reply(number, self._answer(peer, message))
             case Snapshot():
@@ -391,17 +394,21 @@ class RouterServer:
                 if self._core.access.may_serve(peer, JOBS):
                     status.environments = self._reports.environments
                 status.functions = {
-                    name: each for name, each in status.functions.items() if may_see(name)
+                    name: function_status
+                    for name, function_status in status.functions.items()
+                    if may_see(name)
                 }
-                for each in status.functions.values():
-                    each.circle = tuple(name for name in each.circle if may_see(name))
+                for function_status in status.functions.values():
+                    function_status.circle = tuple(
+                        name for name in function_status.circle if may_see(name)
+                    )
                 # Reports without a function are visible only to keys that may call all functions.
-                status.facts = [each for each in status.facts if may_see(each.function)]
+                status.facts = [report for report in status.facts if may_see(report.function)]
                 return status.to_json()
             case "calls":
                 records = self._log.last(query.function)
-                seen = filter(lambda record: may_see(record.function), records)
-                return [record.to_json() for record in islice(seen, query.limit or None)]
+                visible = filter(lambda record: may_see(record.function), records)
+                return [record.to_json() for record in islice(visible, query.limit or None)]
             case "call":
                 record = self._core.record(query.id)
                 # A completed call stays open until its caller acknowledges the outcome.
@@ -420,24 +427,28 @@ class RouterServer:
             case "function":
                 now = time.monotonic()
                 service = query.id
-                meant = self._core.meant_by(
+                resolved = self._core.meant_by(
                     query.function, peer, query.credential, now, service=service
                 )
-                if isinstance(meant, Error):
-                    return {"code": meant.code, "message": meant.message, "hint": meant.hint}
-                return {"function": meant}
+                if isinstance(resolved, Error):
+                    return {
+                        "code": resolved.code,
+                        "message": resolved.message,
+                        "hint": resolved.hint,
+                    }
+                return {"function": resolved}
             case "grants":
                 return self._core.access.grants(peer, query.id)
             case "key":
                 return self._core.access.may_connect(query.id)
             case what:
                 names = ("call", "calls", "controller", "function", "grants", "key", "metrics")
-                known = ", ".join(sorted({*names, "status", *self._log.handovers}))
-                raise ProtocolError(f"QUERY: what is {what!r}, not one of {known}")
+                supported = ", ".join(sorted({*names, "status", *self._log.handovers}))
+                raise ProtocolError(f"QUERY: what is {what!r}, not one of {supported}")
 
     def _handed_over(self, query: Query) -> Reply:
-        told, last = self._log.handovers[query.what].answer(at_once=not query.wait_ms)
-        reply = _json_reply(query.number, {"epoch": self.epoch, **told})
+        body, last = self._log.handovers[query.what].answer(at_once=not query.wait_ms)
+        reply = _json_reply(query.number, {"epoch": self.epoch, **body})
         return reply.replace(version=last)
 
     def _status(self, *, for_reconciler: bool = False, has_functions: bool = True) -> RouterStatus:
@@ -453,13 +464,13 @@ class RouterServer:
                 self._reports.add_to(functions)
             self._log.add_to(functions, time.time())
         reported_at = self._reports.at
-        asked_at = self._gateway_at
+        gateway_seen_at = self._gateway_at
         auth = self._authenticator
         return RouterStatus(
             epoch=self.epoch,
             uptime_s=round(now - self._started_at, 1),
             snapshot_age_s=None if reported_at is None else round(now - reported_at, 1),
-            gateway_age_s=None if asked_at is None else round(now - asked_at, 1),
+            gateway_age_s=None if gateway_seen_at is None else round(now - gateway_seen_at, 1),
             jobs_age_s=self._facts.age_s(now),
             facts=[*self._reports.facts(now), *self._facts.facts(now)],
             refused=self._core.access.refused + (auth.refused if auth is not None else 0),
@@ -510,28 +521,28 @@ def _on_signals(stop: Callable[[], None]) -> None:
 def main() -> None:
     """Run `python -m funker.router`. See `settings` for its configuration."""
     process_log.start("funker-router")
-    told = threading.Event()
-    _on_signals(told.set)
+    stop_requested = threading.Event()
+    _on_signals(stop_requested.set)
     try:
-        chosen = settings(os.environ)
-        if chosen.routers > 1:
+        config = settings(os.environ)
+        if config.routers > 1:
             from funker.router.failover import standby  # lazy: a single router starts faster
 
-            others = standby.OtherRouters(chosen.keys, standby.all_routers)
-            if not standby.stand_by(others, chosen.handouts, told.is_set):
+            others = standby.OtherRouters(config.keys, standby.all_routers)
+            if not standby.stand_by(others, config.handouts, stop_requested.is_set):
                 return
-        server = RouterServer(chosen)
+        server = RouterServer(config)
     except (FunkerError, zmq.ZMQError) as error:
         log.error(error)
         sys.exit(1)
     _on_signals(server.stop)
-    if told.is_set():
+    if stop_requested.is_set():
         return
-    if chosen.routers > 1:
+    if config.routers > 1:
         standby.watch_for_rivals(others, server.standing, server.stop)
     gc.freeze()
     gc.set_threshold(GARBAGE)
     malloc_trim.give_back()
-    where = f"{chosen.listen}, the reconciler on {chosen.control}"
-    log.info("serving %s, epoch %s", where, server.epoch)
+    endpoints = f"{config.listen}, the reconciler on {config.control}"
+    log.info("serving %s, epoch %s", endpoints, server.epoch)
     server.run()

@@ -11,9 +11,9 @@ _NAME = "catalogue"
 
 
 def keep(directory: Path, body: bytes) -> None:
-    new = directory / f"{_NAME}.new"
-    new.write_bytes(body)
-    new.replace(directory / _NAME)
+    temporary = directory / f"{_NAME}.new"
+    temporary.write_bytes(body)
+    temporary.replace(directory / _NAME)
 
 
 def kept(directory: Path) -> bytes | None:

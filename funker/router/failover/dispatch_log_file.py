@@ -54,8 +54,8 @@ class HandoutRing:
         self._directory = directory
         self._remote = remote
         directory.mkdir(parents=True, exist_ok=True)
-        notes = [path for path in directory.iterdir() if _is_epoch(path.name)]
-        old = sorted(notes, key=lambda path: path.stat().st_mtime_ns)
+        log_files = [path for path in directory.iterdir() if _is_epoch(path.name)]
+        old = sorted(log_files, key=lambda path: path.stat().st_mtime_ns)
         for path in old[: 1 - KEPT]:
             path.unlink(missing_ok=True)
         self._previous = old[-1].name if old else ""
@@ -76,46 +76,50 @@ class HandoutRing:
         With `completed`, the router is about to forward the outcome instead. The peer of
         `NOT_DISPATCHED` records that the call is queued again.
         """
-        at = _size(self._count % ENTRIES)
-        _ENTRY.pack_into(self._map, at, id.encode(), peer, time.monotonic(), stamp, answered)
+        offset = _size(self._count % ENTRIES)
+        _ENTRY.pack_into(self._map, offset, id.encode(), peer, time.monotonic(), stamp, answered)
         self._count += 1
         _COUNT.pack_into(self._map, 0, self._count)
 
     def find(self, routers: Mapping[str, int], id: str, after: float) -> Handout | None:
-        notes = [self._notes(epoch, after) for epoch in routers]
+        logs = [self._notes(epoch, after) for epoch in routers]
         stamps = routers.values()
-        found = [n.find(id, at) if n else None for n, at in zip(notes, stamps, strict=True)]
-        if GIVEN_UP in found:
+        entries = [
+            log.find(id, stamp) if log else None for log, stamp in zip(logs, stamps, strict=True)
+        ]
+        if GIVEN_UP in entries:
             return GIVEN_UP
-        known = [given for given in found if given is not None]
-        away = [given for given in known if given != NOT_HANDED_OUT]
+        available = [entry for entry in entries if entry is not None]
+        dispatched = [entry for entry in available if entry != NOT_HANDED_OUT]
         # Clocks on different nodes are too imprecise to order two dispatches.
-        if len(known) < len(found) or (len(away) > 1 and any(n and n.shift for n in notes)):
+        if len(available) < len(entries) or (
+            len(dispatched) > 1 and any(log and log.shift for log in logs)
+        ):
             return None
-        latest = max(away, key=lambda given: given.at, default=NOT_HANDED_OUT)
+        latest = max(dispatched, key=lambda entry: entry.at, default=NOT_HANDED_OUT)
         return latest if latest.peer else NOT_HANDED_OUT
 
     def is_answered(self, id: str) -> bool:
-        notes = self._notes(self._previous, 0.0)
-        given = notes.find(id, 0) if notes is not None else None
-        return given is not None and given.answered
+        log = self._notes(self._previous, 0.0)
+        entry = log.find(id, 0) if log is not None else None
+        return entry is not None and entry.answered
 
     def _notes(self, epoch: str, after: float) -> _Notes | None:
         if not _is_epoch(epoch):
             return None
         if epoch not in self._read:
-            if (notes := _Notes.of(self._directory / epoch)) is None:
+            if (log := _Notes.of(self._directory / epoch)) is None:
                 return self._fetch(epoch, after)
-            self._read[epoch] = notes
+            self._read[epoch] = log
         return self._read[epoch]
 
     def _fetch(self, epoch: str, after: float) -> _Notes | None:
-        if self._remote is None or (notes := self._remote.fetch(epoch, after)) is None:
+        if self._remote is None or (remote_log := self._remote.fetch(epoch, after)) is None:
             return None
-        if epoch not in self._fetched or self._fetched[epoch][0] is not notes:
+        if epoch not in self._fetched or self._fetched[epoch][0] is not remote_log:
             while len(self._fetched) >= KEPT:
                 del self._fetched[next(iter(self._fetched))]
-            self._fetched[epoch] = (notes, _Notes(notes.notes, notes.shift))
+            self._fetched[epoch] = (remote_log, _Notes(remote_log.notes, remote_log.shift))
         return self._fetched[epoch][1]
 
 
@@ -125,18 +129,18 @@ def written(directory: Path, epoch: str) -> bytes:
         return b""
     try:
         with (directory / epoch).open("rb", buffering=0) as file:
-            notes = bytearray(file.readall())
-            if len(notes) != _size(ENTRIES):
+            data = bytearray(file.readall())
+            if len(data) != _size(ENTRIES):
                 return b""
-            (count,) = _COUNT.unpack_from(notes)
+            (count,) = _COUNT.unpack_from(data)
             # Re-read the oldest entry last. If the router has appended meanwhile, it overwrote that
             # entry first, and the newer stamp shows the reader that entries are missing.
             oldest = _size(count % ENTRIES)
             file.seek(oldest)
-            notes[oldest : oldest + _ENTRY.size] = file.read(_ENTRY.size)
+            data[oldest : oldest + _ENTRY.size] = file.read(_ENTRY.size)
     except FileNotFoundError:
         return b""
-    return bytes(notes[: _size(min(count, ENTRIES))])
+    return bytes(data[: _size(min(count, ENTRIES))])
 
 
 def _size(entries: int) -> int:
@@ -173,11 +177,11 @@ class _Notes:
             entry = self._entry(n)
             self._given[entry[0]] = Handout(entry[1].rstrip(b"\0"), entry[2] + self.shift, entry[4])
         self._seen = count
-        if (given := self._given.get(id.encode())) is not None:
-            return GIVEN_UP if given.peer == GIVEN_UP.peer else given
+        if (dispatch := self._given.get(id.encode())) is not None:
+            return GIVEN_UP if dispatch.peer == GIVEN_UP.peer else dispatch
         # A missing entry is conclusive only if all overwritten entries predate this stamp.
-        is_whole = count <= ENTRIES or self._entry(count - ENTRIES)[3] < stamp
-        return NOT_HANDED_OUT if is_whole else None
+        is_complete = count <= ENTRIES or self._entry(count - ENTRIES)[3] < stamp
+        return NOT_HANDED_OUT if is_complete else None
 
     def _entry(self, n: int) -> tuple[bytes, bytes, float, int, bool]:
         return _ENTRY.unpack_from(self._ring, _size(n % ENTRIES))

@@ -52,9 +52,9 @@ class RemoteHandouts:
 
     def fetch(self, epoch: str, after: float) -> RemoteNotes | None:
         with self._changed:
-            notes = self._notes.get(epoch)
-            if notes is not None and notes.at >= after:
-                return notes
+            remote_log = self._notes.get(epoch)
+            if remote_log is not None and remote_log.at >= after:
+                return remote_log
             if len(self._wanted) < WANTED:
                 self._wanted.add(epoch)
                 self._changed.notify()
@@ -69,27 +69,27 @@ class RemoteHandouts:
                 self._wanted = set()
             for epoch in epochs:
                 try:
-                    notes = self._ask(context, epoch)
+                    remote_log = self._ask(context, epoch)
                 except (zmq.ZMQError, struct.error) as error:  # out of descriptors, for example
                     log.error("can't fetch the dispatch log of router %s: %s", epoch, error)
                     continue
-                if notes is not None:
+                if remote_log is not None:
                     with self._changed:
                         self._notes.pop(epoch, None)
-                        self._notes[epoch] = notes
+                        self._notes[epoch] = remote_log
                         while len(self._notes) > KEPT:
                             del self._notes[next(iter(self._notes))]
             time.sleep(PAUSE_S)
 
     def _ask(self, context: zmq.Context[zmq.Socket[bytes]], epoch: str) -> RemoteNotes | None:
         """Fetch a router's log. Return None if no reachable anchor has it."""
-        asked_at = time.monotonic()
-        question = Query(number=0, what=HANDOUTS, id=epoch)
-        answer = self._first_answer(context, question)
-        if not answer:
+        requested_at = time.monotonic()
+        query = Query(number=0, what=HANDOUTS, id=epoch)
+        body = self._first_answer(context, query)
+        if not body:
             return None
-        (clock,) = CLOCK.unpack_from(answer)
-        return RemoteNotes(answer[CLOCK.size :], asked_at, asked_at - clock)
+        (clock,) = CLOCK.unpack_from(body)
+        return RemoteNotes(body[CLOCK.size :], requested_at, requested_at - clock)
 
     def _anchors(self) -> Iterator[str]:
         host, port = self._address
@@ -97,9 +97,9 @@ class RemoteHandouts:
             *_, addresses = socket.gethostbyname_ex(host)
             yield from (f"tcp://{address}:{port}" for address in addresses)
 
-    def _first_answer(self, context: zmq.Context[zmq.Socket[bytes]], question: Query) -> bytes:
+    def _first_answer(self, context: zmq.Context[zmq.Socket[bytes]], query: Query) -> bytes:
         """Query all anchors. Return the first nonempty reply body, or empty bytes if none comes."""
-        until = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + PATIENCE_S
         poller = zmq.Poller()
         sockets = []
         try:
@@ -108,15 +108,15 @@ class RemoteHandouts:
                 sockets.append(sock)
                 secure(sock, self._keys)
                 sock.connect(endpoint)
-                sock.send_multipart(encode(question))
+                sock.send_multipart(encode(query))
                 poller.register(sock, zmq.POLLIN)
-            while poller.sockets and (left := until - time.monotonic()) > 0:
-                for sock, _ in poller.poll(int(left * 1000) + 1):
+            while poller.sockets and (remaining_s := deadline - time.monotonic()) > 0:
+                for sock, _ in poller.poll(int(remaining_s * 1000) + 1):
                     poller.unregister(sock)
                     with suppress(ProtocolError):
-                        answer = decode(sock.recv_multipart())
-                        if isinstance(answer, Reply) and answer.body:
-                            return answer.body
+                        reply = decode(sock.recv_multipart())
+                        if isinstance(reply, Reply) and reply.body:
+                            return reply.body
         finally:
             for sock in sockets:
                 sock.close(linger=0)

@@ -38,9 +38,11 @@ from funker.router.failover import catalogue_cache
 
 log = logging.getLogger(__name__)
 
-#: Seconds between two looks of a standby, and of a serving router.
-STANDBY_LOOK_S, SERVING_LOOK_S = 0.25, 1.0
-#: Seconds for a node to take or refuse a connection. The node's kernel does that, not the router.
+#: Interval between a standby's probes of the other routers.
+STANDBY_LOOK_S = 0.25
+#: Interval between the active router's probes, and between a standby's copies of the catalogue.
+SERVING_LOOK_S = 1.0
+#: TCP connect timeout. The node's kernel responds, so a busy router doesn't cause a timeout.
 _PATIENCE_S = 0.3
 #: A query without a reply is repeated after this long, because its connection may have broken.
 _REPEAT_S = 5.0
@@ -84,31 +86,31 @@ class OtherRouters:
 
     def look(self) -> View:
         """Probe all routers. The reply to a query may only show up in a later probe."""
-        found = self._find()
-        self._found = self._found if found is None else found
+        resolved = self._find()
+        self._found = self._found if resolved is None else resolved
         # Include routers that were active before, because DNS omits the containers of a node that
         # is too overloaded to announce them.
         addresses = {*(self._found or ()), *self._links}
         ports = dict.fromkeys(addresses, ControlPort.SILENT)
-        own = ""
-        answers = []
+        local_address = ""
+        active_routers = []
         if self._found is None:
             ports[""] = ControlPort.SILENT
-        for reply in replies(addresses, CONTROL_PORT, _PATIENCE_S):
-            address = reply.address
-            own = reply.own
-            if not reply.is_open:
+        for probe in replies(addresses, CONTROL_PORT, _PATIENCE_S):
+            address = probe.address
+            local_address = probe.own
+            if not probe.is_open:
                 ports[address] = ControlPort.CLOSED
                 if address in self._links:
                     self._links.pop(address).close()
                 continue
             if address not in self._links:
                 self._links[address] = _ControlLink(self._context, address, self._keys)
-            answer = self._links[address].ask(STANDING)
-            ports[address] = ControlPort.LISTENS if answer is None else ControlPort.ANSWERS
-            if answer is not None:
-                answers.append(_serving_router(**json.loads(answer)))
-        return View(ports, own, tuple(answers))
+            body = self._links[address].ask(STANDING)
+            ports[address] = ControlPort.LISTENS if body is None else ControlPort.ANSWERS
+            if body is not None:
+                active_routers.append(_serving_router(**json.loads(body)))
+        return View(ports, local_address, tuple(active_routers))
 
     def catalogue(self, address: str) -> bytes:
         """Request the router's last catalogue. Return the reply to an earlier request, if any."""
@@ -184,19 +186,21 @@ def stand_by(others: OtherRouters, directory: str, is_stopping: Callable[[], boo
 
 
 def watch_for_rivals(
-    others: OtherRouters, own: Callable[[], tuple[str, float | None]], leave: Callable[[], None]
+    others: OtherRouters,
+    standing: Callable[[], tuple[str, float | None]],
+    step_down: Callable[[], None],
 ) -> None:
     """Watch for other active routers in a thread. Call `step_down` if this one should yield."""
 
     def watch() -> None:
         while True:
-            answers = others.look().answers
-            this = _serving_router(*own())
-            if should_leave(this, [other for other in answers if other.epoch != this.epoch]):
+            active_routers = others.look().answers
+            this = _serving_router(*standing())
+            if should_leave(this, [other for other in active_routers if other.epoch != this.epoch]):
                 break
             time.sleep(SERVING_LOOK_S)
         log.warning("another router is also active, so this one is stepping down")
-        leave()
+        step_down()
 
     threading.Thread(target=watch, name="other-routers", daemon=True).start()
 
@@ -236,33 +240,35 @@ class Forwarder:
             self._server.close()
         self._runner.close()  # closes all connections
 
-    def forward_to(self, serving: str) -> None:
+    def forward_to(self, active: str) -> None:
         """Set the active router's address, or an empty string if no router is active.
 
         The first call opens the port, and raises `OSError` if the port is taken.
         """
         if self._server is None:
-            log.info("%s serves: this router waits for its end", serving)
+            log.info("the router at %s is active, so this one is on standby", active)
             opening = asyncio.start_server(
                 self._forward, self._host, self._port, family=socket.AF_INET
             )
             self._server = self._loop.run_until_complete(opening)
             self._thread.start()
-        self._loop.call_soon_threadsafe(self._set_serving, serving)
+        self._loop.call_soon_threadsafe(self._set_serving, active)
 
-    def _set_serving(self, serving: str) -> None:
-        if serving and serving != self._serving:
+    def _set_serving(self, active: str) -> None:
+        if active and active != self._serving:
             self._changed.set()
             self._changed = asyncio.Event()
-        self._serving = serving
+        self._serving = active
 
     async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         changed = self._changed  # set when a different router becomes active
         with contextlib.closing(writer):
             while not changed.is_set():
-                if (serving := await self._connect()) is not None:
-                    there, back = serving
-                    await asyncio.gather(_copy(reader, back), _copy(there, writer))
+                if (upstream := await self._connect()) is not None:
+                    upstream_reader, upstream_writer = upstream
+                    await asyncio.gather(
+                        _copy(reader, upstream_writer), _copy(upstream_reader, writer)
+                    )
                     return
                 self.held += 1
                 with contextlib.suppress(TimeoutError):

@@ -36,7 +36,8 @@ class CrashHistory:
         # The last counted crash: its time, the interval since the previous one, and the process's
         # uptime and cause of death.
         self._at = -inf
-        self._interval_s = self._uptime_s = 0.0
+        self._interval_s = 0.0
+        self._uptime_s = 0.0
         self._how = ""
 
     def add(self, how: str, *, at: float, uptime_s: float, count: int = 1) -> None:

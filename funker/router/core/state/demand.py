@@ -31,9 +31,10 @@ WINDOW = 60
 FAST_WINDOW = 6
 #: The EWMA's time constant: a sample's weight falls to 1/e after this long.
 FADE_S = 30.0
-#: Seconds within which a replacement joins; a later replica means that the function was scaled down
-#: and up. And how many replicas without a replacement are remembered.
-RECYCLE_MAX_S, DEPARTURES = 30.0, 10_000
+#: A replica that joins later than this isn't a replacement: the function was scaled down and up.
+RECYCLE_MAX_S = 30.0
+#: Maximum number of departed replicas that are remembered while they await a replacement.
+DEPARTURES = 10_000
 
 
 class Rate:
@@ -60,14 +61,14 @@ class Rate:
         self._advance(second)
         counts = self._counts
         size = WINDOW + 1
-        whole = sum(counts[(second - back) % size] for back in range(window))
-        inside = 1 - (now - second)
-        seen = whole + inside * counts[(second - window) % size]
-        return seen / min(window, max(now - self._since, FAST_WINDOW))
+        full_buckets = sum(counts[(second - age) % size] for age in range(window))
+        oldest_fraction = 1 - (now - second)
+        events = full_buckets + oldest_fraction * counts[(second - window) % size]
+        return events / min(window, max(now - self._since, FAST_WINDOW))
 
     def _advance(self, second: int) -> None:
-        for between in range(max(self._second + 1, second - WINDOW), second + 1):
-            self._counts[between % (WINDOW + 1)] = 0
+        for bucket in range(max(self._second + 1, second - WINDOW), second + 1):
+            self._counts[bucket % (WINDOW + 1)] = 0
         self._second = max(second, self._second)
 
 
@@ -76,13 +77,14 @@ class Mean:
 
     def __init__(self) -> None:
         self._at = 0.0
-        # Both as of `_at`. They fade alike, so their ratio stays until the next sample.
-        self._sum = self._weight = 0.0
+        # Both are as of `_at`. They decay equally, so their ratio is constant between samples.
+        self._sum = 0.0
+        self._weight = 0.0
 
     def add(self, value: float, now: float, number: int = 1) -> None:
-        fading = exp((self._at - now) / FADE_S) if self._weight else 0.0
-        self._sum = self._sum * fading + value * number
-        self._weight = self._weight * fading + number
+        decay = exp((self._at - now) / FADE_S) if self._weight else 0.0
+        self._sum = self._sum * decay + value * number
+        self._weight = self._weight * decay + number
         self._at = now
 
     @property
@@ -132,34 +134,34 @@ class DemandMeter:
 
     def departed(self, replica: str, now: float) -> None:
         """Record that a one-shot replica has completed its call."""
-        place = _place(replica)
+        task_slot = _place(replica)
         self._forget(now)
-        self._departures.append((now, place))
-        self._places.setdefault(place, deque()).append(now)
+        self._departures.append((now, task_slot))
+        self._places.setdefault(task_slot, deque()).append(now)
 
     def joined(self, replica: str, now: float) -> None:
         """Record that a replica has joined, possibly as a replacement."""
         self._forget(now)
-        place = _place(replica)
-        waiting = self._places.get(place)
+        task_slot = _place(replica)
+        waiting = self._places.get(task_slot)
         if waiting:
-            taken = now - waiting.popleft()
-            self.recycle.add(taken, now)
-            self.recycles.add(taken)
+            recycle_s = now - waiting.popleft()
+            self.recycle.add(recycle_s, now)
+            self.recycles.add(recycle_s)
             if not waiting:
-                del self._places[place]
+                del self._places[task_slot]
 
     def _forget(self, now: float) -> None:
         departures = self._departures
         while departures and (
             departures[0][0] < now - RECYCLE_MAX_S or len(departures) >= DEPARTURES
         ):
-            at, place = departures.popleft()
-            waiting = self._places.get(place)
+            at, task_slot = departures.popleft()
+            waiting = self._places.get(task_slot)
             if waiting and waiting[0] <= at:
                 waiting.popleft()
                 if not waiting:
-                    del self._places[place]
+                    del self._places[task_slot]
 
 
 def _place(replica: str) -> str:

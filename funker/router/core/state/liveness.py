@@ -12,9 +12,11 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-#: Seconds of silence after which a replica is suspect, and after which a peer is lost.
-SUSPECT_S, LOST_S = 1.5, 8.0
-#: Longest time in seconds for which calls may go on without their caller.
+#: A peer that is silent for this long is suspect.
+SUSPECT_S = 1.5
+#: A peer that is silent for this long is lost.
+LOST_S = 8.0
+#: Upper bound of `Call.keep_ms`, the time for which a call continues without its caller.
 KEEP_MAX_S = 3600.0
 #: Interval between PINGs to a silent peer.
 PROBE_S = 1.0

@@ -17,8 +17,10 @@ from funker.protocol.messages import Failed
 FAILED_MAX_S = 60.0
 #: How long after the backoff calls still fail with the load error: the time to start and load.
 FAILURE_S = 10.0
-#: How many kills in a row count as accidents. Kills within `KILLED_S` seconds count once.
-KILLED, KILLED_S = 3, 1.0
+#: Number of consecutive kills that are treated as transient.
+KILLED = 3
+#: Kills within this window count as one.
+KILLED_S = 1.0
 
 
 class LoadFailures:
@@ -31,7 +33,8 @@ class LoadFailures:
         self.last: Failed | None = None
         self._killed = 0
         self._killed_at = float("-inf")
-        self._wait_s = self._wait_until = 0.0
+        self._wait_s = 0.0
+        self._wait_until = 0.0
 
     def loaded(self) -> None:
         self.last = None

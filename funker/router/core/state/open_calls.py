@@ -17,9 +17,11 @@ from funker.router.core.state.liveness import DISPATCH_S, KEEP_MAX_S, PONGS, Pee
 
 #: How long after a deadline or a CANCEL the replica may still report the outcome.
 GRACE_S = 0.4
-#: How many ended calls the router remembers, and for how many seconds.
-REMEMBERED, REMEMBER_S = 100_000, 60.0
-#: Marks an ended call that was stopped because of its silent caller, and may run again.
+#: Maximum number of ended calls that are remembered for duplicate detection.
+REMEMBERED = 100_000
+#: How long an ended call is remembered.
+REMEMBER_S = 60.0
+#: Sentinel for a call that was cancelled because its caller was lost, and that may run again.
 STOPPED = Error(code="cancelled", message="its caller was silent for too long")
 
 
@@ -96,10 +98,11 @@ class OpenCall:
         self.cancelled = False
         #: When the router ends the call even if the replica hasn't reported an outcome.
         self.give_up_at = self.deadline + GRACE_S
-        #: For recovery: since when the router waits for the call's replica, when the caller last
-        #: resent the call, and the replica noted by an earlier router (None: not known yet).
-        self.awaited_since = self.resent_at = now
-        #: Seconds for which earlier routers had waited for the replica.
+        #: During recovery, when the router began waiting for the call's replica.
+        self.awaited_since = now
+        #: During recovery, when the caller last resent the call.
+        self.resent_at = now
+        #: How long previous routers had already waited for the replica.
         self.missing_s = 0.0
         #: During recovery, the entry in a previous router's dispatch log. None if not known yet.
         self.handout: Handout | None = NOT_HANDED_OUT

@@ -78,12 +78,12 @@ class Queue(Generic[Item]):
                 hint="reduce the call rate, add replicas (`funker scale`), or raise "
                 "FUNKER_QUEUE_LIMIT of the router",
             )
-        left = self._budget.limit - self._budget.used
-        if self.size + size > left:
+        available = self._budget.limit - self._budget.used
+        if self.size + size > available:
             raise QueueFull(
-                f"the waiting calls would have {_mib(self.size + size)}, but only {_mib(left)} "
+                f"the queued calls would need {_mib(self.size + size)}, but only {_mib(available)} "
                 f"of {_mib(self._budget.limit)} for all functions are free",
-                hint="call more slowly, send less with each call, add replicas (`funker scale`), "
+                hint="reduce the call rate, send smaller bodies, add replicas (`funker scale`), "
                 "or raise FUNKER_QUEUE_BYTES of the router",
             )
         self._line(returned=returned, patient=patient)[id] = (item, size)
@@ -98,9 +98,9 @@ class Queue(Generic[Item]):
 
     def push_front(self, id: str, item: Item, size: int, *, patient: bool = False) -> None:
         """Put an item back at the head, ignoring the limits."""
-        line = self._line(returned=True, patient=patient)
-        line[id] = (item, size)
-        line.move_to_end(id, last=False)
+        items = self._line(returned=True, patient=patient)
+        items[id] = (item, size)
+        items.move_to_end(id, last=False)
         self._account(size)
 
     def first(self) -> Item | None:
@@ -118,18 +118,19 @@ class Queue(Generic[Item]):
 
     def remove(self, id: str) -> bool:
         """Remove an item from anywhere in the queue. Return False if it isn't queued."""
-        lines = (self._returned, self._new, self._patient)
-        found = next((line.pop(id) for line in lines if id in line), None)
-        if found is None:
+        classes = (self._returned, self._new, self._patient)
+        entry = next((items.pop(id) for items in classes if id in items), None)
+        if entry is None:
             return False
-        self._account(-found[1])
+        self._account(-entry[1])
         return True
 
     def take(self, id: str) -> bool:
-        """Remove an item to serve it out of turn. Return False for a missing item."""
-        is_here = self.remove(id)
-        self.served += is_here
-        return is_here
+        """Remove an item to serve it out of order. Return False if it isn't queued."""
+        was_queued = self.remove(id)
+        if was_queued:
+            self.served += 1
+        return was_queued
 
     def _line(self, *, returned: bool, patient: bool) -> OrderedDict[str, tuple[Item, int]]:
         if patient:

@@ -5,8 +5,8 @@ Only this module changes the counts of free slots and running calls.
 - A replica is in `FunctionPool.free` only while it has a free slot. The replica that has been idle
   longest comes first.
 - Free slots plus running calls never exceed a replica's `slots`.
-- A direct call may occupy a slot unknown to the router. The replica then responds with BUSY, and the
-  router retries the slot with exponential backoff.
+- A direct call may occupy a slot unknown to the router. The replica then responds with BUSY, and
+  the router retries the slot with exponential backoff.
 - `FunctionPool.inflight` is the number of `running` calls and orphans across the pool's replicas.
 - A draining replica's slots aren't freed again, and it is removed when its last call finishes.
 - An orphan is a call that a replica holds, but that its caller hasn't yet resent to this router.
@@ -32,10 +32,13 @@ from funker.router.core.state.load_failures import LoadFailures
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.queue import Budget, Limits, Queue
 
-#: Seconds until the router tries a taken slot again: the first time, and at most. The pause starts
-#: over after `CALM_S` seconds without a BUSY.
-REST_S, REST_MAX_S, CALM_S = 0.002, 0.25, 1.0
-#: How many replicas the router remembers after their BYE.
+#: Initial delay before retrying a slot after an unexpected BUSY.
+REST_S = 0.002
+#: Upper bound of that delay, which doubles with each BUSY.
+REST_MAX_S = 0.25
+#: The delay resets after this long without a BUSY.
+CALM_S = 1.0
+#: Number of gracefully departed replicas that the router remembers.
 LEFT = 4096
 _DEFAULT = CallPolicy()
 
@@ -66,8 +69,10 @@ class Replica(Peer):
         #: Ids of the calls dispatched to the replica that have no outcome yet.
         self.running: set[str] = set()
         self.orphans: set[str] = set()
-        #: Seconds of the last pause before trying a taken slot, and the time of the last such BUSY.
-        self.rest_s, self.full_at = 0.0, float("-inf")
+        #: The current delay before retrying a slot after an unexpected BUSY.
+        self.rest_s = 0.0
+        #: When the last unexpected BUSY arrived.
+        self.full_at = float("-inf")
 
     @property
     def max_body(self) -> int:
@@ -287,25 +292,25 @@ class Replicas:
         return pool is not None and function in self.wanted and not pool.starting
 
     def learn(
-        self, wanted: Mapping[str, int], policies: Mapping[str, CallPolicy], now: float
+        self, desired: Mapping[str, int], policies: Mapping[str, CallPolicy], now: float
     ) -> None:
-        self.wanted = wanted
+        self.wanted = desired
         self._policies = policies
         for function, pool in self.pools.items():
-            was_asleep = not pool.wanted
-            pool.wanted = wanted.get(function, 0)
-            if was_asleep:
+            was_scaled_to_zero = not pool.wanted
+            pool.wanted = desired.get(function, 0)
+            if was_scaled_to_zero:
                 pool.woken_at = now if pool.wanted and not pool.replicas else None
-            if pool.policy != (new := self.policy(function)):
-                pool.policy = new
+            if pool.policy != (policy := self.policy(function)):
+                pool.policy = policy
                 self.unblocked.add(pool)
 
-    def drop_empty(self, known: Container[str]) -> list[str]:
+    def drop_empty(self, catalogue: Container[str]) -> list[str]:
         """Remove unknown functions that have neither replicas nor calls. Return their names."""
         dropped = [
             function
             for function, pool in self.pools.items()
-            if pool.joined_at is None and not pool.queue and function not in known
+            if pool.joined_at is None and not pool.queue and function not in catalogue
         ]
         for function in dropped:
             del self.pools[function]
@@ -339,7 +344,8 @@ class Replicas:
             pool = replica.pool
             pool.free.pop(peer, None)
             pool.replicas.pop(peer, None)
-            pool.leaving -= replica.leaving
+            if replica.leaving:
+                pool.leaving -= 1
             for id in list(replica.orphans):
                 self.release_orphan(id)
             self._ran(replica, len(replica.running))
@@ -417,8 +423,8 @@ class Replicas:
             self.unblocked.add(pool)
 
     def free_slot(self, replica: Replica) -> None:
-        room = replica.free + len(replica.running) < replica.slots
-        if room and replica.accepted and not replica.leaving:
+        has_unaccounted_slot = replica.free + len(replica.running) < replica.slots
+        if has_unaccounted_slot and replica.accepted and not replica.leaving:
             # Otherwise the slot may have been freed already, and the outcome is a duplicate.
             replica.free += 1
             replica.pool.free[replica.peer] = replica
@@ -433,9 +439,9 @@ class Replicas:
         self.set_aside(replica)
         if replica in self._deadlines:
             return  # already backing off; this BUSY was in flight with the first
-        calm = now - replica.full_at > CALM_S
+        should_reset = now - replica.full_at > CALM_S
         replica.full_at = now
-        self._rest(replica, REST_S if calm else min(2 * replica.rest_s, REST_MAX_S), now)
+        self._rest(replica, REST_S if should_reset else min(2 * replica.rest_s, REST_MAX_S), now)
 
     def end_rest(self, replica: Replica, now: float) -> None:
         self.free_slot(replica)

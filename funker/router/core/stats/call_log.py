@@ -25,9 +25,11 @@ from funker.router.core.stats.records import OUTPUT, ContentsRow, MinuteRow, Raw
 from funker.telemetry.payload_samples import CallContents
 from funker.telemetry.rollups import MINUTE_S, CallMinute
 
-#: How many calls of each function, and how many functions, the log remembers.
-CALLS, FUNCTIONS = 200, 1000
-#: Approximate bytes of all calls together.
+#: Maximum number of logged calls per function.
+CALLS = 200
+#: Maximum number of functions in the log.
+FUNCTIONS = 1000
+#: Approximate limit on the total size of the log.
 BYTES = 64 << 20
 #: Number of recent calls from which the CPU usage per call is estimated.
 _LAST = 20
@@ -176,9 +178,9 @@ class CallLog:
             self._minute = minute
 
     def _hand_over(self, function: str, totals: Totals) -> None:
-        for counted in totals.take_minutes(function, self._minute):
+        for rollup in totals.take_minutes(function, self._minute):
             if not is_reserved(function):
-                self.handovers["minutes"].add(MinuteRow(counted))
+                self.handovers["minutes"].add(MinuteRow(rollup))
 
     def learn(self, functions: Mapping[str, Mapping[str, Any]]) -> None:
         """Update each function's current version from the reconciler's reports."""
@@ -192,11 +194,11 @@ class CallLog:
             self.totals[function].on_joined(image)
 
     def _is_told(self, name: str) -> None:
-        if told := self._told.get(name):
+        if report := self._told.get(name):
             totals = self.totals[name]
-            if totals.is_namesake(told["created"]):
+            if totals.is_namesake(report["created"]):
                 self._hand_over(name, totals)  # the calls of the removed function
-            totals.is_now(told["image"], told["created"], told["version"], told["digest"])
+            totals.is_now(report["image"], report["created"], report["version"], report["digest"])
 
     def add_to(self, functions: Mapping[str, FunctionStatus], at: float) -> None:
         """Fill in the functions' call statistics. `at` is a Unix timestamp."""
@@ -240,10 +242,10 @@ class CallLog:
         if (entry := self._by_id.get(id)) is not None:
             before = len(entry.output)
             entry.output = text[-OUTPUT:]
-            more = len(entry.output) - before
-            entry.size += more
-            self._size += more
-            self.receipts.size += more * entry.kept
+            growth = len(entry.output) - before
+            entry.size += growth
+            self._size += growth
+            self.receipts.size += growth * entry.kept
             if entry.is_told and text:
                 self.receipts.add(entry)
 

@@ -108,8 +108,8 @@ class Totals:
             minute.errors += number if error is not None else 0
             minute.queue_ms += queue_ms * number
             minute.run_ms += run_ms * number
-            took = minute.took if outcome == "ok" and error is None else minute.unanswered
-            took[place_of(queue_ms + run_ms)] += number
+            buckets = minute.took if outcome == "ok" and error is None else minute.unanswered
+            buckets[place_of(queue_ms + run_ms)] += number
             if record.cold_ms:
                 minute.others[START] += record.cold_ms * number
             for name, ms in others.items():
@@ -124,8 +124,12 @@ class Totals:
         """
         created = created or self._created
         version = version or self.version
-        before = (self._image, image), (self._created, created), (self.version or None, version)
-        if any(old is not None and old != new for old, new in before):
+        old_and_new = (
+            (self._image, image),
+            (self._created, created),
+            (self.version or None, version),
+        )
+        if any(old is not None and old != new for old, new in old_and_new):
             self._keep_only(digest or "")
         self._image = image
         self._created = created
@@ -149,8 +153,10 @@ class Totals:
         self._end_minute()
         if early is not None:
             self._now[_NAMED] = early
-        kept = [(at, {_NAMED: old[digest]}) for at, old in self._before if digest and digest in old]
-        self._before = deque(kept, maxlen=RECENT_MIN)
+        retained = [
+            (at, {_NAMED: old[digest]}) for at, old in self._before if digest and digest in old
+        ]
+        self._before = deque(retained, maxlen=RECENT_MIN)
 
     def is_namesake(self, created: float | None) -> bool:
         """Return whether the function was removed and recreated under the same name."""
@@ -160,13 +166,20 @@ class Totals:
         """Yield one rollup per version for the calls since the last flush, and reset them."""
         self._before.append((minute, self._now))
         self._end_minute()
-        minutes = self._others
+        by_version = self._others
         self._others = defaultdict(Minute)
-        first = minute * MINUTE_S
+        minute_start = minute * MINUTE_S
         # A removed function of the same name may own the part of the minute before `_created`.
-        at = min(max(first, ceil(self._created or 0)), first + MINUTE_S - 1)
-        for version, each in minutes.items():
-            counts = each.calls, each.errors, each.queue_ms, each.run_ms, each.took, each.others
+        at = min(max(minute_start, ceil(self._created or 0)), minute_start + MINUTE_S - 1)
+        for version, counters in by_version.items():
+            counts = (
+                counters.calls,
+                counters.errors,
+                counters.queue_ms,
+                counters.run_ms,
+                counters.took,
+                counters.others,
+            )
             yield CallMinute(function, version, at, *counts)
 
     def _end_minute(self) -> None:
@@ -178,16 +191,16 @@ class Totals:
     def recent(self, minute: int) -> RecentCalls:
         """Summarize the current version's calls in this minute and the few minutes before it."""
         errors = 0
-        took = dict[int, int]()
+        buckets = dict[int, int]()
         for at, by_image in (*self._before, (minute, self._now)):
             if not 0 <= minute - at <= RECENT_MIN:  # the clock may have been set back
                 continue
             for counts in by_image.values():
                 errors += counts.errors
-                for place, number in (*counts.took.items(), *counts.unanswered.items()):
-                    took[place] = took.get(place, 0) + number
-        calls = sum(took.values())
-        median, p95 = (quantile_ms(took, share) for share in (0.5, 0.95))
+                for bucket, number in (*counts.took.items(), *counts.unanswered.items()):
+                    buckets[bucket] = buckets.get(bucket, 0) + number
+        calls = sum(buckets.values())
+        median, p95 = (quantile_ms(buckets, quantile) for quantile in (0.5, 0.95))
         return RecentCalls(
             calls=calls,
             errors=errors,
@@ -214,8 +227,11 @@ class Minute:
     """The mutable counters from which a `Rollup` is built."""
 
     def __init__(self) -> None:
-        self.calls = self.errors = self.queue_ms = self.run_ms = 0
-        #: Calls by duration: those with an answer, and those without.
+        self.calls = 0
+        self.errors = 0
+        self.queue_ms = 0
+        self.run_ms = 0
+        #: Latency histogram of successful calls: counts by bucket.
         self.took: Counter[int] = Counter()
         #: Latency histogram of failed and cancelled calls.
         self.unanswered: Counter[int] = Counter()

@@ -19,11 +19,13 @@ class ReportedFacts:
     def learn(self, peer: bytes, text: str, now: float) -> None:
         """Parse and store a report. Raises `ProtocolError` if it is malformed."""
         try:
-            facts = [Fact.from_json(each) for each in json.loads(text)]
+            reports = [Fact.from_json(fields) for fields in json.loads(text)]
         except (ValueError, TypeError, AttributeError, RecursionError) as error:
             raise ProtocolError(f"QUERY: not a list of health reports: {error!r}") from None
-        recent = {one: each for one, each in self._reports.items() if now < each[0] + GOOD_FOR_S}
-        self._reports = {**recent, peer: (now, facts)}
+        recent = {
+            sender: entry for sender, entry in self._reports.items() if now < entry[0] + GOOD_FOR_S
+        }
+        self._reports = {**recent, peer: (now, reports)}
 
     def age_s(self, now: float) -> float | None:
         """Return the seconds since the last report, or None if there has been none."""
@@ -31,4 +33,6 @@ class ReportedFacts:
         return round(min(ages), 1) if ages else None
 
     def facts(self, now: float) -> list[Fact]:
-        return [fact.older(now - at) for at, facts in self._reports.values() for fact in facts]
+        return [
+            report.older(now - at) for at, reports in self._reports.values() for report in reports
+        ]

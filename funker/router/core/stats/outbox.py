@@ -15,10 +15,15 @@ from itertools import islice
 from funker.protocol.messages import Query
 from funker.router.core.long_polls import WAIT_S, Question
 
-#: Approximate bytes of all rows, and of one answer, and the number of rows in an answer.
-BYTES, ANSWER_BYTES, ANSWER_ROWS = 32 << 20, 256 << 10, 256
+#: Approximate limit on the total size of the buffered rows.
+BYTES = 32 << 20
+#: Approximate limit on the size of one reply.
+ANSWER_BYTES = 256 << 10
+#: Maximum number of rows in one reply.
+ANSWER_ROWS = 256
+#: New rows are held back for one to two of these intervals, so that a call's output can arrive.
 SETTLE_S = 0.5
-#: How many questions may wait.
+#: Maximum number of pending long polls. Further queries get an immediate reply.
 QUESTIONS = 64
 
 
@@ -30,8 +35,10 @@ class Row:
     def __init__(self, at: float, size: int) -> None:
         self.at = at
         self.size = size
-        #: How often the row is in a `Handover`, and whether its latest state was sent.
-        self.kept, self.is_told = 0, False
+        #: How many times the row is currently in an `Outbox`.
+        self.kept = 0
+        #: Whether the row's latest state has been sent.
+        self.is_told = False
 
     def values(self) -> Sequence[object]:
         """Return the field values, ready for JSON encoding."""
@@ -57,8 +64,10 @@ class Handover:
         # interval.
         self._settled = self._settling = first
         self._questions: list[Question] = []
-        #: How many rows were dropped, and the time of the last one.
-        self.dropped, self.dropped_at = 0, 0.0
+        #: Number of rows that were dropped because the buffer was full.
+        self.dropped = 0
+        #: The timestamp of the last dropped row.
+        self.dropped_at = 0.0
         self.is_ending = False
 
     def add(self, row: Row) -> None:
@@ -67,7 +76,8 @@ class Handover:
         row.is_told = False
         self.size += row.size
         while self.size > self._most:
-            self.dropped, self.dropped_at = self.dropped + 1, self._rows[0].at
+            self.dropped += 1
+            self.dropped_at = self._rows[0].at
             self._let_go()
 
     def ask(self, peer: bytes, query: Query, now: float) -> bool:
@@ -78,8 +88,8 @@ class Handover:
             self._settled = self._settling = self._first + len(self._rows)
         if self._settled > self._first or not query.wait_ms or len(self._questions) >= QUESTIONS:
             return False
-        until = now + min(query.wait_ms / 1000, WAIT_S)
-        self._questions.append(Question(peer, query, until))
+        deadline = now + min(query.wait_ms / 1000, WAIT_S)
+        self._questions.append(Question(peer, query, deadline))
         return True
 
     def answerable(self, now: float) -> list[Question]:
@@ -88,12 +98,12 @@ class Handover:
         self._settled = end if self.is_ending else self._settling
         self._settling = end
         if self._settled > self._first or self.is_ending:
-            found = self._questions
+            ready = self._questions
             self._questions = []
-            return found
-        found = [question for question in self._questions if question.until <= now]
-        self._questions = [question for question in self._questions if question.until > now]
-        return found
+            return ready
+        ready = [poll for poll in self._questions if poll.until <= now]
+        self._questions = [poll for poll in self._questions if poll.until > now]
+        return ready
 
     def answer(self, *, at_once: bool = False) -> tuple[dict[str, object], int]:
         """Return a reply body with the oldest rows, and the sequence number of its last row.
@@ -108,7 +118,7 @@ class Handover:
             size += row.size
             if size > ANSWER_BYTES:
                 break
-        told = {
+        body = {
             "dropped": self.dropped,
             "dropped_at": self.dropped_at,
             # During shutdown of the router or the client: whether no rows remain after these.
@@ -116,7 +126,7 @@ class Handover:
             "fields": self._fields,
             self._name: rows,
         }
-        return told, self._first + len(rows) - 1
+        return body, self._first + len(rows) - 1
 
     def _let_go(self) -> None:
         row = self._rows.popleft()

@@ -13,8 +13,11 @@ from funker.telemetry.payload_samples import CallContents, beginning, middle_cut
 from funker.telemetry.rollups import CallMinute
 from funker.util.fast_json import loads
 
-_AT, _OUTPUT, _CPU, _MEMORY = map(CallRecord._fields.index, ("at", "output", "cpu_us", "memory"))
-#: Bytes of a row without its texts.
+_AT = CallRecord._fields.index("at")
+_OUTPUT = CallRecord._fields.index("output")
+_CPU = CallRecord._fields.index("cpu_us")
+_MEMORY = CallRecord._fields.index("memory")
+#: Approximate size of a row, excluding its variable-length contents.
 _ENTRY = 1000
 #: How much of the tail of each call's output the router keeps.
 OUTPUT = 8192
@@ -33,10 +36,12 @@ class Receipt(Row):
 
     def values(self) -> list[object]:
         values: list[object] = [*self.record]
-        values[_AT], values[_OUTPUT] = round(self.at, 3), self.output
+        values[_AT] = round(self.at, 3)
+        values[_OUTPUT] = self.output
         if self.header:
-            used = read_figures("process", self.header)
-            values[_CPU], values[_MEMORY] = used.get("cpu_us"), used.get("memory")
+            usage = read_figures("process", self.header)
+            values[_CPU] = usage.get("cpu_us")
+            values[_MEMORY] = usage.get("memory")
         return values
 
     def render(self) -> CallRecord:
@@ -46,9 +51,9 @@ class Receipt(Row):
 class MinuteRow(Row):
     __slots__ = ("minute",)
 
-    def __init__(self, minute: CallMinute) -> None:
-        self.minute = minute
-        super().__init__(minute.at, _ENTRY + 100 * len(minute.took) + 100 * len(minute.others))
+    def __init__(self, rollup: CallMinute) -> None:
+        self.minute = rollup
+        super().__init__(rollup.at, _ENTRY + 100 * len(rollup.took) + 100 * len(rollup.others))
 
     def values(self) -> CallMinute:
         return self.minute
@@ -67,16 +72,16 @@ class RawContents(NamedTuple):
 class ContentsRow(Row):
     __slots__ = ("contents", "header", "record")
 
-    def __init__(self, record: CallRecord, at: float, header: bytes, contents: RawContents) -> None:
+    def __init__(self, record: CallRecord, at: float, header: bytes, sample: RawContents) -> None:
         self.record = record
         self.header = header
-        self.contents = contents
-        size = len(contents.body) + len(contents.answer) + len(contents.traceback)
+        self.contents = sample
+        size = len(sample.body) + len(sample.answer) + len(sample.traceback)
         super().__init__(at, _ENTRY + size)
 
     def values(self) -> CallContents:
         raw = self.contents
-        head = _head(self.header)
+        header = _head(self.header)
         return CallContents(
             self.record.id,
             self.record.function,
@@ -85,11 +90,11 @@ class ContentsRow(Row):
             beginning(raw.body),
             raw.body_type,
             beginning(raw.answer),
-            str(head.get("content_type", JSON)) if raw.answer else "",
+            str(header.get("content_type", JSON)) if raw.answer else "",
             middle_cut(raw.traceback),
         )
 
 
 def _head(header: bytes) -> Mapping[str, object]:
-    found = loads(header) if header else {}
-    return found if isinstance(found, dict) else {}
+    fields = loads(header) if header else {}
+    return fields if isinstance(fields, dict) else {}
