@@ -1,4 +1,4 @@
-"""The dispatch log on disk: one memory-mapped ring buffer file per router.
+"""Storage for the dispatch log: one memory-mapped ring buffer file per router.
 
 The files belong on a tmpfs that outlives the routers. Appending an entry then copies about 90 bytes
 and never waits for a disk. A reboot loses the logs entirely, so a partial log is never mistaken for
@@ -61,8 +61,7 @@ class HandoutRing:
         self._previous = old[-1].name if old else ""
         descriptor = os.open(directory / epoch, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
         with open(descriptor, "r+b") as file:
-            # Allocate the file now. A write to a sparse mapping on a full tmpfs would kill the
-            # router.
+            # Allocate the file now: writing to a sparse mapping on a full tmpfs is fatal.
             file.write(bytes(_size(ENTRIES)))
             file.flush()
             self._map = mmap.mmap(file.fileno(), 0)

@@ -9,7 +9,7 @@ slot.
   stuck calls wait for each other form a `Deadlock`.
 - Recovery: the oldest call chain needs a slot that another chain holds. The router fails the queued
   call of the youngest such chain, so that its handler fails and frees the slot. If the handler
-  makes another call instead, the same chain is preferred as the victim again.
+  makes another call instead, the next chain becomes the victim.
 - Avoidance: for `AVOIDANCE_PERIOD_S` afterwards, other calls leave as many slots free as a chain
   has ever needed, so the oldest chain can always proceed. Chains then finish in turn, and no more
   calls fail unless a single chain needs more slots than exist.
