@@ -1,23 +1,27 @@
-"""The replica: a front with the sockets, and workers for the calls.
+"""The replica runtime: a main process that owns the sockets, and workers that run the calls.
 
-A function's image runs `python3 -m funker_runtime`, for handlers in any language.
-`funker.handle(callable)` makes any Python program a replica.
+A function's image runs `python3 -m funker_runtime`, whatever the handler's language.
+`funker.handle(callable)` turns any Python program into a replica.
 
-front               the process with the sockets, signals and clocks
-replica, slot       all decisions: for the replica, and for each slot and its call (pure)
-replica_events      the events and the actions of both
-idle_peers          the peers that have to hear when the replica leaves (pure)
-replica_settings    the replica's environment variables
+main_loop           the main process: sockets, signals and timers
+replica, slot       the state machines of the replica, and of each slot and its call (pure)
+events              the events and actions of these state machines
+idle_peers          the peers that need a BYE before the replica exits (pure)
+settings            the replica's environment variables
 router_connection   the connection to the router
-lifeline            the connection to the process that started the replica
-own_files           a copy of the source to write to, for replicas without a container
-health              tells a container's health check about the loaded handler
-log, worker_output  the workers' output, line by line, with the id of the call
-front_streams       streamed bodies to workers, streamed answers from workers
-isolation           the processes for calls: fresh ones, or a lasting one
-handlers            from a call to the arguments, and from the result to the answer
-sandbox             what calls may touch with `isolation: process`, and the cleanup
-linux               system calls missing in Python
+parent_pipe         the connection to the process that started the replica
+scratch_copy        a writable copy of the source, for replicas without a container
+health              the readiness signal for a container's health check
+log, worker_output  the workers' output, logged line by line with the call's id
+streams             streamed request bodies to workers, and streamed results from workers
+isolation           the worker processes: one per call, or one long-lived process
+invocation          runs a call inside a worker
+codec               decodes request bodies, and encodes results and errors
+handlers            loads Python handlers, and adapts programs, Node.js and web servers
+sdk                 the API that handlers use through `import funker`
+sandbox             restricts calls under `isolation: process`, and cleans up after them
+rlimits             per-call resource limits
+linux               system calls that Python doesn't wrap
 """
 
 from __future__ import annotations
@@ -69,7 +73,7 @@ def main() -> NoReturn:
 
 
 def _load(options: Settings) -> Handler:
-    gc.enable()  # disabled by `__main__`; the front enables it after loading
+    gc.enable()  # disabled by `__main__`; the main process enables it once the handler has loaded
     _give_back_environment()
     stays = options.isolation == "none"
     if command := sys.argv[1:] or os.environ.get("FUNKER_COMMAND"):
@@ -80,7 +84,7 @@ def _load(options: Settings) -> Handler:
         if options.server_port:
             from funker_runtime.handlers.web.server_handler import Server
 
-            # If the server got the front's port first, the front could never listen.
+            # If the server bound the main process's port first, the replica could never listen.
             is_taken = options.listen.endswith(f":{options.server_port}")
             port = 0 if is_taken else options.server_port
             return Server(words, port=port, settings=options)
@@ -104,7 +108,7 @@ def _load(options: Settings) -> Handler:
 def _give_back_environment() -> None:
     """Restore the function's own PYTHONPATH for child processes.
 
-    The front starts without PYTHONPATH, as it could import the function's modules instead of the
+    The main process starts without PYTHONPATH, so that the function's modules can't shadow the
     runtime's.
     """
     os.environ["FUNKER_SOURCE"] = os.getcwd()  # noqa: PTH109 - pathlib costs 5 ms of the start
@@ -131,15 +135,15 @@ def _serve(find: worker.Finder, default_name: str) -> NoReturn:
 
             find = functools.partial(no_internet.load, find)
         elif options.router and (token := own_token(os.environ)):
-            # For calls to other functions, from any program in this one.
+            # Lets any program that the handler runs call other functions.
             os.environ.setdefault("FUNKER_URL", GATEWAY_URL)
             os.environ.setdefault("FUNKER_TOKEN", token)
     except SettingError as error:
-        # Callers get this error like one in the handler, and the replica doesn't restart in a loop.
+        # Report this to callers like a load failure, so that the replica doesn't crash-loop.
         options = Settings(listen=endpoint(os.environ))
         find = functools.partial(_refuse, error)
-    # The order matters: threads, DNS look-ups and the import of ZeroMQ come after the fork. The
-    # last two run while the worker loads the handler.
+    # The order matters: threads, DNS lookups and the ZeroMQ import must come after the fork. The
+    # last two then overlap with the worker loading the handler.
     if options.isolation == "process":
         from funker_runtime.isolation import zygote
         from funker_runtime.sandbox import shared_memory
@@ -156,7 +160,7 @@ def _serve(find: worker.Finder, default_name: str) -> NoReturn:
         )
     else:
         forked = worker.fork(lambda link: worker.main(link, find, options))
-    # After the fork: `threading` has a hook, and each fork would copy 50 more pages.
+    # Import after the fork: `threading` installs a fork hook that copies 50 more pages per fork.
     from funker_runtime.log import Log
 
     own = identity(os.environ, default_name, token)

@@ -1,7 +1,7 @@
 import gc
 
-# Imported modules stay in memory: searching for garbage there takes a tenth of the start. `main`
-# enables the collector before it loads the handler.
+# Imports create almost no garbage, yet collections during them take a tenth of the startup time.
+# `main` enables the collector again before it loads the handler.
 gc.disable()
 
 from funker_runtime import main  # noqa: E402

@@ -1,6 +1,6 @@
-"""The events for a replica's state machine, and its actions. Only values.
+"""The events that a replica's state machine consumes, and the actions that it returns.
 
-`slot` is a slot's number, from 0. With `isolation: container` there is only slot 0.
+These are plain values. `slot` is a zero-based slot number. `isolation: container` has only slot 0.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from funker.protocol.messages import Call, Figures, HttpResponse, Message
 from funker.util.frozen_record import Record
 
-#: The router as a peer. (No peer of the listening socket has an empty routing id.)
+#: The router's peer id. No peer of the listening socket has an empty routing id.
 ROUTER = b""
 
 
@@ -16,13 +16,14 @@ ROUTER = b""
 
 
 class Event(Record):
-    """Something that has happened."""
+    """Base class of the state machine's inputs."""
 
 
 class Loaded(Event):
-    """A slot's worker has loaded the handler and waits. `residue`: what the sandbox enforces.
+    """A slot's worker has loaded the handler and is ready for a call.
 
-    `slots`: the number of slots, if the handler decides; 0: as configured.
+    `residue` is the sandbox status (see `sandbox.residue`). `slots` is the number of slots if the
+    handler determines it, or 0 to keep the configured number.
     """
 
     slot: int = 0
@@ -31,7 +32,7 @@ class Loaded(Event):
 
 
 class LoadFailed(Event):
-    """`killed`: something killed the loading process, so the handler may be fine."""
+    """Loading failed. With `killed`, the process got SIGKILL, so the handler may be fine."""
 
     message: str
     traceback: str
@@ -54,9 +55,10 @@ class PeerDisconnected(Event):
 
 
 class Answered(Event):
-    """An answer above the limit has a `size` and no body. `http`: status and headers.
+    """The handler returned a result. An oversized result has a `size` and an empty body.
 
-    `process`, here and below: the worker's use of resources, as in ERROR and RESULT.
+    `http` holds the response status and headers. `process`, here and in the events below, is the
+    worker's resource usage, as in ERROR and RESULT.
     """
 
     content_type: str
@@ -64,38 +66,38 @@ class Answered(Event):
     slot: int = 0
     size: int = 0
     http: HttpResponse | None = None
-    #: As in a RESULT.
+    #: Whether the body is a JSON array of the values that the handler yielded, as in a RESULT.
     items: bool = False
     process: Figures = {}  # noqa: RUF012 - frozen
 
 
 class AnswerBegun(Event):
-    """The worker starts to stream the answer. The fields are as in a PART."""
+    """The worker has started to stream its result. The fields are those of a PART."""
 
     content_type: str
     slot: int = 0
     http: HttpResponse | None = None
     items: bool = False
-    #: The descriptor of the answer's socket.
+    #: The file descriptor of the socket that carries the stream.
     source: int = -1
 
 
 class AnswerPart(Event):
-    """A part of a streamed answer."""
+    """A chunk of a streamed result."""
 
     data: bytes
     slot: int = 0
 
 
 class BodyTaken(Event):
-    """The worker has read `size` bytes of the body so far."""
+    """The worker has consumed `size` bytes of the request body so far."""
 
     size: int
     slot: int = 0
 
 
 class Raised(Event):
-    """The handler raised an exception, or returned a value without an encoding."""
+    """The handler raised an exception, or returned a value that can't be encoded."""
 
     message: str
     exception_type: str
@@ -107,10 +109,11 @@ class Raised(Event):
 
 
 class Died(Event):
-    """A slot's worker is dead, or with `isolation: none` done with the call. `output_tail`: the end
-    of the call's output. `how`: «exited with status 3», «was killed by SIGABRT».
+    """A slot's worker has exited or, with `isolation: none`, has finished with the call.
 
-    `killed`, here and below: by SIGKILL, which always comes from outside.
+    `how` is a phrase such as "exited with status 3" or "was killed by SIGABRT". `output_tail` is
+    the end of the call's output. `killed`, here and below, means SIGKILL, which always comes from
+    outside the process.
     """
 
     how: str
@@ -121,9 +124,9 @@ class Died(Event):
 
 
 class PoolDied(Event):
-    """There will be no more workers: the process that starts them is dead.
+    """The process that starts workers has died, so there will be no more workers.
 
-    `is_crash`: that process has ended by itself, or was killed from outside.
+    `is_crash` means that it exited on its own or was killed from outside.
     """
 
     how: str
@@ -133,9 +136,9 @@ class PoolDied(Event):
 
 
 class SharedProcessCrashed(Event):
-    """The process of `isolation: none` has ended unasked, `uptime_s` after it was ready.
+    """The process of `isolation: none` exited unexpectedly, `uptime_s` after it became ready.
 
-    `count`: how many crashes the router is to count. 0: a call may be the cause.
+    `count` is the number of crashes to report to the router. It is 0 if a call may be the cause.
     """
 
     how: str
@@ -144,13 +147,13 @@ class SharedProcessCrashed(Event):
 
 
 class Terminate(Event):
-    """SIGTERM or SIGINT. `orphaned`: the starting process is gone, and won't kill the replica."""
+    """SIGTERM or SIGINT. With `orphaned`, the parent is gone instead, so no SIGKILL will follow."""
 
     orphaned: bool = False
 
 
 class Tick(Event):
-    """Time has passed."""
+    """A timer is due."""
 
 
 # Actions
@@ -162,21 +165,21 @@ class Send(Record):
 
 
 class Start(Record):
-    """Give the call to the slot's worker."""
+    """Dispatch the call to the slot's worker."""
 
     call: Call
     slot: int = 0
 
 
 class AdmitAnswer(Record):
-    """Read a streamed answer up to byte `room`."""
+    """Extend the flow control window: read the streamed result up to byte offset `room`."""
 
     room: int
     slot: int = 0
 
 
 class GiveBody(Record):
-    """Give the worker more of the body. `last`: this ends the body."""
+    """Pass a chunk of the request body to the worker. `last` marks the final chunk."""
 
     data: bytes
     last: bool
@@ -184,13 +187,13 @@ class GiveBody(Record):
 
 
 class EndStreams(Record):
-    """End the slot's streams, even if the worker still uses them."""
+    """Close the slot's streams, even if the worker is still using them."""
 
     slot: int = 0
 
 
 class Release(Record):
-    """Let the worker end after its answer."""
+    """Allow the worker to exit now that it has returned its result."""
 
     slot: int = 0
 

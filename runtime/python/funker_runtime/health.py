@@ -1,9 +1,10 @@
-"""Tells a container's health check about the loaded handler.
+"""Signals readiness to a container's health check.
 
-A swarm ends the old replica when the new task runs, and with a health check, when the new container
-is healthy. So the health check decides how long the old version serves.
+Swarm stops the old replica once the new task is running or, if there is a health check, once the
+new container is healthy. The health check therefore determines how long the old version serves.
 
-A loaded replica binds an abstract socket, which carries no data. A shell can see the socket.
+Once the handler has loaded, the replica binds an abstract Unix socket. The socket carries no data,
+but a shell command can see it in /proc/net/unix.
 """
 
 from __future__ import annotations
@@ -12,21 +13,21 @@ import contextlib
 import os
 import socket
 
-#: An abstract socket exists only in this container's network, and needs no writable directory.
+#: An abstract socket is scoped to the container's network namespace and needs no writable path.
 _SOCKET = "funker-ready"
 _PROGRAMS = ("/bin/sh", "/bin/grep", "/bin/sleep")
-#: Exits with 0 after loading. The command itself waits, as an engine takes far longer to start a
-#: command than the command takes.
+#: Exits with 0 once the handler has loaded. The command polls in a loop because the engine takes
+#: far longer to start a health check than one poll takes.
 COMMAND = f"until grep -q @{_SOCKET} /proc/net/unix; do sleep 0.2; done"
 
 
 def command() -> str:
-    """Return the shell command for the health check; empty if this container can't run it."""
+    """Return the health check's shell command, or "" if this container can't run it."""
     return COMMAND if all(os.access(program, os.X_OK) for program in _PROGRAMS) else ""
 
 
 def bind_socket() -> socket.socket | None:
-    """Return the bound socket, which must stay open. None: another replica here was first."""
+    """Bind and return the socket, which must stay open. None if another replica has bound it."""
     bound = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     with contextlib.suppress(OSError):
         bound.bind(f"\0{_SOCKET}")

@@ -1,4 +1,4 @@
-"""System calls missing in Python, and Linux features with fallbacks for other systems.
+"""System calls that Python doesn't wrap, and Linux features with fallbacks for other systems.
 
 The rest of the runtime is plain POSIX.
 """
@@ -18,23 +18,23 @@ from typing import Any
 
 _INT = struct.calcsize("i")
 
-#: Tests switch this off to run the fallbacks.
+#: Tests set this to False to exercise the fallbacks.
 LINUX = sys.platform == "linux"
 
 
 def anonymous_file(data: bytes) -> int:
-    """Return a descriptor of a nameless file in memory with `data`.
+    """Return the descriptor of an anonymous in-memory file that contains `data`.
 
-    Large bodies cross between the front and a worker like this. 64 MiB through a pipe would take
-    more than twice as long, since both sides must wake up for each 64 KiB.
+    Large bodies pass between the main process and a worker this way. Sending 64 MiB through a pipe
+    takes more than twice as long, because both sides must wake up for every 64 KiB.
     """
     if LINUX:
         fd = os.memfd_create("funker-body")
     else:
-        import tempfile  # takes 4 ms of a replica's start
+        import tempfile  # adds 4 ms to a replica's startup
 
         fd, path = tempfile.mkstemp(prefix="funker-body-")
-        os.unlink(path)  # noqa: PTH108 - pathlib costs 5 ms of a replica's start
+        os.unlink(path)  # noqa: PTH108 - pathlib adds 5 ms to startup
     view = memoryview(data)
     while view:  # write() takes at most 2 GiB at once
         view = view[os.write(fd, view) :]
@@ -42,7 +42,7 @@ def anonymous_file(data: bytes) -> int:
 
 
 def read_file(fd: int, limit: int | None = None) -> bytes:
-    """Read an anonymous file, or its beginning, and close the file."""
+    """Read an anonymous file, up to `limit` bytes if given, and close it."""
     try:
         size = os.fstat(fd).st_size
         if limit is not None:
@@ -60,7 +60,7 @@ def read_file(fd: int, limit: int | None = None) -> bytes:
 def receive(link: socket.socket, size: int, *, fds: int, flags: int = 0) -> tuple[bytes, list[int]]:
     """Receive a message of at most `size` bytes, and at most `fds` descriptors.
 
-    Like `socket.recv_fds`, which ignores `flags` in Python 3.11.
+    Replaces `socket.recv_fds`, which ignores `flags` in Python 3.11.
     """
     data, ancillary, _, _ = link.recvmsg(size, socket.CMSG_LEN(fds * _INT), flags)
     for level, kind, packed in ancillary:
@@ -76,10 +76,10 @@ def message_pair() -> tuple[socket.socket, socket.socket]:
 
 
 def die_with_parent(parent: int, grandparent: int) -> None:
-    """Have the kernel kill this process when the parent dies.
+    """Have the kernel kill this process when its parent dies.
 
-    If PID 1 ends with the parent, this isn't necessary, and saves the import of ctypes: a PID
-    namespace ends with its first process.
+    Skipped, which saves importing ctypes, if PID 1 exits with the parent: the kernel kills all
+    processes in a PID namespace when its init process exits.
     """
     if not LINUX or parent == 1 or (grandparent == 1 and _init_ends_with_its_child()):
         return
@@ -87,40 +87,41 @@ def die_with_parent(parent: int, grandparent: int) -> None:
 
 
 def all_end_with(pid: int) -> bool:
-    """Return whether the kernel kills all processes here after the end of process `pid`."""
+    """Return whether the exit of process `pid` kills every process in this PID namespace."""
     return pid == 1 or (parent(pid) == 1 and _init_ends_with_its_child())
 
 
 def parent(pid: int) -> int:
-    """Return the parent of a process. Raises `OSError` if the process is gone."""
+    """Return the pid of a process's parent. Raises `OSError` if the process is gone."""
     with open(f"/proc/{pid}/stat", "rb", buffering=0) as file:
-        # The name, in parentheses, may contain anything.
+        # The command name, in parentheses, may contain any character.
         return int(file.readall().rpartition(b")")[2].split()[1])
 
 
 def hear_of_death(parent: int, number: int) -> None:
-    """Have the kernel send this process a signal when the parent dies. Linux only."""
+    """Have the kernel send this process a signal when its parent dies. Linux only."""
     death_signal(number)()
-    if os.getppid() != parent:  # the parent died before the call
+    if os.getppid() != parent:  # the parent died before prctl took effect
         os._exit(1)
 
 
 def death_signal(number: int) -> Callable[[], int]:
-    """Return a function to request a signal at the death of the caller's parent."""
+    """Return a function that sets the calling process's parent-death signal."""
     pr_set_pdeathsig = 1
     return prepared("prctl", pr_set_pdeathsig, number)
 
 
 def adopt_orphans() -> None:
+    """Become a child subreaper, so that orphaned descendants are reparented to this process."""
     if LINUX:
         pr_set_child_subreaper = 36
         prepared("prctl", pr_set_child_subreaper, 1)()
 
 
 def prepared(name: str, *arguments: int) -> Callable[[], int]:
-    """Return a C function with arguments, for a process forked later.
+    """Bind a C function to its arguments, for a process that is forked later to call.
 
-    Finding the function and converting the arguments after the fork would copy 30 more pages of
+    Looking up the function and converting the arguments after the fork would copy 30 more pages of
     memory.
     """
     import ctypes  # most replicas never need it
@@ -142,7 +143,7 @@ def _init_ends_with_its_child() -> bool:
 
 
 def computed(pid: int) -> float:
-    """Return the CPU seconds of a process, dead or alive, before the `waitpid`. 0: unknown."""
+    """Return the CPU seconds of a running or not yet reaped process, or 0 if unknown."""
     try:
         return time.clock_gettime((~pid << 3) | 2)  # like the C library's `clock_getcpuclockid`
     except OSError:
@@ -150,7 +151,7 @@ def computed(pid: int) -> float:
 
 
 def peak_memory(pid: int) -> int:
-    """Return the peak memory of a living process in bytes. 0: unknown."""
+    """Return the peak RSS of a running process in bytes, or 0 if unknown."""
     with contextlib.suppress(OSError), open(f"/proc/{pid}/status", "rb", buffering=0) as file:
         if found := file.readall().partition(b"VmHWM:")[2]:
             return int(found.split(None, 1)[0]) * 1024
@@ -158,7 +159,7 @@ def peak_memory(pid: int) -> int:
 
 
 def memory(pid: int) -> int:
-    """Return the memory of a process and all children in bytes. 0: unknown."""
+    """Return the RSS of a process and all its descendants in bytes, or 0 if unknown."""
     with contextlib.suppress(OSError), open(f"/proc/{pid}/statm", "rb", buffering=0) as file:
         own = int(file.readall().split()[1]) * os.sysconf("SC_PAGE_SIZE")
         return own + sum(map(memory, children(pid)))
@@ -166,19 +167,19 @@ def memory(pid: int) -> int:
 
 
 def children(pid: int) -> list[int]:
-    """Return the children of a process. Some may be missing while others come and go."""
+    """Return the pids of a process's children. May miss some while others start or exit."""
     found: list[int] = []
     with contextlib.suppress(OSError):
-        for thread in os.listdir(f"/proc/{pid}/task"):  # noqa: PTH208 - pathlib is left out here
+        for thread in os.listdir(f"/proc/{pid}/task"):  # noqa: PTH208 - pathlib is slow to import
             with open(f"/proc/{pid}/task/{thread}/children", "rb", buffering=0) as file:
                 found += map(int, file.readall().split())
     return found
 
 
 def death_watch(pid: int) -> int:
-    """Return a descriptor that becomes readable at the death of child `pid`.
+    """Return a descriptor that becomes readable when the child process `pid` exits.
 
-    The end of a pipe wouldn't tell: the worker's children hold the pipe open.
+    Waiting for EOF on a pipe wouldn't work, because the worker's children keep the pipe open.
     """
     if LINUX:
         return os.pidfd_open(pid)

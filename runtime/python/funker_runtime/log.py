@@ -1,13 +1,13 @@
-"""The replica's log: the workers' output, line by line, with the id of the call.
+"""The replica's log: the workers' output, line by line, tagged with the call's id.
 
     {"time":"2026-01-31T12:00:00.123456Z","function":"add","call":"…","stream":"stdout","text":"hi"}
 
 On a terminal, or with FUNKER_LOG=plain, output passes unchanged.
 
-A thread reads the workers' output (`worker_output`) and writes the lines, so the front never waits.
-Each call may log a limited number of bytes; another line then says how many are missing. If stdout
-is blocked, the log delays the writers for `STALL_S`, and then drops their output: no call waits for
-the log.
+A background thread reads the workers' output (`worker_output`) and writes the lines, so the main
+loop never blocks. Each call may log a limited number of bytes, and a final line reports how many
+were dropped. If stdout blocks, the log applies backpressure to the workers for `MAX_STALL_S` and
+then drops their output, so that a blocked log can't hold up calls.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from typing import Protocol
 
 from funker.protocol.defaults import LOG_LINE
 
-#: Bytes to read at once.
+#: Maximum bytes per read.
 CHUNK = 65536
-#: Bytes to write at once: after poll(), so many never block (PIPE_BUF).
+#: Maximum bytes per write. After poll(), a write of up to PIPE_BUF bytes never blocks.
 WRITE = 4096
 #: The number of unwritten bytes from which to delay writers, and for how many seconds.
 BACKLOG, STALL_S = 256 * 1024, 0.1
@@ -41,7 +41,7 @@ _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
 class Source(Protocol):
-    """An output for the log's thread: see `worker_output.Output`."""
+    """An output that the log thread reads. See `worker_output.Output`."""
 
     in_hand: bool
 
@@ -53,10 +53,10 @@ class Source(Protocol):
 
 
 class Log:
-    """The thread that reads all outputs, and writes to this process's stdout and stderr.
+    """The thread that reads all worker output and writes it to this process's stdout and stderr.
 
-    `limit` is in bytes per call. The descriptor `ended` becomes readable after the end of an
-    output; `endings` returns the output.
+    `limit` is in bytes per call. When an output has been fully drained, the descriptor `drained_fd`
+    becomes readable, and `take_drained` returns that output.
     """
 
     def __init__(self, function: str, *, plain: bool, limit: int) -> None:
@@ -73,9 +73,9 @@ class Log:
         self._waiting = {1: bytearray(), 2: bytearray()}
         self._written = threading.Event()
         self._written.set()
-        # Without this lock, a task could count as written before running.
+        # Keeps `_written` from being set while a newly queued task has yet to run.
         self._handing = threading.Lock()
-        #: When too many bytes began to wait, or when stdout last took some of them.
+        #: When the buffer passed its high-water mark or last made progress. None while below it.
         self._full_since: float | None = None
         threading.Thread(target=self._run, name="log", daemon=True).start()
 
@@ -86,13 +86,13 @@ class Log:
         self.run_in_thread(lambda: self._finish(output))
 
     def end_call(self, output: Source) -> None:
-        """Read the present output of a dead worker, before another worker uses the pipes."""
+        """Drain a dead worker's output before another worker reuses its pipes."""
         self.run_in_thread(lambda: self._end_call(output))
 
     def note(self, text: str, call: str | None = None, after: Source | None = None) -> None:
-        """Log a text of the front, perhaps about a call, after the present contents of an output.
+        """Log a message from the main process, optionally tagged with a call's id. Never blocks.
 
-        Never waits.
+        Output that is pending in `after` is logged first.
         """
         if after is not None:
             self.run_in_thread(functools.partial(self._read_all, after))
@@ -108,11 +108,11 @@ class Log:
         return found
 
     def flush(self, seconds: float) -> None:
-        """Wait until all lines are written, or stdout is blocked."""
+        """Wait until all lines are written, for at most `seconds`."""
         self._written.wait(seconds)
 
     def run_in_thread(self, task: Callable[[], None]) -> None:
-        """Run a task in the log's thread, after all earlier tasks."""
+        """Run a task in the log thread, after all earlier tasks."""
         with self._handing:
             self._tasks.append(task)
             self._written.clear()
@@ -134,7 +134,7 @@ class Log:
                     self._written.set()
 
     def _ready(self) -> list[tuple[int, int]]:
-        """Wait for something to do. With too many unwritten bytes, read nothing."""
+        """Poll for work. Worker pipes are left out while backpressure applies."""
         poller = self._writable()
         poller.register(self._wake, select.POLLIN)
         delay = self._delay_left()
@@ -151,16 +151,16 @@ class Log:
         return poller
 
     def _delay_left(self) -> float:
-        """Return how many more seconds to delay writers; 0: don't."""
+        """Return the remaining seconds of backpressure, or at most 0 if there is none."""
         if self._full_since is None:
             return 0.0
         return self._full_since + STALL_S - time.monotonic()
 
     def is_blocked(self) -> bool:
-        """Return whether to drop new output, since stdout still takes nothing."""
+        """Return whether new output must be dropped because stdout is still blocked."""
         if self._full_since is None or self._delay_left() > 0:
             return False
-        # Try to write before deciding: this thread may just have lacked CPU time.
+        # Try to write before deciding: this thread may just have been starved of CPU time.
         taking = self._writable().poll(0)
         for fd, _ in taking:
             self._write(fd)
@@ -207,7 +207,7 @@ class Log:
         os.write(self._end, b"x")
 
     def line(self, text: str, *, call: str | None, stream: int) -> None:
-        """Log text without a line break at the end. Split a long text into several lines."""
+        """Log a line, given without its newline. A long line is split into several records."""
         if self._plain:
             self.raw(f"{text}\n".encode(errors="replace"), stream)
             return
@@ -224,7 +224,7 @@ class Log:
                 self._put(line, stream)
 
     def raw(self, data: bytes, stream: int) -> bool:
-        """Pass bytes on unchanged if the log is plain. Return False otherwise."""
+        """Pass bytes through unchanged if the log format is plain, and return whether it is."""
         if self._plain:
             self._put(data, stream)
         return self._plain

@@ -1,7 +1,8 @@
-"""The process with a replica's sockets, signals and clocks.
+"""The event loop of a replica's main process, which owns the sockets, signals and timers.
 
-The front turns messages, deaths of workers, signals and time into events for the state machine in
-`replica.py`, and carries out the returned actions. It decides nothing, and waits only in the poll.
+The loop turns messages, worker exits, signals and timeouts into events for the state machine in
+`replica.py`, and executes the actions that it returns. The loop makes no decisions, and blocks only
+in its poll.
 """
 
 from __future__ import annotations
@@ -59,12 +60,12 @@ if TYPE_CHECKING:
     from funker_runtime.router_connection import RouterConnection
     from funker_runtime.streams import AnswerStreams, BodyStreams
 
-#: Milliseconds to flush sent messages before exiting.
+#: How long sent messages may take to flush before the process exits.
 LINGER_MS = 1000
 
 
 class Front:
-    """`run` ends the process."""
+    """Drives the replica's state machine. `run` never returns: it exits the process."""
 
     def __init__(
         self,
@@ -95,17 +96,17 @@ class Front:
         self._socket = _listen(self._context, settings)
         self._router: RouterConnection | None = None
         if settings.router:
-            # Imported here, as a replica without a router starts sooner.
+            # Imported lazily, so that a replica without a router starts faster.
             from funker_runtime.router_connection import RouterConnection
 
             self._router = RouterConnection(settings.router, keys=client_keys(os.environ))
-        # Set by the first streamed answer and the first streamed body.
+        # Created on the first streamed result and the first streamed body, respectively.
         self._answer_streams: AnswerStreams | None = None
         self._body_streams: BodyStreams | None = None
         self._poller = zmq.Poller()
         for source in (self._socket, self._signals):
             self._poller.register(source, zmq.POLLIN)
-        self._reported = False  # see `_report`
+        self._reported = False  # see `_report_startup`
         self._health: socket.socket | None = None
         if self._lifeline is not None:
             self._lifeline.says({"worker": workers.leader})
@@ -113,8 +114,8 @@ class Front:
 
     def run(self) -> NoReturn:
         self._warm_up()
-        # The replica can become idle only now. Earlier, the warm-up would count as a caller, and
-        # the replica would wait for its ACK before exiting.
+        # Only now may the replica become idle. Any earlier, the warm-up would count as a caller,
+        # and the replica would wait for its ACK before exiting.
         self._workers.watch(self._poller)
         if self._router is not None:
             self._router.watch(self._poller)
@@ -155,7 +156,7 @@ class Front:
     def _happened(self, event: Event) -> None:
         if not self._loaded and type(event) is Loaded:
             self._loaded = True
-            gc.freeze()  # loaded objects live as long as the process
+            gc.freeze()  # objects created so far live as long as the process
             gc.enable()
         if type(event) is AnswerBegun:
             self._stream_answer(event)
@@ -199,7 +200,7 @@ class Front:
                 each.close(slot)
 
     def _report(self) -> None:
-        """Report once whether the handler has loaded, to the process that keeps this replica."""
+        """Report the outcome of loading once, to the parent process or to the health check."""
         match self._replica.state:
             case State.IDLE:
                 self._reported = True
@@ -229,7 +230,7 @@ class Front:
                 self._close_streams(slot)
             case Kill(slot):
                 self._workers.kill(slot)
-                self._close_streams(slot)  # the worker may wait for one
+                self._close_streams(slot)  # the worker may be blocked on one of them
             case Reconnect() if self._router is not None:
                 self._router.redial()
                 self._happened(PeerDisconnected(ROUTER))
@@ -243,7 +244,7 @@ class Front:
     # Peers
 
     def _receive(self) -> None:
-        # At most 16 messages: a flood mustn't delay the worker or a signal.
+        # At most 16 messages per iteration, so that a flood can't delay workers or signals.
         for _ in range(16):
             try:
                 peer, *frames = receive(self._socket)
@@ -252,14 +253,14 @@ class Front:
             try:
                 message = decode(frames)
             except ProtocolError as error:
-                # Never answer an ERROR with an ERROR: two confused peers would never stop.
+                # Never reply to an ERROR with an ERROR: two confused peers would loop forever.
                 if frames[:1] != [b"ERROR"]:
                     self._send(peer, Error(code=error.code, message=error.message))
                 continue
             self._happened(Received(peer, message))
 
     def _send(self, peer: bytes, message: Message) -> bool:
-        """Return False if the peer is gone."""
+        """Send a message. Return False if the peer is gone."""
         if peer == ROUTER:
             if self._candidate and isinstance(message, Failed):
                 return True
@@ -272,10 +273,10 @@ class Front:
             raise
         return True
 
-    # Beginning and end
+    # Startup and shutdown
 
     def _warm_up(self) -> None:
-        """Rehearse a call and send PINGs to this replica while the worker loads the handler."""
+        """Warm up with a dummy call and PINGs to this replica while the handler is loading."""
         endpoint = self._socket.getsockopt_string(zmq.LAST_ENDPOINT)
         dealer = self._context.socket(zmq.DEALER)
         dealer.connect(endpoint)
@@ -327,7 +328,7 @@ def _listen(context: zmq.Context[zmq.Socket[bytes]], settings: Settings) -> zmq.
             return sock
         except zmq.ZMQError as error:
             # The previous replica may still be closing its socket, or the address may come up soon.
-            # With a lasting error, the wait keeps the process manager from spinning.
+            # If the error is permanent, the wait prevents a tight restart loop.
             if time.monotonic() > give_up:
                 print(f"funker: can't listen on {settings.listen}: {error}", file=sys.stderr)
                 os._exit(1)

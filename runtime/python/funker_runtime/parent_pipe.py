@@ -1,16 +1,16 @@
-"""A replica's connection to the process that started it: one end of a stream socket.
+"""A replica's connection to its parent process: one end of a stream socket.
 
-FUNKER_LIFELINE is the descriptor. If the other end closes, the starting process is gone: an idle
-replica exits, a busy one finishes and holds the answer first, as after SIGTERM. The replica sends
-lines of JSON:
+FUNKER_LIFELINE holds the descriptor. EOF means that the parent is gone, and is treated like
+SIGTERM: an idle replica exits, and a busy one first finishes its call and holds the outcome for the
+caller. The replica sends lines of JSON:
 
-    {"worker": pid}     first: the worker, which leads a process group
+    {"worker": pid}     sent first: the worker, which leads a process group
     {"state": "idle"}   the replica is ready
     {"state": "failed", "message": …, "traceback": …, "killed": …}   the handler can't be loaded
     {"crash": how}      a process has crashed after it was ready
 
-FUNKER_CANDIDATE=1 marks the replica of a new version while an older version still serves. A failure
-is then only for the starting process: to callers, the function works.
+FUNKER_CANDIDATE=1 marks a replica of a new version while an older version is still serving. A load
+failure is then reported only to the parent, since the function still works for callers.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from collections.abc import Mapping
 
 
 class Lifeline:
-    """`fd` becomes readable when the other end closes."""
+    """The replica's end of the connection. `fd` becomes readable when the parent's end closes."""
 
     def __init__(self, fd: int, *, candidate: bool) -> None:
         self.fd = fd
@@ -31,12 +31,12 @@ class Lifeline:
 
     def says(self, fields: dict[str, object]) -> None:
         line = json.dumps(fields).encode() + b"\n"
-        with contextlib.suppress(OSError):  # other end closed: `fd` reports this, too
+        with contextlib.suppress(OSError):  # the parent is gone, which polling `fd` detects
             os.write(self.fd, line)
 
 
 def lifeline(environ: Mapping[str, str]) -> Lifeline | None:
-    """Return the connection from the environment, if any."""
+    """Return the connection that FUNKER_LIFELINE names, or None if there is none."""
     try:
         fd = int(environ["FUNKER_LIFELINE"])
         os.fstat(fd)

@@ -1,30 +1,32 @@
-"""The life of a replica, as a pure state machine: events in, actions out, no clock, no sockets.
+"""A replica's lifecycle as a pure state machine: events in, actions out, no clock, no sockets.
 
-    BOOT ─loaded─► IDLE ─CALL─► RUNNING ─outcome─► HOLDING ─ACK, caller gone─► LEAVING ─► exit 0
+    BOOT ─loaded─► IDLE ─CALL─► RUNNING ─outcome─► HOLDING ─ACK, caller gone─► DRAINING ─► exit 0
       │              └───────────────────SIGTERM──────────────────────────────────┘
       └─can't load─► FAILED ─5 s, SIGTERM─► exit 1
 
-A replica has slots, each for one call at a time (`slot.py`). With `isolation: container` there is a
-single slot for a single call. Otherwise each slot gets a worker for the next call, and the replica
-moves between IDLE and RUNNING until SIGTERM. A replica with a free slot is IDLE.
+A replica has slots, each of which runs one call at a time (`slot.py`). With `isolation: container`
+there is one slot, which runs a single call. Otherwise each slot gets a worker for its next call,
+and the replica alternates between IDLE and RUNNING until SIGTERM. It is IDLE while any slot is
+free.
 
 Invariants:
 
-- Only this file and `slot.py` change states. The front only carries out the actions.
-- The replica keeps the outcome of each accepted call for a while. A repeated CALL repeats ACCEPT or
-  the outcome, and starts nothing.
-- After «idle», a peer gets a BYE before the process ends, and time to receive the BYE. The replica
-  never accepts a CALL that crosses with a BYE, and the caller can rely on that.
-- The router is a peer like any other, with three exceptions. A router's outage doesn't cancel
-  calls, as the router returns. The router gets READY instead of asking with PING. And the router
-  gets ACCEPT only for calls longer than `ACCEPT_S`.
-- A process that ends while it waits for a call has crashed. The replica logs the crash, and reports
+- Only this module and `slot.py` change state. The main loop only executes the actions.
+- The replica holds the outcome of each accepted call until it is acknowledged or expires. A
+  duplicate CALL gets the ACCEPT or the outcome again, and starts nothing.
+- A peer that has seen the replica as idle gets a BYE, and time to receive it, before the process
+  exits. A CALL that crosses with a BYE is never accepted, and callers can rely on that.
+- The router is a peer like any other, with three exceptions. A router outage doesn't cancel calls,
+  because the router will be back. The router is sent READY instead of probing with PING. And it is
+  sent ACCEPT only for calls that are still running after a short delay.
+- A process that exits while it waits for a call has crashed. The replica logs the crash and reports
   it to the router before any BYE.
-- SIGTERM never interrupts a call: the replica is LEAVING only after all running calls and held
-  outcomes. Without a router at that moment, the replica waits for the next router for a while, and
-  reports its calls: all others from the last router never arrived, and haven't run.
-- A visit has no time limit, and its end may get lost. So the replica keeps reminding router and
-  gateway of each visit. After SIGTERM, the replica ends its visits itself if no router can.
+- Shutdown is graceful: SIGTERM never interrupts a call, and DRAINING begins only when no running
+  calls or held outcomes are left. If no router is connected then, the replica waits a while for the
+  next one and reports its calls. That proves that the previous router's other calls never ran here.
+- A lease has no time limit, and the message that ends it may be lost. The replica therefore keeps
+  reminding the router and the gateway of each lease. After SIGTERM, the replica ends its leases
+  itself if no router is left to do so.
 """
 
 from __future__ import annotations
@@ -84,24 +86,25 @@ from funker_runtime.slot import BEAT_S, DEATH_S, GONE_S, Run, Slot, Worker
 if TYPE_CHECKING:
     from funker_runtime.settings import Settings
 
-#: Seconds instead of `FAILED_S` after a kill during loading, if a supervisor delays the restart:
-#: enough to tell the router.
+#: How long a replica that was killed while loading stays FAILED, if its parent applies the restart
+#: backoff. Just long enough to notify the router.
 KILLED_S = 0.5
-#: Seconds after which the death of a waiting worker is an accident, and not a broken handler. The
-#: replica then exits at once to make room for the next, instead of reporting a failure.
+#: Uptime after which an idle worker's death counts as transient rather than as a broken handler.
+#: The replica then exits at once so that it is replaced, instead of reporting a load failure.
 STEADY_S = 1.0
-#: Seconds of loading from which a health check pays for a replica with a single call: the engine
-#: needs 50 ms of CPU time for each check.
+#: A single-call replica recommends a health check only if loading took at least this long, because
+#: each check costs the engine 50 ms of CPU time.
 SLOW_S = 1.0
-#: Seconds after SIGTERM to wait for a router that relies on this replica. An engine kills the
-#: container after 10 s by default. Without such a limit, the replica waits HOLD_S, as long as a
-#: router may ask.
+#: How long to wait after SIGTERM for a router that relies on this replica. By default the engine
+#: kills the container after 10 s. An orphaned replica won't be killed, so it waits as long as it
+#: would hold an outcome, which covers the time in which a router may query it.
 ROUTER_S = 8.0
-#: The limit of running calls and unacknowledged outcomes, or twice the number of slots if larger.
+#: Maximum running calls plus unacknowledged outcomes. Raised to twice the slots if that is more.
 MAX_HELD = 256
-#: What to do about a body or an answer above the limit.
+#: The hint for an oversized request body or result.
 LARGE_HINT = "stream it, or deploy the function with a larger `--max-body`"
-#: Calls to remember after forgetting the outcomes: a router may still ask for some seconds.
+#: How many call ids are remembered after their outcomes are dropped. A router may still query them
+#: for a few seconds.
 REMEMBERED = 4096
 
 
@@ -115,12 +118,12 @@ class State(Enum):
 
 
 class Replica:
-    """Takes events, and returns the actions.
+    """The state machine: `on` takes an event and returns the actions to execute.
 
     All times are seconds on one monotonic clock. `wakeup` returns when the next `Tick` is due.
-    `kept`: a supervisor process starts the next replica and may delay the start, so a failed
-    replica needn't wait before exiting. `health_check` is the recommended command for this
-    container.
+    `supervised` means that a parent process starts the next replica and applies the restart
+    backoff, so a failed replica needn't wait before it exits. `health_check` is the command that
+    the replica recommends for its container.
     """
 
     def __init__(
@@ -132,7 +135,7 @@ class Replica:
         kept: bool = False,
         health_check: str = "",
     ) -> None:
-        # BOOT, LEAVING, FAILED, or IDLE for a replica in service; `state` tells more.
+        # BOOT, DRAINING, FAILED, or IDLE for any replica in service. `state` refines IDLE.
         self._stage = State.BOOT
         self._identity = identity
         self._peers = IdlePeers()
@@ -140,7 +143,7 @@ class Replica:
         self._router = RouterPresence()
         self._settings = settings
         self._kept = kept
-        #: Whether the replica takes a single call.
+        #: Whether the replica exits after a single call.
         self._once = settings.isolation == "container"
         self._health_check = health_check
         self._residue = ""
@@ -150,27 +153,29 @@ class Replica:
         self._failure = LoadFailed("", "")
         self._failed_until = 0.0
         self._ready_at = 0.0
-        #: How a process last crashed after it was ready, for trials. Empty: none has.
+        #: How a process last crashed after it became ready, or "". Read by preflight checks.
         self.crash = ""
         slots = settings.slots or SHARED_SLOTS
         self._slots = [Slot(number, once=self._once, now=now) for number in range(slots)]
-        # The running and held calls. In a closed replica, the last call stays until the process
-        # ends.
+        # Running calls and calls with a held outcome, by id. In a closed replica, the last call
+        # stays here until the process exits.
         self._runs: dict[str, Run] = {}
-        # No call and no slot is due earlier. This saves checking a thousand of them.
+        # A lower bound on the next timer of any call or slot. Saves scanning thousands of them.
         self._quiet_until = NEVER
         for slot in self._slots:
             self._note(slot)
-        # Whether the replica takes no more calls.
+        # Whether the replica has stopped accepting calls.
         self._closed = False
-        # Whether because of SIGTERM; how long to wait for peers; and when to exit without them.
+        # Whether it was closed by SIGTERM.
         self._dismissed = False
+        # How long to wait for a router while draining.
         self._leaving_s = ROUTER_S
+        # When a draining replica exits at the latest.
         self._exit_by = 0.0
 
     @property
     def state(self) -> State:
-        """The state for others: a replica in service is IDLE with any free slot."""
+        """The externally visible state. A replica in service is IDLE while any slot is free."""
         if self._stage is not State.IDLE or self._is_free():
             return self._stage
         ended = self._runs and all(run.outcome is not None for run in self._runs.values())
@@ -226,8 +231,8 @@ class Replica:
                 self._leaving_s = HOLD_S if orphaned else ROUTER_S
                 self._on_terminate(now)
             case Tick():
-                # Not after other events: a worker that seems late may have ended, and the next
-                # event may bring another.
+                # Timers run only on a Tick, not after other events: a worker that looks overdue may
+                # already have exited, and the next event may bring its replacement.
                 self._on_time(now)
         if self._stage is State.LEAVING:
             heard = self._peers.have_heard(now) and not self._is_awaited(now)
@@ -237,13 +242,12 @@ class Replica:
 
     @property
     def failure(self) -> dict[str, Any]:
-        """Why the handler can't be loaded: `message`, `traceback`, and whether the process was
-        `killed`."""
+        """Why the handler failed to load: `message`, `traceback` and `killed`."""
         why = self._failure
         return {"message": why.message, "traceback": why.traceback, "killed": why.killed}
 
     def wakeup(self) -> float:
-        """When the next `Tick` is due at the latest."""
+        """Return the latest time at which the next `Tick` must be delivered."""
         return min(self._due(), self._router.due())
 
     def _due(self) -> float:
@@ -258,7 +262,7 @@ class Replica:
                 return self._quiet_until
 
     def _note(self, changed: Run | Slot) -> None:
-        """Note when a call or slot is due. Call this after each change."""
+        """Schedule the next timer of a call or slot. Call this after every change to either."""
         self._quiet_until = min(self._quiet_until, changed.due())
 
     def _on_message(self, peer: bytes, message: Message, now: float) -> None:
@@ -298,10 +302,10 @@ class Replica:
                     why = "the caller cancelled it"
                     self._stop_call(run, Error(code="cancelled", message=why), now)
             case _:
-                pass  # for other kinds of peers
+                pass  # these messages are meant for other kinds of peers
 
     def _refuse_caller(self, peer: bytes, message: Message) -> None:
-        """Answer a caller if only the router may call."""
+        """Handle a direct caller's message when only the router may call."""
         identity = self._identity
         match message:
             case Ping(number=number):
@@ -349,7 +353,7 @@ class Replica:
             if run.caller != peer:
                 continue
             if peer == ROUTER:
-                run.accept_at = NEVER  # the next READY names this call
+                run.accept_at = NEVER  # the next READY lists this call instead
             elif run.caller_gone_at is None:
                 run.caller_gone_at = now
                 self._note(run)
@@ -358,7 +362,7 @@ class Replica:
         return self._stage is State.IDLE and next(self._free_slots(), None) is not None
 
     def _free_slots(self) -> Iterator[Slot]:
-        """Return the slots with room for a call."""
+        """Return the slots that can accept a call."""
         if self._closed or len(self._runs) >= max(MAX_HELD, 2 * len(self._slots)):
             return iter(())
         return (slot for slot in self._slots if slot.is_free)
@@ -373,11 +377,11 @@ class Replica:
         else:
             self._note(run)
         if self._once:
-            self._peers.forget(peer)  # this peer knows already
+            self._peers.forget(peer)  # the caller needs no BYE
             self._close(now)
 
     def _start(self, slot: Slot, run: Run, now: float) -> None:
-        # Start first: the ACCEPT takes time, and the caller sees no difference.
+        # Start the worker first: sending ACCEPT takes time, and the caller can't tell the order.
         self._actions.append(slot.start(now))
         if run.caller != ROUTER:
             self._send(run.caller, self._identity.accept(run.call.id))
@@ -413,7 +417,7 @@ class Replica:
         run = slot.run
         if run is None or run.started_at is None or not run.is_undecided:
             return
-        if not run.call.stream or run.stream is not None:  # never from a handler of this runtime
+        if not run.call.stream or run.stream is not None:  # this runtime's workers never do this
             self._actions.append(Kill(slot.number))
             return
         from funker.protocol.flow_control import Outflow
@@ -436,7 +440,7 @@ class Replica:
         self._send(run.caller, part)
 
     def _on_answer_read(self, run: Run, more: More, now: float) -> None:
-        """The caller has read more of the answer."""
+        """Handle MORE: the caller has consumed more of the streamed result."""
         if run.stream is None:
             return
         has_grown = run.stream.more(more.seen, more.room)
@@ -447,11 +451,11 @@ class Replica:
             self._actions.append(AdmitAnswer(more.room, run.slot.number))
 
     def _on_body_part(self, run: Run, part: Part, now: float) -> None:
-        """The caller has sent a part of the body."""
+        """Handle PART: the caller has sent a chunk of the request body."""
         if run.body is None or run.slot is None or run.body.is_whole:
             return
         if part.body and part.at >= run.room:
-            return  # more than the replica asked for
+            return  # beyond the flow control window
         if (data := run.body.take(part)) is None:
             if run.body.is_new_gap():
                 self._ask_for_body(run, again=True)
@@ -460,7 +464,7 @@ class Replica:
             self._actions.append(GiveBody(data, part.last, run.slot.number))
 
     def _on_body_taken(self, run: Run | None, size: int, now: float) -> None:
-        """The worker has read more of the body."""
+        """Extend the upload window as the worker consumes the request body."""
         if run is None or run.body is None or not run.is_undecided:
             return
         from funker.protocol.flow_control import WINDOW
@@ -476,7 +480,7 @@ class Replica:
         self._send(run.caller, more)
 
     def _repeat_messages(self, run: Run) -> None:
-        """Repeat all messages that the caller may have missed."""
+        """Retransmit the chunks and the outcome that the caller may have missed."""
         for part in run.stream.again() if run.stream is not None else ():
             self._send(run.caller, part)
         if run.outcome is not None:
@@ -506,7 +510,7 @@ class Replica:
         self._finish(run, outcome, now)
 
     def _fail_call(self, run: Run, verdict: Error, now: float) -> None:
-        """Fail a call. The dying worker may still have output for the error."""
+        """Fail a call, but delay the outcome until the dying worker's last output has arrived."""
         run.verdict = verdict
         run.verdict_by = now + DEATH_S
         self._note(run)
@@ -527,7 +531,7 @@ class Replica:
         slot.note_death(now)
         self._note(slot)
         if self._once and (self._stage is State.BOOT or (self._stage is State.IDLE and unused)):
-            # Idle workers die because of a background thread, or for lack of memory.
+            # An idle worker can die because of a background thread, or an out-of-memory kill.
             accident = death.killed or self._kept or now >= self._ready_at + STEADY_S
             if self._stage is State.IDLE and accident:
                 self._status = 1
@@ -548,13 +552,13 @@ class Replica:
             slot.answered = None
 
     def _on_idle_death(self, death: Died | PoolDied, uptime_s: float) -> None:
-        """Report the death of a process that ran no call."""
+        """Report the death of a process that wasn't running a call."""
         # A call in another slot may have used up the replica's memory.
         has_calls = any(slot.worker in (Worker.BUSY, Worker.ENDING) for slot in self._slots)
         self._report_crash(death.how, uptime_s, 0 if death.killed and has_calls else 1)
 
     def _report_crash(self, how: str, uptime_s: float, count: int) -> None:
-        """Log a crash, and have the router count it unless `count` is 0."""
+        """Log a crash, and report it to the router unless `count` is 0."""
         if self._stage is not State.IDLE or self._closed:
             return
         cause = "" if count else ", perhaps because of a call"
@@ -577,7 +581,7 @@ class Replica:
         run.outcome = outcome
         if run.call.body:  # frees memory
             run.call = run.call.replace(body=None)
-        # A gateway that has lost its router needs no answer to a visit.
+        # A gateway that has lost its router doesn't need the outcome of a lease.
         held = GONE_S if run.call.visit else max(HOLD_S, run.call.keep_ms / 1000)
         run.hold_until = now + held
         run.accept_at = NEVER
@@ -590,7 +594,7 @@ class Replica:
         self._send(run.caller, outcome)
 
     def _forget_outcome(self, run: Run, now: float) -> None:
-        """Forget an outcome after the last question for it."""
+        """Drop an outcome that has been acknowledged, has expired, or has no caller any more."""
         if self._closed and len(self._runs) == 1:
             self._leave(now)
             return
@@ -598,7 +602,7 @@ class Replica:
         self._ledger.is_over(run.call)
 
     def _return_call(self, run: Run, now: float) -> None:
-        """Return a call without a worker to the caller, as certainly not accepted."""
+        """Reject a call that never got a worker with BUSY, which guarantees that it didn't run."""
         del self._runs[run.call.id]
         if run.slot is not None:
             run.slot.free(now)
@@ -623,7 +627,7 @@ class Replica:
                 pass
 
     def _on_pool_died(self, failure: LoadFailed, now: float) -> None:
-        """Finish running calls, and exit: a fresh replica is better than one without workers."""
+        """Finish the running calls and exit, so that a replica with workers replaces this one."""
         if self._stage is State.BOOT:
             self._fail(failure, now)
         elif self._stage is State.IDLE:
@@ -654,11 +658,11 @@ class Replica:
             self._actions += slot.release()
 
     def _is_relied_on(self, now: float) -> bool:
-        """Return whether a router, present or next, must learn about the end of this replica."""
+        """Return whether the current or next router must be notified that this replica exits."""
         return self._dismissed and self._router.relies(now)
 
     def _is_awaited(self, now: float) -> bool:
-        """Return whether a router may still have to learn which calls aren't here."""
+        """Return whether a router may still need to learn which calls never arrived here."""
         return self._is_relied_on(now) or (self._dismissed and self._router.is_new)
 
     def _exit(self, status: int) -> None:
@@ -719,13 +723,13 @@ class Replica:
                 self._send(run.caller, self._identity.pong(0, "busy"))
 
     def _announce(self, now: float) -> None:
-        """Tell the router about this replica and the calls here."""
+        """Send the router READY with this replica's calls, or FAILED if loading has failed."""
         if not self._router.is_up:
             return
         if self._stage is State.FAILED:
             self._send(ROUTER, self._identity.failed(**self.failure))
             return
-        # Only started calls: the others may still be returned.
+        # List only started or finished calls. The others may still be rejected with BUSY.
         ours = [run for run in self._runs.values() if run.caller == ROUTER]
         held = [run for run in ours if run.started_at is not None or run.outcome is not None]
         in_service = self._stage is State.IDLE and not (self._closed and not held)
@@ -748,11 +752,11 @@ class Replica:
         self._send(ROUTER, ready)
         for run in held:
             run.accept_at = NEVER
-        if self._closed:  # a router without this BYE would count on the replica
+        if self._closed:  # without this BYE, the router would dispatch calls to the replica
             self._send_bye(now)
 
     def _send_output(self, run: Run, output_tail: str) -> None:
-        """Send the output after an answer. An error already contains the output."""
+        """Send the router the output of a successful call. An ERROR already includes it."""
         if run.caller == ROUTER and output_tail and isinstance(run.outcome, Result):
             self._send(ROUTER, Output(id=run.call.id, text=output_tail))
 
@@ -776,6 +780,6 @@ class Replica:
 
 
 def _death_before_call(death: Died | PoolDied) -> LoadFailed:
-    """Describe the death of a process before any call."""
+    """Convert a process's death before any call into a load failure."""
     message = f"the function's process {death.how} before any call"
     return LoadFailed(message, death.output_tail, death.killed)

@@ -1,10 +1,10 @@
-"""The limits of each call's process: FUNKER_ULIMITS.
+"""Resource limits (ulimits) for each call's process, from FUNKER_ULIMITS.
 
-as      bytes of address space: beyond it, MemoryError
-cpu     seconds of CPU time: beyond it, SIGXCPU, then SIGKILL
-fsize   bytes of one file: beyond it, OSError (EFBIG)
-nofile  open descriptors
-nproc   processes of the user, on the whole machine; doesn't bind root
+as      address space in bytes; exceeding it raises MemoryError
+cpu     CPU time in seconds; exceeding it sends SIGXCPU, then SIGKILL
+fsize   size of a file in bytes; exceeding it raises OSError (EFBIG)
+nofile  open file descriptors
+nproc   the user's processes on the whole machine; not enforced for root
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ NAMES = ("as", "cpu", "fsize", "nofile", "nproc")
 
 
 def parse(text: str) -> dict[str, int]:
-    """Return the limits in a text such as "as=268435456,cpu=10". Raises `ValueError`."""
+    """Parse limits such as "as=268435456,cpu=10". Raises `ValueError`."""
     limits = {}
     for part in filter(None, (part.strip() for part in text.split(","))):
         name, equals, value = part.partition("=")
@@ -31,10 +31,10 @@ def parse(text: str) -> dict[str, int]:
 
 
 def impose(limits: Mapping[str, int]) -> None:
-    """Set limits for this process and its children, for good.
+    """Irreversibly set limits for this process and its children.
 
-    Never raises a present limit. Ignores limits unknown to the system: macOS has none of the
-    address space. Raises `OSError`.
+    Never raises an existing hard limit. Ignores limits that the system doesn't support, such as the
+    address space on macOS. Raises `OSError`.
     """
     if not limits:
         return

@@ -1,4 +1,4 @@
-"""The connection to the router. The replica connects, and needs no open port."""
+"""The connection to the router. It is outbound, so the replica needs no open port."""
 
 from __future__ import annotations
 
@@ -12,23 +12,23 @@ from funker.protocol.heartbeat import Connected
 from funker.protocol.key_files import Keys
 from funker_runtime.events import ROUTER, Event, Received, RouterConnected
 
-#: The longest time between two tries to connect, in milliseconds. Each try looks the name up again.
+#: Maximum interval between connection attempts. Each attempt resolves the router's name again.
 RECONNECT_MAX_MS = 500
-#: Refusals before the log mentions them.
+#: A refused handshake is logged only after this many refusals.
 PATIENCE = 5
 
 
 class RouterConnection(Connection):
-    """A connection with the replica's events. Raises like `Connection`."""
+    """A `Connection` that yields the replica's events. Raises the same errors as `Connection`."""
 
-    # The replica itself keeps the parts of an answer for the caller. ZeroMQ's queue would hold
-    # another copy for each slow caller.
+    # Zero-copy threshold, in bytes. The replica already keeps a result's chunks for retransmission,
+    # and ZeroMQ's queue would otherwise hold a second copy for each slow caller.
     shares_from = 64 * 1024
 
     def __init__(self, address: str, *, keys: Keys | None) -> None:
         super().__init__(
             address,
-            # Secret: a peer with this name could take the replica's place.
+            # The routing id is a secret: a peer that knew it could impersonate this replica.
             name=b"R" + os.urandom(8).hex().encode(),
             keys=keys,
             reconnect_max_ms=RECONNECT_MAX_MS,
@@ -37,20 +37,20 @@ class RouterConnection(Connection):
         self._complained = False
 
     def wakeup(self) -> float:
-        """When `events` has something to do at the latest."""
+        """Return the latest time at which `events` must be called."""
         return self.dial_at
 
     def events(self, ready: dict[object, int]) -> Iterator[Event]:
-        """Return what happened, given a poll's result."""
+        """Yield the pending events, given the result of a poll."""
         changes = self.changes() if self.monitor in ready else []
         if changes and self.refusal and not 0 < self.refusals < PATIENCE and not self._complained:
-            # Only once: nothing else here reports this.
+            # Log this once. Nothing else in the replica reports it.
             self._complained = True
             about = f"the router {self.address} won't have this replica: {self.refusal}"
             print(f"funker: {about}", file=sys.stderr, flush=True)
         if changes or self.dealer in ready:
-            # Messages of the previous connection first: then the next READY names all calls in this
-            # replica.
+            # Deliver the previous connection's messages first, so that the next READY lists every
+            # call in this replica.
             for message in self.messages():
                 yield Received(ROUTER, message)
         if Connected() in changes:

@@ -1,4 +1,4 @@
-"""Gives a local replica files of its own to write to, as a container has."""
+"""Gives a local replica a private, writable copy of its files, as a container would have."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from pathlib import Path
 
 
 def enter_copy(snapshot: str, scratch: str) -> None:
-    """Copy a snapshot into the replica's scratch directory, and go on in the copy."""
+    """Copy a snapshot to the replica's scratch directory, and change into the copy."""
     copy = Path(scratch, "files")
     inside = Path.cwd().relative_to(Path(snapshot).resolve())
-    # Compiled modules would hide changes of their sources.
+    # Stale bytecode would mask changes to the source files.
     shutil.copytree(snapshot, copy, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
     for path in (copy, *copy.rglob("*")):
         if not path.is_symlink():

@@ -1,37 +1,37 @@
-"""The settings of a replica, from variables and from what it finds out about itself.
+"""A replica's settings and identity, from environment variables and DNS.
 
-FUNKER_FUNCTION   the function's name (what the network's DNS calls this address)
-FUNKER_ALIASES    more names that callers may use, separated by commas
+FUNKER_FUNCTION   the function's name (the reverse DNS name of the replica's address)
+FUNKER_ALIASES    additional names that callers may use, separated by commas
 FUNKER_HANDLER    the handler, as `module:callable` (handler:handle)
-FUNKER_COMMAND    the program to run instead of a handler: words, or a JSON array of them. The
-                  container's arguments can set it, too
-FUNKER_CONTENT_TYPE  the content type of a program's answers (guessed)
+FUNKER_COMMAND    the program to run instead of a handler, as shell words or a JSON array. The
+                  container's arguments can also set it
+FUNKER_CONTENT_TYPE  the content type of a program's output (guessed)
 FUNKER_SERVER_PORT  the program is an HTTP server on this port, and gets calls as requests
-FUNKER_JAVASCRIPT  the Node.js that runs a handler in JavaScript
+FUNKER_JAVASCRIPT  the Node.js executable that runs a JavaScript handler
 FUNKER_TIMEOUT    how long a call may run: 500ms, 30s, 5m, 1h (60s)
-FUNKER_MAX_STREAM  how long a web server may pause its answer (15m)
+FUNKER_MAX_STREAM  how long a web server may pause in the middle of a response (15m)
 FUNKER_LOAD_TIMEOUT  how long the handler may take to load (120s)
-FUNKER_MAX_BODY   the largest body of a call or an answer, in bytes (16777216)
-FUNKER_LISTEN     where direct calls arrive, as a ZeroMQ endpoint
+FUNKER_MAX_BODY   the maximum size of a request body or result, in bytes (16777216)
+FUNKER_LISTEN     the ZeroMQ endpoint for direct calls
                   (`tcp://*:5570` in a container, else `tcp://127.0.0.1:5570`)
 FUNKER_ROUTER     the router, as `host:port`, or `direct` for none
                   (`funker-router`, if there is a key)
 FUNKER_KEY_FILE   the file with the key for the router (`/run/secrets/funker-client-key`)
-FUNKER_URL        where the function calls other functions over HTTP
+FUNKER_URL        the gateway URL through which the function calls other functions
                   (`http://funker-gateway:8080`, if there is a key)
-FUNKER_FUNCTION_IMAGE  the image's name, for the history of calls
-FUNKER_REPLICA    the replica's name in answers and logs (the task's or the host's name)
-FUNKER_ISOLATION  `container`: the replica takes one call and exits. `process`: the replica stays,
-                  and each call has a fresh process. `none`: the handler's process stays, too
+FUNKER_FUNCTION_IMAGE  the image's name, for the call history
+FUNKER_REPLICA    the replica's name in results and logs (the task's or the host's name)
+FUNKER_ISOLATION  `container`: the replica runs one call and exits. `process`: the replica keeps
+                  running, and each call gets a fresh process. `none`: all calls share one process
 FUNKER_SLOTS      with `process` and `none`: how many calls run at once (`process`: one for each CPU
                   that the replica may use; `none`: 1, or 100 for `async def`, JavaScript and HTTP
                   servers)
-FUNKER_MAX_CALLS  with `none`: replace the handler's process after so many calls (never)
-FUNKER_MAX_MEMORY  with `none`: replace the handler's process when it uses so many bytes (never)
-FUNKER_ULIMITS    limits of each call's process: `as=BYTES,cpu=SECONDS,fsize=BYTES,nofile=N,nproc=N`
+FUNKER_MAX_CALLS  with `none`: recycle the handler's process after this many calls (never)
+FUNKER_MAX_MEMORY  with `none`: recycle the handler's process when it uses this many bytes (never)
+FUNKER_ULIMITS    resource limits per call: `as=BYTES,cpu=SECONDS,fsize=BYTES,nofile=N,nproc=N`
 FUNKER_WRITABLE   with `process`: paths that calls may write to and share, separated by colons
 FUNKER_INTERNET   `False`: the handler gets no sockets, no token and no key
-FUNKER_LOG        how lines are logged: `json` or `plain` (`json`; on a terminal `plain`)
+FUNKER_LOG        the log format: `json` or `plain` (`json`; on a terminal `plain`)
 FUNKER_LOG_LIMIT  how many bytes a call may log (1048576)
 """
 
@@ -54,18 +54,18 @@ from funker.protocol.key_files import client_keys, takes_direct_calls
 from funker.protocol.messages import MAX_BODY, REPLICA_PORT
 from funker_runtime import linux
 
-#: The handler of an image without FUNKER_HANDLER.
+#: Used if FUNKER_HANDLER isn't set.
 DEFAULT_HANDLER = "handler:handle"
-#: The swarm's gateway, on the network `funker`.
+#: The gateway's address on the swarm's `funker` network.
 GATEWAY_URL = "http://funker-gateway:8080"
-#: Bytes that a call may log by default.
+#: The default limit on a call's log output, in bytes.
 LOG_LIMIT = 1024 * 1024
 
 _UNITS = {"": 1.0, "ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 
 class SettingError(Exception):
-    """Raised for an invalid variable, with its name and the expected value."""
+    """Raised for an invalid variable. The message names it and the expected value."""
 
 
 class Settings(NamedTuple):
@@ -76,35 +76,35 @@ class Settings(NamedTuple):
     max_body: int = MAX_BODY
     listen: str = f"tcp://127.0.0.1:{REPLICA_PORT}"
     router: str = ""
-    #: Whether callers may connect without the router.
+    #: Whether callers may bypass the router.
     direct: bool = True
     log: str = "json"
     log_limit: int = LOG_LIMIT
     isolation: str = "container"
-    #: 0: the handler decides.
+    #: 0 means that the kind of handler determines the number.
     slots: int = 1
-    #: Limits of the handler's process. 0: no limit.
+    #: Thresholds for recycling the handler's process. 0 means no limit.
     max_calls: int = 0
     max_memory: int = 0
     ulimits: Mapping[str, int] = {}
     writable: tuple[str, ...] = ()
     internet: bool = True
-    #: The HTTP port of the program. 0: the program isn't a server.
+    #: The program's HTTP port, or 0 if the program isn't a server.
     server_port: int = 0
 
     @property
     def is_in_container(self) -> bool:
-        """Whether the replica has a network of its own, and so listens on all addresses."""
+        """Whether the replica has its own network namespace, and so listens on all addresses."""
         return self.listen.startswith("tcp://*")
 
     @property
     def takes_visits(self) -> bool:
-        """Whether gateways may send requests to the server themselves. They don't count calls."""
+        """Whether gateways may proxy to the server directly, which would bypass `max_calls`."""
         return self.server_port > 0 and self.isolation == "none" and not self.max_calls
 
 
 def read_settings(environ: Mapping[str, str]) -> Settings:
-    """Return the settings in an environment. Raises `SettingError`."""
+    """Read the settings from environment variables. Raises `SettingError`."""
     isolation = _isolation(environ)
     return Settings(
         handler=environ.get("FUNKER_HANDLER") or DEFAULT_HANDLER,
@@ -129,13 +129,13 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
 
 
 def time_limit_ms(call: Mapping[str, Any]) -> float:
-    """Return how long a call may run in this process's replica."""
+    """Return a call's timeout: the replica's, or the caller's if that is shorter."""
     own = 1000 * _seconds(os.environ, "FUNKER_TIMEOUT", TIMEOUT_S)
     return min(own, call.get("timeout_ms") or own)
 
 
 def own_token(environ: Mapping[str, str]) -> str:
-    """Return the function's token for HTTP, or "" without a gateway or a key.
+    """Return the function's HTTP token, or "" if there is no gateway or no key.
 
     Raises `Unauthorized`.
     """
@@ -166,7 +166,7 @@ def _slots(environ: Mapping[str, str], isolation: str) -> int:
 
 
 def _cpus() -> int:
-    """Return the CPUs for this process, by its affinity and its control group's quota."""
+    """Return the CPUs available to this process, given its affinity and cgroup quota."""
     cpus = len(os.sched_getaffinity(0))
     with contextlib.suppress(OSError, ValueError), open("/sys/fs/cgroup/cpu.max") as file:
         quota, period = file.read().split()
@@ -177,7 +177,7 @@ def _cpus() -> int:
 def _ulimits(environ: Mapping[str, str]) -> Mapping[str, int]:
     if not (text := environ.get("FUNKER_ULIMITS")):
         return {}
-    from funker_runtime import rlimits  # imported late: most functions have no limits
+    from funker_runtime import rlimits  # imported lazily: most functions have no limits
 
     try:
         return rlimits.parse(text)
@@ -216,34 +216,34 @@ def _log(environ: Mapping[str, str]) -> str:
 def _router(environ: Mapping[str, str]) -> str:
     try:
         if address := router_address(environ):
-            client_keys(environ)  # so that callers are told about an invalid key file
+            client_keys(environ)  # validate now, so that callers learn of an invalid key file
     except FunkerError as error:
         raise SettingError(f"{error.message}: {error.hint}" if error.hint else str(error)) from None
-    # The replica of a local trial may call other functions, but must get no calls.
+    # A local preflight replica may call other functions, but must not receive calls.
     return "" if environ.get("FUNKER_TRIAL") else address
 
 
 def endpoint(environ: Mapping[str, str]) -> str:
-    """Return where the replica listens. Never fails, so that callers get other settings' errors."""
+    """Return the endpoint to listen on. Never raises, so other setting errors can reach callers."""
     host = "*" if _in_container() else "127.0.0.1"
     return environ.get("FUNKER_LISTEN") or f"tcp://{host}:{REPLICA_PORT}"
 
 
 def identity(environ: Mapping[str, str], default: str, token: str = "") -> Identity:
-    """Return the replica's names, session and image. Without FUNKER_FUNCTION, ask the network's
-    DNS.
+    """Return the replica's names, session and image.
 
-    Stack files don't tell a service its name. DNS does, and so a function that has inherited
-    another's address can't answer for it.
+    Without FUNKER_FUNCTION, the name comes from a reverse DNS lookup, because stack files don't
+    pass a service its own name. Knowing the name keeps a function that has inherited another's
+    address from serving that function's calls.
     """
     function = environ.get("FUNKER_FUNCTION", "")
     replica = environ.get("FUNKER_REPLICA", "")
     if not function:
-        from funker.protocol import dns  # most replicas know their name
+        from funker.protocol import dns  # most replicas have FUNKER_FUNCTION
 
         known = dns.await_own_name()
         function, _, rest = known.partition(".")
-        # In a swarm an address is named service.slot.task.network, elsewhere container.network.
+        # The DNS name is service.slot.task.network in a swarm, and container.network elsewhere.
         replica = replica or (".".join(known.split(".")[:3]) if rest.count(".") > 1 else "")
     function = function or default
     aliases = [alias.strip() for alias in environ.get("FUNKER_ALIASES", "").split(",")]
@@ -260,7 +260,7 @@ def identity(environ: Mapping[str, str], default: str, token: str = "") -> Ident
 
 
 def _short_names(function: str) -> list[str]:
-    """In stack `shop`, the service `shop_add` has the network alias `add`."""
+    """Return the network aliases of a service. In the stack `shop`, `shop_add` is also `add`."""
     return [function[at + 1 :] for at, c in enumerate(function) if c == "_" and function[at + 1 :]]
 
 
@@ -288,7 +288,7 @@ def _bytes(environ: Mapping[str, str], name: str, default: int) -> int:
 def _number(environ: Mapping[str, str], name: str, default: int, expected: str) -> int:
     if not (text := environ.get(name)):
         return default
-    match = re.fullmatch(r"\s*([0-9]{1,18})\s*", text)  # as many digits as a socket option can have
+    match = re.fullmatch(r"\s*([0-9]{1,18})\s*", text)  # 18 digits fit a 64-bit socket option
     if match is None or int(match[1]) == 0:
         raise SettingError(f"{name}: expected {expected}, got {text!r}")
     return int(match[1])

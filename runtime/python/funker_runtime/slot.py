@@ -1,14 +1,14 @@
-"""One slot of a replica, and the call there. Pure.
+"""The state of one slot of a replica, and of the call in it. Pure.
 
-    ABSENT ─loaded─► PARKED ─call─► BUSY ─outcome─► ENDING ─dead─► ABSENT
-                       └──────────loaded again──────────┘
+    ABSENT ─loaded─► IDLE ─call─► BUSY ─outcome─► EXITING ─dead─► ABSENT
+                      └──────────loaded again────────┘
 
 Invariants:
 
 - Each call gets at most one `Start`. So does each worker, except with `isolation: none`, where the
-  worker returns after the call.
-- A slot has one call at a time. While the last call's worker is ending, the slot may take the next
-  call. This call starts with the next worker, and hasn't run until then.
+  worker becomes idle again after the call.
+- A slot has one call at a time. It may accept the next call while the previous worker is still
+  exiting. That call starts when the next worker is ready, and has not run until then.
 - With `isolation: container` (`once`) there is no next worker.
 """
 
@@ -26,17 +26,17 @@ if TYPE_CHECKING:
     from funker.protocol.flow_control import Inflow, Outflow
     from funker_runtime.settings import Settings
 
-#: Seconds for a disconnected caller to connect again and to ask for its call.
+#: How long a disconnected caller has to reconnect and resend its call.
 GONE_S = 2.0
-#: Seconds for a worker to wait after an answer, unless the caller acknowledges sooner: the end of a
-#: process takes CPU time from the answer.
+#: How long a worker delays its exit after returning a result, unless the caller acknowledges
+#: sooner. Process teardown would compete for CPU time with delivering the result.
 RELEASE_S = 0.01
-#: Seconds between two signs of life to the caller, which also reveal a lost connection.
+#: Interval between heartbeats to the caller. A failed heartbeat also reveals a lost connection.
 BEAT_S = 0.5
-#: Seconds for a worker to end after an answer or a kill. The output ends then, too.
+#: How long a worker has to exit, and its output to arrive, after a result or a kill.
 DEATH_S = 1.0
-#: Seconds for the next worker of a slot, which normally takes a millisecond. Without a worker, the
-#: slot then takes no calls.
+#: How long a slot waits for its next worker, which normally takes a millisecond. After that, the
+#: slot accepts no calls until a worker is ready.
 REFILL_S = 2.0
 
 
@@ -50,7 +50,7 @@ class Worker(Enum):
 
 
 class Run:
-    """A call in a replica, with caller, deadlines and outcome."""
+    """A call inside a replica, with its caller, deadlines and outcome."""
 
     __slots__ = (
         "accept_at", "body", "call", "caller", "caller_gone_at", "deadline_at", "give_back_at",
@@ -63,7 +63,7 @@ class Run:
     ) -> None:
         self.call = call
         self.caller = caller
-        #: None after the outcome.
+        #: None once the call has an outcome.
         self.slot: Slot | None = slot
         slot.run = self
         self.caller_gone_at: float | None = None
@@ -74,25 +74,28 @@ class Run:
         self.deadline_at = NEVER if call.deadline_ms is None else now + call.deadline_ms / 1000
         self.overdue_at = self.deadline_at
         self.started_at: float | None = None
-        #: When to return a call without a worker.
+        #: When to reject the call with BUSY if it still has no worker.
         self.give_back_at = now + REFILL_S
         self.next_beat = now + BEAT_S
-        #: When to send ACCEPT to the router; never: sent, or the caller isn't the router.
+        #: When to send ACCEPT to the router. NEVER if already sent or the caller isn't the router.
         self.accept_at = NEVER
-        #: The error, before the worker is dead. The worker's last output completes the error.
+        #: An error that is held back until the worker has exited, so it can include the last
+        #: output.
         self.verdict: Error | None = None
         self.verdict_by = 0.0
         self.outcome: Result | Error | None = None
         self.hold_until = 0.0
-        #: The streamed answer; whether a part of any stream has passed; and the seconds between two
-        #: parts.
+        #: Flow control state of a streamed result.
         self.stream: Outflow | None = None
+        #: Whether a chunk has been transferred in either direction.
         self.is_streamed = False
+        #: The maximum time between two chunks, in seconds.
         self.silence = timeout
-        #: The streamed body, and how far the replica has asked for it.
+        #: Flow control state of a streamed request body.
         self.body: Inflow | None = None
+        #: The byte offset up to which the caller may send the request body.
         self.room = 0
-        #: When to ask again for the end of a visit's body. The next beat is soon enough.
+        #: When to repeat a lease's MORE. Checked at each heartbeat, so `due` ignores it.
         self.remind_at = NEVER
 
     @property
@@ -105,14 +108,15 @@ class Run:
         self.overdue_at = min(now + self.timeout, self.deadline_at)
 
     def part_crossed(self, now: float) -> None:
-        """Extend the deadline after a part of the answer or the body.
+        """Extend the deadline after a chunk of the result or of the request body.
 
-        The time-out is now for the next part, and the whole stream has none. If the next step is
-        the caller's, the caller has as long as for an outcome, since a router may be away.
+        From now on the timeout applies to each chunk, and the stream as a whole has none. While the
+        stream waits for the caller, the timeout is at least the time for which outcomes are held,
+        because the router may be failing over.
         """
         self.accept_at = NEVER
         self.is_streamed = True
-        if self.call.visit:  # the gateway limits each request instead
+        if self.call.visit:  # a lease: the gateway times out each request instead
             self.overdue_at = NEVER
             if self.body is not None:
                 self.remind_at = now + HOLD_S
@@ -127,10 +131,10 @@ class Run:
         is_full = self.stream is not None and self.stream.is_full
         if self.body is None or self.body.is_whole:
             return is_full
-        return is_full or self.body.seen < self.room  # otherwise the worker is slow
+        return is_full or self.body.seen < self.room  # otherwise the worker is the bottleneck
 
     def overdue(self) -> Error:
-        """Return the error for reaching `overdue_at`."""
+        """Return the error for a call that has reached `timeout_at`."""
         if self.is_streamed:
             if self.overdue_at == self.deadline_at:
                 message = "the caller's deadline passed before the answer was complete"
@@ -150,11 +154,11 @@ class Run:
         return Error(code="function_timeout", message=message)
 
     def give_up_at(self) -> float:
-        """When to give up a disconnected caller."""
+        """Return the deadline for a disconnected caller to reconnect."""
         return NEVER if self.caller_gone_at is None else self.caller_gone_at + GONE_S
 
     def due(self) -> float:
-        """When the replica has to look at this call at the latest."""
+        """Return when this call's next timer is due."""
         if self.outcome is not None:
             return min(self.next_beat, self.hold_until, self.give_up_at())
         if self.verdict is not None:
@@ -165,7 +169,7 @@ class Run:
 
 
 class Slot:
-    """Room for one call at a time, with its worker."""
+    """Capacity for one call at a time, and the worker that runs it."""
 
     __slots__ = ("answered", "end_by", "is_late", "number", "once", "parked_at", "refill_by",
                  "release_at", "run", "worker")  # fmt: skip
@@ -174,18 +178,18 @@ class Slot:
         self.number = number
         self.once = once
         self.worker = Worker.ABSENT
-        #: Since when the worker waits.
+        #: When the worker became idle.
         self.parked_at = now
-        #: When the next worker is late.
+        #: The deadline for the next worker to become ready.
         self.refill_by = NEVER if once else now + REFILL_S
         self.is_late = False
-        #: The call without an outcome.
+        #: The current call, which has no outcome yet.
         self.run: Run | None = None
-        #: The call with an answer, while the worker is ending.
+        #: The call that has returned a result while its worker is still exiting.
         self.answered: Run | None = None
-        #: When to let a worker end after an answer; never: done, or not needed.
+        #: When to allow the worker to exit after a result. NEVER if done or not needed.
         self.release_at = NEVER
-        #: When to kill a worker that doesn't end.
+        #: When to kill a worker that hasn't exited.
         self.end_by = NEVER
 
     @property
@@ -195,7 +199,7 @@ class Slot:
 
     @property
     def has_worker(self) -> bool:
-        """Whether a worker waits or runs a call."""
+        """Whether a worker is idle or running a call."""
         return self.worker in (Worker.PARKED, Worker.BUSY)
 
     @property
@@ -204,7 +208,7 @@ class Slot:
         return self.worker is Worker.ABSENT or (self.worker is Worker.PARKED and not self.once)
 
     def note_worker(self, now: float) -> None:
-        """A worker waits, new or after the last call."""
+        """Record that a worker is idle, either a new one or the same one after a call."""
         self.worker = Worker.PARKED
         self.parked_at = now
         self.answered = None
@@ -212,20 +216,20 @@ class Slot:
         self.is_late = False
 
     def start(self, now: float) -> Action:
-        """Give the call to the waiting worker."""
+        """Dispatch the call to the idle worker."""
         assert self.run is not None
         self.run.start(now)
         self.worker = Worker.BUSY
         return Start(self.run.call, self.number)
 
     def answer(self, run: Run, now: float) -> None:
-        """The worker has answered, and will end."""
+        """Record that the worker has returned a result and is about to exit."""
         self.answered = run
         if self.once:
             self.release_at = now + RELEASE_S
 
     def free(self, now: float) -> None:
-        """Free the slot after an outcome, or after returning the call."""
+        """Free the slot after its call has an outcome or was rejected."""
         if self.run is not None:
             self.run.slot = None
         self.run = None
@@ -235,21 +239,21 @@ class Slot:
                 self.end_by = now + DEATH_S
 
     def note_death(self, now: float) -> None:
-        """The worker is dead."""
+        """Record that the worker has exited."""
         self.worker = Worker.ABSENT
         self.release_at = self.end_by = NEVER
         if not self.once:
             self.refill_by = now + REFILL_S
 
     def release(self) -> list[Action]:
-        """Let a worker end after an answer, once."""
+        """Allow the worker to exit after its result. Returns the action only once."""
         if self.release_at == NEVER:
             return []
         self.release_at = NEVER
         return [Release(self.number)]
 
     def due(self) -> float:
-        """When `on_time` has something to do at the latest."""
+        """Return when `on_tick` must next be called."""
         return min(self.release_at, self.end_by, self.refill_by)
 
     def on_time(self, now: float) -> list[Action]:

@@ -1,6 +1,6 @@
-"""Streams bodies to workers, and answers from workers, each over a separate socket.
+"""Streams request bodies to workers and results from workers, each over its own socket.
 
-The other ends are `codec/result_stream.py` and `codec/request_stream.py`.
+The worker's ends are in `codec/request_stream.py` and `codec/result_stream.py`.
 """
 
 from __future__ import annotations
@@ -16,18 +16,20 @@ import zmq
 
 from funker_runtime.events import AnswerPart, BodyTaken
 
-#: Bytes to read at once.
+#: Maximum bytes per read.
 READ = 128 * 1024
-#: Seconds to wait after a small read, to collect small parts.
+#: How long to pause reading after a small read, so that small chunks are coalesced.
 REST_S = 0.002
+#: A read of fewer bytes than this counts as small.
 _SMALL = 16 * 1024
 _NEVER = float("inf")
 
 
 class AnswerStreams:
-    """Reads answers as far as the callers have room; then the kernel's buffer stops the worker.
+    """Reads streamed results, up to each caller's flow control window.
 
-    At the end of its answer, the worker waits for the front to close the socket.
+    Beyond the window, the socket buffer fills up and applies backpressure to the worker. At the end
+    of its result, the worker waits for the main process to close the socket.
     """
 
     def __init__(self, poller: zmq.Poller) -> None:
@@ -36,12 +38,12 @@ class AnswerStreams:
         self._answers: dict[int, _Answer] = {}
 
     def begin(self, slot: int, fd: int) -> None:
-        """Add the answer of a slot. Reading starts with `admit`."""
+        """Add a slot's result stream. Reading starts with `extend_window`."""
         self.close(slot)
         self._answers[slot] = _Answer(slot, fd)
 
     def admit(self, slot: int, room: int) -> None:
-        """Read up to byte `room` of the answer."""
+        """Allow reading the result up to byte offset `window_end`."""
         if (answer := self._answers.get(slot)) is not None:
             answer.room = room
             if answer.rests_until == _NEVER:
@@ -72,13 +74,13 @@ class AnswerStreams:
         return happened
 
     def rest(self, slot: int) -> Iterator[AnswerPart]:
-        """Read the rest from a dead worker's socket."""
+        """Yield the chunks that are left in a dead worker's socket."""
         answer = self._answers.get(slot)
         while answer is not None and answer.read < answer.room and (made := self._read(answer)):
             yield made
 
     def _read(self, answer: _Answer) -> AnswerPart | None:
-        """Read a part, if any. Close the socket at the end."""
+        """Read a chunk, or return None if there is none. Closes the socket at EOF."""
         try:
             limit = min(READ, answer.room - answer.read)
             data = answer.socket.recv(limit, socket.MSG_DONTWAIT)
@@ -93,7 +95,7 @@ class AnswerStreams:
         return AnswerPart(data, answer.slot)
 
     def _watch(self, answer: _Answer) -> None:
-        """Poll the socket if the caller has room and the answer doesn't rest."""
+        """Poll the socket only while the window is open and reading isn't paused."""
         watched = answer.read < answer.room and answer.rests_until == _NEVER
         if watched != answer.is_watched:
             answer.is_watched = watched
@@ -113,11 +115,11 @@ class _Answer:
 
 
 class BodyStreams:
-    """Writes bodies as fast as the workers read.
+    """Writes streamed request bodies as fast as the workers read them.
 
-    A worker reads to the end of file, and must not take a broken-off body for a whole one. So
-    `begin` puts an unread byte into the socket: if the front closes the socket with unread data,
-    the worker's read fails with ECONNRESET.
+    A worker reads until EOF, and must not mistake a truncated body for a complete one. `begin`
+    therefore leaves an unread byte in the main process's end. Closing a socket with unread data
+    makes the worker's read fail with ECONNRESET.
     """
 
     def __init__(self, poller: zmq.Poller) -> None:
@@ -126,7 +128,7 @@ class BodyStreams:
         self._bodies: dict[int, _Body] = {}
 
     def begin(self, slot: int) -> socket.socket:
-        """Add the body of a slot's call. Return the worker's end, which the caller has to close."""
+        """Add a slot's body stream. Return the worker's end, which the caller must close."""
         self.close(slot)
         ours, workers = socket.socketpair()
         ours.setblocking(False)
@@ -136,14 +138,14 @@ class BodyStreams:
         return workers
 
     def feed(self, slot: int, data: bytes, *, last: bool) -> None:
-        """Write `data` as soon as the worker has room. `last`: this ends the body."""
+        """Queue `data` until the worker can read it. `last` marks the final chunk."""
         if (body := self._bodies.get(slot)) is not None:
             body.waiting.append(memoryview(data))
             body.is_whole = last
             self._epoll.modify(body.socket, select.EPOLLOUT)
 
     def close(self, slot: int) -> None:
-        """Break the body off, unless the worker has read everything."""
+        """Close the stream, which aborts the body unless the worker has read all of it."""
         if (body := self._bodies.pop(slot, None)) is not None:
             body.socket.close()
 
@@ -152,7 +154,7 @@ class BodyStreams:
         bodies = [body for body in self._bodies.values() if body.socket.fileno() in ready]
         for body in bodies:
             if ready[body.socket.fileno()] & select.EPOLLHUP:
-                self.close(body.slot)  # the worker is dead, or wants no more
+                self.close(body.slot)  # the worker has died or closed its end
         return [fed for body in bodies if (fed := self._write(body)) is not None]
 
     def _write(self, body: _Body) -> BodyTaken | None:
@@ -168,7 +170,7 @@ class BodyStreams:
                     body.waiting.popleft()
         except BlockingIOError:
             pass
-        except OSError:  # the next poll says why
+        except OSError:  # the next poll reports EPOLLHUP
             return None
         if not body.waiting:
             self._epoll.modify(body.socket, 0)
@@ -183,6 +185,7 @@ class _Body:
         self.slot = slot
         self.socket = ours
         self.waiting: deque[memoryview] = deque()
-        #: Bytes read by the worker, and whether `waiting` ends the body.
+        #: Bytes written to the worker so far.
         self.size = 0
+        #: Whether the final chunk has been queued.
         self.is_whole = False

@@ -1,8 +1,8 @@
-"""Workers' output on its way to the log.
+"""Captures workers' stdout and stderr for the log.
 
-A `CallOutput` is the output of one call, cut at the limit, line by line, with the call's id. An
-`Output` is the two pipes of a worker, or of successive workers in one slot, and knows the call.
-Both keep the end of the output for error messages.
+A `CallOutput` splits one call's output into lines, tags them with the call's id, and truncates the
+output at the limit. An `Output` owns the two pipes of a worker, or of a slot's successive workers,
+and tracks the current call. Both keep the tail of the output for error messages.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from funker.protocol.defaults import LOG_LINE
 from funker.protocol.messages import text_of_end, whole_characters
 from funker_runtime.log import Log
 
-#: Bytes of output to send with an error.
+#: How much of the end of a call's output is sent with an error.
 TAIL = 8192
-#: Seconds for which a call may wait until the log has read earlier output.
+#: How long a call's start may wait for the log thread to read earlier output.
 UNREAD_S = 0.1
 
 
 class CallOutput:
-    """The output of a call, or output between calls. Only the log's thread calls these methods,
-    except for `tail`.
+    """The output of one call, or the output between calls.
 
-    `stream` is 1 for stdout, 2 for stderr.
+    Only the log thread calls these methods, except for `tail`. `stream` is 1 for stdout and 2 for
+    stderr.
     """
 
     def __init__(self, log: Log, call: str | None = None) -> None:
@@ -43,11 +43,11 @@ class CallOutput:
         self._call, self._left = call, self._log.limit
 
     def tail(self) -> str:
-        """Return the end of the output, with bytes dropped by the log."""
+        """Return the end of the output, including any bytes that the log dropped."""
         return text_of_end(self._tail)
 
     def add(self, data: bytes, stream: int) -> None:
-        """Handle more output; empty: the end of the stream."""
+        """Process more output. Empty `data` means EOF."""
         log = self._log
         self._tail = (self._tail + data)[-TAIL:]
         if log.is_blocked():
@@ -70,7 +70,7 @@ class CallOutput:
                 self._line(line, stream)
 
     def end(self) -> None:
-        """Log unfinished lines, and the number of missing bytes."""
+        """Log unterminated lines, and how many bytes were dropped."""
         for stream, rest in self._rests.items():
             if rest:
                 self._line(rest, stream)
@@ -89,9 +89,10 @@ class CallOutput:
 
 
 class Output:
-    """The reading ends `out` and `err` of a worker's two pipes, which this object closes.
+    """Owns `out` and `err`, the read ends of a worker's stdout and stderr pipes.
 
-    The log's thread reads the pipes. The front calls the methods up to `finish`.
+    The main loop calls the methods down to `finish`. The log thread reads the pipes and calls the
+    others.
     """
 
     def __init__(self, out: int, err: int, log: Log) -> None:
@@ -101,7 +102,7 @@ class Output:
         self._log = log
         self._call: str | None = None
         self._current = CallOutput(log)
-        #: Set while the log's thread handles bytes.
+        #: True while the log thread is processing bytes that it has read.
         self.in_hand = False
         self._full = select.poll()
         for fd in self._streams:
@@ -113,7 +114,7 @@ class Output:
         return self._streams
 
     def begin(self, call: str) -> None:
-        """Attribute further output to the call `call`, with a fresh limit."""
+        """Attribute further output to `call`, and reset the limit."""
         give_up = time.monotonic() + UNREAD_S
         while self._has_unread() and time.monotonic() < give_up:
             time.sleep(0.0005)
@@ -128,17 +129,19 @@ class Output:
         return self._current.tail()
 
     def note(self, text: str) -> None:
-        """Log a text of the front about this worker, outside of the tail."""
+        """Log a message from the main process about this worker. It isn't added to the tail."""
         self._log.note(text, self._call, self)
 
     def is_quiet(self) -> bool:
-        """Return whether nothing was printed since `clear`, after the end of all writers."""
-        # In the order in which bytes travel.
+        """Return whether nothing was printed since `clear`. Valid once all writers have stopped."""
+        # Check the stages in the order in which bytes pass through them, so that none are missed.
         return not (self._full.poll(0) or self.in_hand or self._current.tail())
 
     def end_call(self) -> None:
-        """End the call's output, and keep the pipes for another worker. This object then appears in
-        the log's `endings`."""
+        """End the call's output, but keep the pipes for the next worker.
+
+        Once drained, this object is returned by `Log.take_drained`.
+        """
         self._log.end_call(self)
 
     def clear(self) -> None:
@@ -146,12 +149,14 @@ class Output:
         self._call, self._current = None, CallOutput(self._log)
 
     def finish(self) -> None:
-        """End a dead worker's output, without waiting for the worker's children. This object then
-        appears in the log's `endings`."""
+        """Drain and close a dead worker's pipes, without waiting for the worker's children.
+
+        Once drained, this object is returned by `Log.take_drained`.
+        """
         self._log.finish(self)
 
     def add(self, fd: int, data: bytes) -> None:
-        """Handle bytes from a descriptor; empty: its end."""
+        """Process bytes read from `fd`. Empty `data` means EOF."""
         self._current.add(data, self._streams[fd])
 
     def close(self) -> None:
