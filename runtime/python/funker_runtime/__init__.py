@@ -72,37 +72,37 @@ def main() -> NoReturn:
     _serve(_load, default_name="function")
 
 
-def _load(options: Settings) -> Handler:
+def _load(settings: Settings) -> Handler:
     gc.enable()  # disabled by `__main__`; the main process enables it once the handler has loaded
     _give_back_environment()
-    stays = options.isolation == "none"
+    is_long_lived = settings.isolation == "none"
     if command := sys.argv[1:] or os.environ.get("FUNKER_COMMAND"):
         from funker_runtime.handlers.command import parse
         from funker_runtime.handlers.program_handler import Program
 
-        words = parse(command) if isinstance(command, str) else command
-        if options.server_port:
+        argv = parse(command) if isinstance(command, str) else command
+        if settings.server_port:
             from funker_runtime.handlers.web.server_handler import Server
 
             # If the server bound the main process's port first, the replica could never listen.
-            is_taken = options.listen.endswith(f":{options.server_port}")
-            port = 0 if is_taken else options.server_port
-            return Server(words, port=port, settings=options)
-        if stays:
+            is_taken = settings.listen.endswith(f":{settings.server_port}")
+            port = 0 if is_taken else settings.server_port
+            return Server(argv, port=port, settings=settings)
+        if is_long_lived:
             raise SettingError(
                 "isolation `none`: of a program that ends with each call nothing can stay; use "
                 "`process`, or make it an HTTP server, with its port in FUNKER_SERVER_PORT"
             )
-        return Program(words, options)
+        return Program(argv, settings)
     if program := os.environ.get("FUNKER_JAVASCRIPT"):
-        if stays:
+        if is_long_lived:
             from funker_runtime.handlers.concurrent_javascript import SharedJavaScript
 
-            return SharedJavaScript(program, options.handler)
+            return SharedJavaScript(program, settings.handler)
         from funker_runtime.handlers.javascript_handler import JavaScript
 
-        return JavaScript(program, options.handler)
-    return load(options.handler)
+        return JavaScript(program, settings.handler)
+    return load(settings.handler)
 
 
 def _give_back_environment() -> None:
@@ -118,70 +118,70 @@ def _give_back_environment() -> None:
     os.environ.pop("PYTHONPATH", None)
     if path:
         os.environ["PYTHONPATH"] = path
-        places = filter(None, path.split(os.pathsep))
-        sys.path[:0] = [os.path.abspath(place) for place in places]  # noqa: PTH100
+        directories = filter(None, path.split(os.pathsep))
+        sys.path[:0] = [os.path.abspath(directory) for directory in directories]  # noqa: PTH100
 
 
-def _serve(find: worker.Finder, default_name: str) -> NoReturn:
+def _serve(loader: worker.Finder, default_name: str) -> NoReturn:
     if snapshot := os.environ.get("FUNKER_COPY_OF"):
         from funker_runtime import scratch_copy
 
         scratch_copy.enter_copy(snapshot, os.environ["FUNKER_SCRATCH"])
     token = ""
     try:
-        options = read_settings(os.environ)
-        if not options.internet:
+        settings = read_settings(os.environ)
+        if not settings.internet:
             from funker_runtime.sandbox import no_internet
 
-            find = functools.partial(no_internet.load, find)
-        elif options.router and (token := own_token(os.environ)):
+            loader = functools.partial(no_internet.load, loader)
+        elif settings.router and (token := own_token(os.environ)):
             # Lets any program that the handler runs call other functions.
             os.environ.setdefault("FUNKER_URL", GATEWAY_URL)
             os.environ.setdefault("FUNKER_TOKEN", token)
     except SettingError as error:
         # Report this to callers like a load failure, so that the replica doesn't crash-loop.
-        options = Settings(listen=endpoint(os.environ))
-        find = functools.partial(_refuse, error)
+        settings = Settings(listen=endpoint(os.environ))
+        loader = functools.partial(_refuse, error)
     # The order matters: threads, DNS lookups and the ZeroMQ import must come after the fork. The
     # last two then overlap with the worker loading the handler.
-    if options.isolation == "process":
+    if settings.isolation == "process":
         from funker_runtime.isolation import zygote
         from funker_runtime.sandbox import shared_memory
 
-        begun = shared_memory.Beginnings(options.slots)
-        forked = worker.fork(lambda link: zygote.main(link, find, options, begun))
-    elif options.isolation == "none":
+        start_times = shared_memory.Beginnings(settings.slots)
+        forked = worker.fork(lambda link: zygote.main(link, loader, settings, start_times))
+    elif settings.isolation == "none":
         from funker_runtime.isolation import concurrent_calls, shared_process_starter
 
         forked = worker.fork(
-            lambda front: shared_process_starter.main(
-                front, lambda link: concurrent_calls.main(link, find, options)
+            lambda main_link: shared_process_starter.main(
+                main_link, lambda link: concurrent_calls.main(link, loader, settings)
             )
         )
     else:
-        forked = worker.fork(lambda link: worker.main(link, find, options))
+        forked = worker.fork(lambda link: worker.main(link, loader, settings))
     # Import after the fork: `threading` installs a fork hook that copies 50 more pages per fork.
     from funker_runtime.log import Log
 
-    own = identity(os.environ, default_name, token)
-    log = Log(own.function, plain=options.log == "plain", limit=options.log_limit)
-    if options.isolation == "process":
+    replica_identity = identity(os.environ, default_name, token)
+    log = Log(replica_identity.function, plain=settings.log == "plain", limit=settings.log_limit)
+    if settings.isolation == "process":
         from funker_runtime.isolation.process_isolation import ProcessIsolation
 
         workers: Workers = ProcessIsolation(
-            *forked, log, begun, slots=options.slots, max_body=options.max_body
+            *forked, log, start_times, slots=settings.slots, max_body=settings.max_body
         )
-    elif options.isolation == "none":
+    elif settings.isolation == "none":
         from funker_runtime.isolation.no_isolation import NoIsolation
 
-        workers = NoIsolation(*forked, log, options)
+        workers = NoIsolation(*forked, log, settings)
     else:
         from funker_runtime.isolation.container_isolation import ContainerIsolation
 
         workers = ContainerIsolation(*forked, log)
     from funker_runtime.main_loop import Front
 
-    Front(options, own, workers, log).run()
+    Front(settings, replica_identity, workers, log).run()
 
 
 def _refuse(error: SettingError, _: Settings) -> NoReturn:

@@ -28,9 +28,9 @@ def command() -> str:
 
 def bind_socket() -> socket.socket | None:
     """Bind and return the socket, which must stay open. None if another replica has bound it."""
-    bound = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     with contextlib.suppress(OSError):
-        bound.bind(f"\0{_SOCKET}")
-        return bound
-    bound.close()
+        sock.bind(f"\0{_SOCKET}")
+        return sock
+    sock.close()
     return None

@@ -46,5 +46,7 @@ class IdlePeers:
 
     def _forget_old(self, now: float) -> None:
         self._told = {
-            peer: at for peer, at in self._told.items() if peer == ROUTER or now - at <= PROBE_S
+            peer: sent_at
+            for peer, sent_at in self._told.items()
+            if peer == ROUTER or now - sent_at <= PROBE_S
         }

@@ -47,12 +47,12 @@ def read_file(fd: int, limit: int | None = None) -> bytes:
         size = os.fstat(fd).st_size
         if limit is not None:
             size = min(size, limit)
-        parts = []
+        chunks = []
         offset = 0
         while offset < size and (part := os.pread(fd, size - offset, offset)):
-            parts.append(part)
+            chunks.append(part)
             offset += len(part)
-        return parts[0] if len(parts) == 1 else b"".join(parts)
+        return chunks[0] if len(chunks) == 1 else b"".join(chunks)
     finally:
         os.close(fd)
 
@@ -98,17 +98,17 @@ def parent(pid: int) -> int:
         return int(file.readall().rpartition(b")")[2].split()[1])
 
 
-def hear_of_death(parent: int, number: int) -> None:
+def hear_of_death(parent: int, signum: int) -> None:
     """Have the kernel send this process a signal when its parent dies. Linux only."""
-    death_signal(number)()
+    death_signal(signum)()
     if os.getppid() != parent:  # the parent died before prctl took effect
         os._exit(1)
 
 
-def death_signal(number: int) -> Callable[[], int]:
+def death_signal(signum: int) -> Callable[[], int]:
     """Return a function that sets the calling process's parent-death signal."""
     pr_set_pdeathsig = 1
-    return prepared("prctl", pr_set_pdeathsig, number)
+    return prepared("prctl", pr_set_pdeathsig, signum)
 
 
 def adopt_orphans() -> None:
@@ -153,27 +153,27 @@ def computed(pid: int) -> float:
 def peak_memory(pid: int) -> int:
     """Return the peak RSS of a running process in bytes, or 0 if unknown."""
     with contextlib.suppress(OSError), open(f"/proc/{pid}/status", "rb", buffering=0) as file:
-        if found := file.readall().partition(b"VmHWM:")[2]:
-            return int(found.split(None, 1)[0]) * 1024
+        if after_label := file.readall().partition(b"VmHWM:")[2]:
+            return int(after_label.split(None, 1)[0]) * 1024
     return 0
 
 
 def memory(pid: int) -> int:
     """Return the RSS of a process and all its descendants in bytes, or 0 if unknown."""
     with contextlib.suppress(OSError), open(f"/proc/{pid}/statm", "rb", buffering=0) as file:
-        own = int(file.readall().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-        return own + sum(map(memory, children(pid)))
+        rss = int(file.readall().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        return rss + sum(map(memory, children(pid)))
     return 0
 
 
 def children(pid: int) -> list[int]:
     """Return the pids of a process's children. May miss some while others start or exit."""
-    found: list[int] = []
+    pids: list[int] = []
     with contextlib.suppress(OSError):
         for thread in os.listdir(f"/proc/{pid}/task"):  # noqa: PTH208 - pathlib is slow to import
             with open(f"/proc/{pid}/task/{thread}/children", "rb", buffering=0) as file:
-                found += map(int, file.readall().split())
-    return found
+                pids += map(int, file.readall().split())
+    return pids
 
 
 def death_watch(pid: int) -> int:

@@ -29,10 +29,12 @@ from funker.protocol.defaults import LOG_LINE
 CHUNK = 65536
 #: Maximum bytes per write. After poll(), a write of up to PIPE_BUF bytes never blocks.
 WRITE = 4096
-#: The number of unwritten bytes from which to delay writers, and for how many seconds.
-BACKLOG, STALL_S = 256 * 1024, 0.1
-#: Bytes to read from a dead worker's pipe: its largest possible size. Children of the worker may
-#: continue to write.
+#: High-water mark of unwritten bytes. Above it, the log stops reading from workers.
+BACKLOG = 256 * 1024
+#: How long reading stays paused while stdout accepts nothing. After that, output is dropped.
+STALL_S = 0.1
+#: Maximum bytes to drain from a dead worker's pipe: the largest pipe capacity. A limit is needed
+#: because the worker's children may keep writing.
 REST = 1024 * 1024
 
 STREAMS = {1: "stdout", 2: "stderr"}
@@ -102,10 +104,10 @@ class Log:
     def endings(self) -> list[Source]:
         with contextlib.suppress(BlockingIOError):
             os.read(self.ended, CHUNK)
-        found = []
+        outputs = []
         while self._endings:
-            found.append(self._endings.popleft())
-        return found
+            outputs.append(self._endings.popleft())
+        return outputs
 
     def flush(self, seconds: float) -> None:
         """Wait until all lines are written, for at most `seconds`."""
@@ -145,8 +147,8 @@ class Log:
 
     def _writable(self) -> select.poll:
         poller = select.poll()
-        for fd, waiting in self._waiting.items():
-            if waiting:
+        for fd, buffer in self._waiting.items():
+            if buffer:
                 poller.register(fd, select.POLLOUT)
         return poller
 
@@ -161,10 +163,10 @@ class Log:
         if self._full_since is None or self._delay_left() > 0:
             return False
         # Try to write before deciding: this thread may just have been starved of CPU time.
-        taking = self._writable().poll(0)
-        for fd, _ in taking:
+        writable = self._writable().poll(0)
+        for fd, _ in writable:
             self._write(fd)
-        return not taking
+        return not writable
 
     def _do_tasks(self) -> None:
         while self._tasks:
@@ -198,9 +200,9 @@ class Log:
 
     def _read_all(self, output: Source) -> None:
         for fd in output.sources:
-            rest = REST
-            while rest > 0 and fd in self._sources and (data := self._read(fd)):
-                rest -= len(data)
+            remaining = REST
+            while remaining > 0 and fd in self._sources and (data := self._read(fd)):
+                remaining -= len(data)
 
     def _end_of(self, output: Source) -> None:
         self._endings.append(output)
@@ -211,12 +213,12 @@ class Log:
         if self._plain:
             self.raw(f"{text}\n".encode(errors="replace"), stream)
             return
-        head = f'{{"time":"{_now()}","function":{self._function},"call":{_encode(call)}'
-        head += f',"stream":"{STREAMS[stream]}","text":'
+        prefix = f'{{"time":"{_now()}","function":{self._function},"call":{_encode(call)}'
+        prefix += f',"stream":"{STREAMS[stream]}","text":'
         pieces = [text]
         while pieces:
             piece = pieces.pop()
-            line = f"{head}{_encode(piece)}}}\n".encode(errors="replace")
+            line = f"{prefix}{_encode(piece)}}}\n".encode(errors="replace")
             if len(line) > LOG_LINE:
                 middle = len(piece) // 2
                 pieces += [piece[middle:], piece[:middle]]
@@ -243,13 +245,13 @@ class Log:
             self._full_since = time.monotonic()
 
     def _write(self, stream: int) -> None:
-        waiting = self._waiting[stream]
+        buffer = self._waiting[stream]
         try:
-            del waiting[: os.write(stream, waiting[:WRITE])]
+            del buffer[: os.write(stream, buffer[:WRITE])]
         except BlockingIOError:
             return
         except OSError:  # a closed terminal or a full disk must not fail a call
-            waiting.clear()
+            buffer.clear()
         self._count(taken=True)
 
 

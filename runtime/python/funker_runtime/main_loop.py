@@ -138,12 +138,12 @@ class Front:
             self._lifeline = None
             self._happened(Terminate(orphaned=True))
         for streams in (self._answer_streams, self._body_streams):
-            for passed in streams.events() if streams is not None else ():
-                self._happened(passed)
+            for stream_event in streams.events() if streams is not None else ():
+                self._happened(stream_event)
         for event in self._workers.events(ready):
             if type(event) is Died and self._answer_streams is not None:
-                for made in self._answer_streams.rest(event.slot):
-                    self._happened(made)
+                for chunk in self._answer_streams.rest(event.slot):
+                    self._happened(chunk)
             self._happened(event)
         if self._socket in ready:
             self._receive()
@@ -169,13 +169,13 @@ class Front:
         if not self._reported:
             self._report()
 
-    def _stream_answer(self, begun: AnswerBegun) -> None:
+    def _stream_answer(self, started: AnswerBegun) -> None:
         if self._answer_streams is None:
             from funker_runtime.streams import AnswerStreams  # most replicas never need it
 
             self._give_memory_back()
             self._answer_streams = AnswerStreams(self._poller)
-        self._answer_streams.begin(begun.slot, begun.source)
+        self._answer_streams.begin(started.slot, started.source)
 
     def _start(self, call: Call, slot: int) -> None:
         if not call.upload:
@@ -195,9 +195,9 @@ class Front:
             malloc_trim.give_back()
 
     def _close_streams(self, slot: int) -> None:
-        for each in (self._answer_streams, self._body_streams):
-            if each is not None:
-                each.close(slot)
+        for streams in (self._answer_streams, self._body_streams):
+            if streams is not None:
+                streams.close(slot)
 
     def _report(self) -> None:
         """Report the outcome of loading once, to the parent process or to the health check."""
@@ -302,7 +302,7 @@ class Front:
 def _rehearse() -> None:
     """Run the state machine and the codec through a dummy call, to speed up the first real call."""
     id = "0" * 32
-    stand_in = Replica(Identity("f", ("f",), "f.1", id), Settings(max_body=16), now=0.0)
+    dummy = Replica(Identity("f", ("f",), "f.1", id), Settings(max_body=16), now=0.0)
     call = Call(id=id, function="f", session=id, body=b"{}")
     for event in (
         RouterConnected(),
@@ -311,7 +311,7 @@ def _rehearse() -> None:
         Answered(call.content_type, b"{}"),
         Received(ROUTER, decode(encode(Ack(id=id)))),
     ):
-        for action in stand_in.on(event, 0.0):
+        for action in dummy.on(event, 0.0):
             if isinstance(action, Send):
                 encode(action.message)
 
@@ -321,7 +321,7 @@ def _listen(context: zmq.Context[zmq.Socket[bytes]], settings: Settings) -> zmq.
     sock.setsockopt(zmq.ROUTER_MANDATORY, 1)  # fail if the peer is gone
     sock.setsockopt(zmq.SNDHWM, 0)  # never drop an outcome
     guard(sock, settings.max_body)
-    give_up = time.monotonic() + FAILED_S
+    deadline = time.monotonic() + FAILED_S
     while True:
         try:
             sock.bind(settings.listen)
@@ -329,7 +329,7 @@ def _listen(context: zmq.Context[zmq.Socket[bytes]], settings: Settings) -> zmq.
         except zmq.ZMQError as error:
             # The previous replica may still be closing its socket, or the address may come up soon.
             # If the error is permanent, the wait prevents a tight restart loop.
-            if time.monotonic() > give_up:
+            if time.monotonic() > deadline:
                 print(f"funker: can't listen on {settings.listen}: {error}", file=sys.stderr)
                 os._exit(1)
             time.sleep(0.05)
@@ -340,6 +340,6 @@ def _signal_descriptor() -> int:
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
     signal.set_wakeup_fd(writer)
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: None)
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(signum, lambda *_: None)
     return reader

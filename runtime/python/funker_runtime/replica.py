@@ -178,8 +178,8 @@ class Replica:
         """The externally visible state. A replica in service is IDLE while any slot is free."""
         if self._stage is not State.IDLE or self._is_free():
             return self._stage
-        ended = self._runs and all(run.outcome is not None for run in self._runs.values())
-        return State.HOLDING if ended else State.RUNNING
+        all_finished = self._runs and all(run.outcome is not None for run in self._runs.values())
+        return State.HOLDING if all_finished else State.RUNNING
 
     def on(self, event: Event, now: float) -> list[Action]:
         self._actions = []
@@ -235,16 +235,22 @@ class Replica:
                 # already have exited, and the next event may bring its replacement.
                 self._on_time(now)
         if self._stage is State.LEAVING:
-            heard = self._peers.have_heard(now) and not self._is_awaited(now)
-            if (heard and all(slot.has_ended for slot in self._slots)) or now >= self._exit_by:
+            peers_notified = self._peers.have_heard(now) and not self._is_awaited(now)
+            if (
+                peers_notified and all(slot.has_ended for slot in self._slots)
+            ) or now >= self._exit_by:
                 self._exit(self._status)
         return self._actions
 
     @property
     def failure(self) -> dict[str, Any]:
         """Why the handler failed to load: `message`, `traceback` and `killed`."""
-        why = self._failure
-        return {"message": why.message, "traceback": why.traceback, "killed": why.killed}
+        failure = self._failure
+        return {
+            "message": failure.message,
+            "traceback": failure.traceback,
+            "killed": failure.killed,
+        }
 
     def wakeup(self) -> float:
         """Return the latest time at which the next `Tick` must be delivered."""
@@ -281,8 +287,8 @@ class Replica:
                         self._router.has_ready = False
                     if self._stage is State.FAILED and wait_ms is not None:
                         self._failed_until = now + wait_ms / 1000
-                for each in (id, *message.ids):
-                    run = self._runs.get(each)
+                for call_id in (id, *message.ids):
+                    run = self._runs.get(call_id)
                     if self._stage is State.IDLE and run is not None and run.outcome is not None:
                         self._forget_outcome(run, now)
             case More(id=id) if id in self._runs:
@@ -299,8 +305,8 @@ class Replica:
             case Cancel(id=id):
                 run = self._runs.get(id)
                 if run is not None and run.is_undecided:
-                    why = "the caller cancelled it"
-                    self._stop_call(run, Error(code="cancelled", message=why), now)
+                    reason = "the caller cancelled it"
+                    self._stop_call(run, Error(code="cancelled", message=reason), now)
             case _:
                 pass  # these messages are meant for other kinds of peers
 
@@ -313,8 +319,8 @@ class Replica:
             case Call(session=session) if session != identity.session:
                 self._send(peer, self._ledger.busy(message))
             case Call():
-                why = f"{identity.function} accepts calls only through its router"
-                self._send(peer, self._ledger.refusal(message, "unauthorized", why))
+                reason = f"{identity.function} accepts calls only through its router"
+                self._send(peer, self._ledger.refusal(message, "unauthorized", reason))
             case _:
                 pass
 
@@ -342,8 +348,8 @@ class Replica:
             self._send(peer, verdict)
 
     def _load_error(self) -> Error:
-        why = self._failure
-        return Error(code="init_failed", message=why.message, traceback=why.traceback)
+        failure = self._failure
+        return Error(code="init_failed", message=failure.message, traceback=failure.traceback)
 
     def _on_gone(self, peer: bytes, now: float) -> None:
         self._peers.forget(peer)
@@ -397,8 +403,8 @@ class Replica:
         self._note(run)
 
     def _on_loaded(self, slot: Slot, loaded: Loaded, now: float) -> None:
-        used = self._once and self._stage is not State.BOOT
-        if self._stage not in (State.BOOT, State.IDLE) or used or slot.has_worker:
+        is_spent = self._once and self._stage is not State.BOOT
+        if self._stage not in (State.BOOT, State.IDLE) or is_spent or slot.has_worker:
             return
         slot.note_worker(now)
         if self._stage is State.BOOT:
@@ -413,7 +419,7 @@ class Replica:
         elif slot.run is not None:
             self._start(slot, slot.run, now)
 
-    def _on_answer_begun(self, slot: Slot, begun: AnswerBegun) -> None:
+    def _on_answer_begun(self, slot: Slot, started: AnswerBegun) -> None:
         run = slot.run
         if run is None or run.started_at is None or not run.is_undecided:
             return
@@ -422,22 +428,22 @@ class Replica:
             return
         from funker.protocol.flow_control import Outflow
 
-        first = Part(
+        first_chunk = Part(
             id=run.call.id,
-            content_type=begun.content_type,
+            content_type=started.content_type,
             replica=self._identity.replica,
-            http=begun.http,
-            items=begun.items,
+            http=started.http,
+            items=started.items,
         )
-        run.stream = Outflow(first, run.call.stream)
+        run.stream = Outflow(first_chunk, run.call.stream)
         self._actions.append(AdmitAnswer(run.stream.room, slot.number))
 
     def _on_answer_part(self, run: Run | None, data: bytes, now: float) -> None:
         if run is None or run.stream is None or run.outcome is not None:
             return
-        part = run.stream.add(data)
+        chunk = run.stream.add(data)
         run.part_crossed(now)
-        self._send(run.caller, part)
+        self._send(run.caller, chunk)
 
     def _on_answer_read(self, run: Run, more: More, now: float) -> None:
         """Handle MORE: the caller has consumed more of the streamed result."""
@@ -450,18 +456,18 @@ class Replica:
             run.part_crossed(now)
             self._actions.append(AdmitAnswer(more.room, run.slot.number))
 
-    def _on_body_part(self, run: Run, part: Part, now: float) -> None:
+    def _on_body_part(self, run: Run, chunk: Part, now: float) -> None:
         """Handle PART: the caller has sent a chunk of the request body."""
         if run.body is None or run.slot is None or run.body.is_whole:
             return
-        if part.body and part.at >= run.room:
+        if chunk.body and chunk.at >= run.room:
             return  # beyond the flow control window
-        if (data := run.body.take(part)) is None:
+        if (data := run.body.take(chunk)) is None:
             if run.body.is_new_gap():
                 self._ask_for_body(run, again=True)
-        elif data or part.last:
+        elif data or chunk.last:
             run.part_crossed(now)
-            self._actions.append(GiveBody(data, part.last, run.slot.number))
+            self._actions.append(GiveBody(data, chunk.last, run.slot.number))
 
     def _on_body_taken(self, run: Run | None, size: int, now: float) -> None:
         """Extend the upload window as the worker consumes the request body."""
@@ -481,72 +487,74 @@ class Replica:
 
     def _repeat_messages(self, run: Run) -> None:
         """Retransmit the chunks and the outcome that the caller may have missed."""
-        for part in run.stream.again() if run.stream is not None else ():
-            self._send(run.caller, part)
+        for chunk in run.stream.again() if run.stream is not None else ():
+            self._send(run.caller, chunk)
         if run.outcome is not None:
             self._send(run.caller, run.outcome)
 
-    def _on_answer(self, slot: Slot, answer: Answered, now: float) -> None:
+    def _on_answer(self, slot: Slot, returned: Answered, now: float) -> None:
         run = slot.run
         if run is None or run.started_at is None or not run.is_undecided:
             return
         outcome: Result | Error
-        size = max(answer.size, len(answer.body))
+        size = max(returned.size, len(returned.body))
         if (error := self._ledger.too_large(run.call, size)) is not None:
-            outcome = error.replace(process=answer.process)
+            outcome = error.replace(process=returned.process)
         else:
             outcome = Result(
                 id=run.call.id,
-                content_type=answer.content_type,
+                content_type=returned.content_type,
                 replica=self._identity.replica,
                 times={"run": round((now - run.started_at) * 1000)},
-                process=answer.process,
-                http=answer.http,
-                items=answer.items,
+                process=returned.process,
+                http=returned.http,
+                items=returned.items,
                 end=run.stream.sent if run.stream is not None else 0,
-                body=answer.body,
+                body=returned.body,
             )
         slot.answer(run, now)
         self._finish(run, outcome, now)
 
-    def _fail_call(self, run: Run, verdict: Error, now: float) -> None:
+    def _fail_call(self, run: Run, error: Error, now: float) -> None:
         """Fail a call, but delay the outcome until the dying worker's last output has arrived."""
-        run.verdict = verdict
+        run.verdict = error
         run.verdict_by = now + DEATH_S
         self._note(run)
 
-    def _stop_call(self, run: Run, verdict: Error, now: float) -> None:
+    def _stop_call(self, run: Run, error: Error, now: float) -> None:
         if run.started_at is None:
-            self._finish(run, verdict.replace(retry_safe=True), now)
+            self._finish(run, error.replace(retry_safe=True), now)
             return
-        self._fail_call(run, verdict, now)
+        self._fail_call(run, error, now)
         if run.slot is not None:
             self._actions.append(Kill(run.slot.number))
 
     def _on_death(self, slot: Slot, death: Died, now: float) -> None:
         run = slot.run
-        unused = slot.worker is Worker.PARKED
-        if unused and self._settings.isolation != "none":  # a shared process reports by itself
+        was_idle = slot.worker is Worker.PARKED
+        if (
+            was_idle and self._settings.isolation != "none"
+        ):  # a shared process is reported separately
             self._on_idle_death(death, now - slot.parked_at)
         slot.note_death(now)
         self._note(slot)
-        if self._once and (self._stage is State.BOOT or (self._stage is State.IDLE and unused)):
+        if self._once and (self._stage is State.BOOT or (self._stage is State.IDLE and was_idle)):
             # An idle worker can die because of a background thread, or an out-of-memory kill.
-            accident = death.killed or self._kept or now >= self._ready_at + STEADY_S
-            if self._stage is State.IDLE and accident:
+            is_transient = death.killed or self._kept or now >= self._ready_at + STEADY_S
+            if self._stage is State.IDLE and is_transient:
                 self._status = 1
                 self._send_bye(now)
                 self._leave(now)
                 return
             self._fail(_death_before_call(death), now)
         elif run is not None and run.started_at is not None:
-            verdict = run.verdict or Error(
+            error = run.verdict or Error(
                 code="function_crashed",
                 message=f"the function's process {death.how} before it answered",
             )
-            process = {**death.process, **verdict.process}
+            process = {**death.process, **error.process}
             tail = death.output_tail
-            self._finish(run, verdict.replace(output_tail=tail, process=process), now)
+            self._finish(run, error.replace(output_tail=tail, process=process), now)
         elif slot.answered is not None:
             self._send_output(slot.answered, death.output_tail)
             slot.answered = None
@@ -582,8 +590,8 @@ class Replica:
         if run.call.body:  # frees memory
             run.call = run.call.replace(body=None)
         # A gateway that has lost its router doesn't need the outcome of a lease.
-        held = GONE_S if run.call.visit else max(HOLD_S, run.call.keep_ms / 1000)
-        run.hold_until = now + held
+        hold_s = GONE_S if run.call.visit else max(HOLD_S, run.call.keep_ms / 1000)
+        run.hold_until = now + hold_s
         run.accept_at = NEVER
         if (slot := run.slot) is not None:
             if run.stream is not None or run.body is not None:
@@ -685,8 +693,8 @@ class Replica:
                     self._note(slot)
         elif self._stage is State.BOOT and now >= self._load_by:
             self._actions.append(Kill())
-            why = f"loading the handler took longer than {self._settings.load_timeout:g} s"
-            self._fail(LoadFailed(why, ""), now)
+            reason = f"loading the handler took longer than {self._settings.load_timeout:g} s"
+            self._fail(LoadFailed(reason, ""), now)
         elif self._stage is State.FAILED and now >= self._failed_until:
             self._exit(1)
         if self._router.is_silent(now):
@@ -730,8 +738,8 @@ class Replica:
             self._send(ROUTER, self._identity.failed(**self.failure))
             return
         # List only started or finished calls. The others may still be rejected with BUSY.
-        ours = [run for run in self._runs.values() if run.caller == ROUTER]
-        held = [run for run in ours if run.started_at is not None or run.outcome is not None]
+        routed_runs = [run for run in self._runs.values() if run.caller == ROUTER]
+        held = [run for run in routed_runs if run.started_at is not None or run.outcome is not None]
         in_service = self._stage is State.IDLE and not (self._closed and not held)
         if not in_service and not self._is_relied_on(now):
             return  # not ready yet, or closed
@@ -775,8 +783,10 @@ class Replica:
             return self._identity.pong(
                 number, "busy", health_check=self._health_check, crash=self.crash
             )
-        message, traceback = self._failure.message, self._failure.traceback  # empty in BOOT
-        return self._identity.pong(number, state.value, message=message, traceback=traceback)
+        failure = self._failure  # empty in BOOT
+        return self._identity.pong(
+            number, state.value, message=failure.message, traceback=failure.traceback
+        )
 
 
 def _death_before_call(death: Died | PoolDied) -> LoadFailed:

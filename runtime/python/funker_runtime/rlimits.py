@@ -17,11 +17,11 @@ NAMES = ("as", "cpu", "fsize", "nofile", "nproc")
 def parse(text: str) -> dict[str, int]:
     """Parse limits such as "as=268435456,cpu=10". Raises `ValueError`."""
     limits = {}
-    for part in filter(None, (part.strip() for part in text.split(","))):
-        name, equals, value = part.partition("=")
+    for entry in filter(None, (entry.strip() for entry in text.split(","))):
+        name, equals, value = entry.partition("=")
         if name not in NAMES or not equals:
             raise ValueError(
-                f"expected NAME=NUMBER with a NAME of {', '.join(NAMES)}, got {part!r}"
+                f"expected NAME=NUMBER with a NAME of {', '.join(NAMES)}, got {entry!r}"
             )
         # The kernel stores 64 bits.
         if not (value.isascii() and value.isdecimal() and 0 < int(value) < 1 << 63):
@@ -41,15 +41,15 @@ def impose(limits: Mapping[str, int]) -> None:
     import resource  # most functions have no limits
 
     for name, value in limits.items():
-        which = getattr(resource, f"RLIMIT_{name.upper()}", None)
-        if which is None:
+        resource_id = getattr(resource, f"RLIMIT_{name.upper()}", None)
+        if resource_id is None:
             continue
-        _, hard = resource.getrlimit(which)
+        _, hard = resource.getrlimit(resource_id)
         most = value if hard == resource.RLIM_INFINITY else min(value, hard)
         # A process can ignore SIGXCPU, so SIGKILL follows a second later.
         ceiling = most + 1 if name == "cpu" and (hard < 0 or most < hard) else most
         try:
-            resource.setrlimit(which, (most, ceiling))
+            resource.setrlimit(resource_id, (most, ceiling))
         except ValueError:
             if name != "as":
                 raise

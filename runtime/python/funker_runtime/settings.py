@@ -130,8 +130,8 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
 
 def time_limit_ms(call: Mapping[str, Any]) -> float:
     """Return a call's timeout: the replica's, or the caller's if that is shorter."""
-    own = 1000 * _seconds(os.environ, "FUNKER_TIMEOUT", TIMEOUT_S)
-    return min(own, call.get("timeout_ms") or own)
+    replica_timeout_ms = 1000 * _seconds(os.environ, "FUNKER_TIMEOUT", TIMEOUT_S)
+    return min(replica_timeout_ms, call.get("timeout_ms") or replica_timeout_ms)
 
 
 def own_token(environ: Mapping[str, str]) -> str:
@@ -207,10 +207,10 @@ def _server_port(environ: Mapping[str, str], isolation: str) -> int:
 
 
 def _log(environ: Mapping[str, str]) -> str:
-    form = environ.get("FUNKER_LOG") or ("plain" if os.isatty(1) else "json")
-    if form not in ("json", "plain"):
-        raise SettingError(f"FUNKER_LOG: expected json or plain, got {form!r}")
-    return form
+    log_format = environ.get("FUNKER_LOG") or ("plain" if os.isatty(1) else "json")
+    if log_format not in ("json", "plain"):
+        raise SettingError(f"FUNKER_LOG: expected json or plain, got {log_format!r}")
+    return log_format
 
 
 def _router(environ: Mapping[str, str]) -> str:
@@ -241,10 +241,10 @@ def identity(environ: Mapping[str, str], default: str, token: str = "") -> Ident
     if not function:
         from funker.protocol import dns  # most replicas have FUNKER_FUNCTION
 
-        known = dns.await_own_name()
-        function, _, rest = known.partition(".")
+        dns_name = dns.await_own_name()
+        function, _, rest = dns_name.partition(".")
         # The DNS name is service.slot.task.network in a swarm, and container.network elsewhere.
-        replica = replica or (".".join(known.split(".")[:3]) if rest.count(".") > 1 else "")
+        replica = replica or (".".join(dns_name.split(".")[:3]) if rest.count(".") > 1 else "")
     function = function or default
     aliases = [alias.strip() for alias in environ.get("FUNKER_ALIASES", "").split(",")]
     return Identity(
@@ -261,7 +261,11 @@ def identity(environ: Mapping[str, str], default: str, token: str = "") -> Ident
 
 def _short_names(function: str) -> list[str]:
     """Return the network aliases of a service. In the stack `shop`, `shop_add` is also `add`."""
-    return [function[at + 1 :] for at, c in enumerate(function) if c == "_" and function[at + 1 :]]
+    return [
+        function[index + 1 :]
+        for index, char in enumerate(function)
+        if char == "_" and function[index + 1 :]
+    ]
 
 
 def _in_container() -> bool:

@@ -212,7 +212,8 @@ class Slot:
         self.worker = Worker.PARKED
         self.parked_at = now
         self.answered = None
-        self.refill_by = self.end_by = NEVER
+        self.refill_by = NEVER
+        self.end_by = NEVER
         self.is_late = False
 
     def start(self, now: float) -> Action:
@@ -241,7 +242,8 @@ class Slot:
     def note_death(self, now: float) -> None:
         """Record that the worker has exited."""
         self.worker = Worker.ABSENT
-        self.release_at = self.end_by = NEVER
+        self.release_at = NEVER
+        self.end_by = NEVER
         if not self.once:
             self.refill_by = now + REFILL_S
 

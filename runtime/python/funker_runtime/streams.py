@@ -42,74 +42,76 @@ class AnswerStreams:
         self.close(slot)
         self._answers[slot] = _Answer(slot, fd)
 
-    def admit(self, slot: int, room: int) -> None:
+    def admit(self, slot: int, window_end: int) -> None:
         """Allow reading the result up to byte offset `window_end`."""
-        if (answer := self._answers.get(slot)) is not None:
-            answer.room = room
-            if answer.rests_until == _NEVER:
-                self._watch(answer)
+        if (stream := self._answers.get(slot)) is not None:
+            stream.room = window_end
+            if stream.rests_until == _NEVER:
+                self._watch(stream)
 
     def close(self, slot: int) -> None:
-        if (answer := self._answers.pop(slot, None)) is not None:
-            answer.socket.close()  # also removes it from the epoll
+        if (stream := self._answers.pop(slot, None)) is not None:
+            stream.socket.close()  # also removes it from the epoll
 
     def wakeup(self) -> float:
-        return min((answer.rests_until for answer in self._answers.values()), default=_NEVER)
+        return min((stream.rests_until for stream in self._answers.values()), default=_NEVER)
 
     def events(self) -> list[AnswerPart]:
         now = time.monotonic()
-        happened = []
-        for answer in self._answers.values():
-            if answer.rests_until <= now:
-                answer.rests_until = _NEVER
-                self._watch(answer)
+        chunks = []
+        for stream in self._answers.values():
+            if stream.rests_until <= now:
+                stream.rests_until = _NEVER
+                self._watch(stream)
         ready = {fd for fd, _ in self._epoll.poll(0)}
-        for answer in [each for each in self._answers.values() if each.socket.fileno() in ready]:
-            if (made := self._read(answer)) is None:
+        readable = [stream for stream in self._answers.values() if stream.socket.fileno() in ready]
+        for stream in readable:
+            if (chunk := self._read(stream)) is None:
                 continue
-            happened.append(made)
-            if len(made.data) < _SMALL:
-                answer.rests_until = now + REST_S
-            self._watch(answer)
-        return happened
+            chunks.append(chunk)
+            if len(chunk.data) < _SMALL:
+                stream.rests_until = now + REST_S
+            self._watch(stream)
+        return chunks
 
     def rest(self, slot: int) -> Iterator[AnswerPart]:
         """Yield the chunks that are left in a dead worker's socket."""
-        answer = self._answers.get(slot)
-        while answer is not None and answer.read < answer.room and (made := self._read(answer)):
-            yield made
+        stream = self._answers.get(slot)
+        while stream is not None and stream.read < stream.room and (chunk := self._read(stream)):
+            yield chunk
 
-    def _read(self, answer: _Answer) -> AnswerPart | None:
+    def _read(self, stream: _Answer) -> AnswerPart | None:
         """Read a chunk, or return None if there is none. Closes the socket at EOF."""
         try:
-            limit = min(READ, answer.room - answer.read)
-            data = answer.socket.recv(limit, socket.MSG_DONTWAIT)
+            limit = min(READ, stream.room - stream.read)
+            data = stream.socket.recv(limit, socket.MSG_DONTWAIT)
         except BlockingIOError:
             return None
         except OSError:
             data = b""
         if not data:
-            self.close(answer.slot)
+            self.close(stream.slot)
             return None
-        answer.read += len(data)
-        return AnswerPart(data, answer.slot)
+        stream.read += len(data)
+        return AnswerPart(data, stream.slot)
 
-    def _watch(self, answer: _Answer) -> None:
+    def _watch(self, stream: _Answer) -> None:
         """Poll the socket only while the window is open and reading isn't paused."""
-        watched = answer.read < answer.room and answer.rests_until == _NEVER
-        if watched != answer.is_watched:
-            answer.is_watched = watched
+        watched = stream.read < stream.room and stream.rests_until == _NEVER
+        if watched != stream.is_watched:
+            stream.is_watched = watched
             if watched:
-                self._epoll.register(answer.socket, select.EPOLLIN)
+                self._epoll.register(stream.socket, select.EPOLLIN)
             else:
-                self._epoll.unregister(answer.socket)
+                self._epoll.unregister(stream.socket)
 
 
 class _Answer:
     def __init__(self, slot: int, fd: int) -> None:
         self.slot = slot
         self.socket = socket.socket(fileno=fd)
-        self.read = self.room = 0
+        self.read = 0
+        self.room = 0
         self.is_watched = False
         self.rests_until = _NEVER
 
@@ -130,12 +132,12 @@ class BodyStreams:
     def begin(self, slot: int) -> socket.socket:
         """Add a slot's body stream. Return the worker's end, which the caller must close."""
         self.close(slot)
-        ours, workers = socket.socketpair()
-        ours.setblocking(False)
-        workers.send(b"x")
-        self._bodies[slot] = _Body(slot, ours)
-        self._epoll.register(ours, 0)
-        return workers
+        main_end, worker_end = socket.socketpair()
+        main_end.setblocking(False)
+        worker_end.send(b"x")
+        self._bodies[slot] = _Body(slot, main_end)
+        self._epoll.register(main_end, 0)
+        return worker_end
 
     def feed(self, slot: int, data: bytes, *, last: bool) -> None:
         """Queue `data` until the worker can read it. `last` marks the final chunk."""
@@ -155,12 +157,12 @@ class BodyStreams:
         for body in bodies:
             if ready[body.socket.fileno()] & select.EPOLLHUP:
                 self.close(body.slot)  # the worker has died or closed its end
-        return [fed for body in bodies if (fed := self._write(body)) is not None]
+        return [event for body in bodies if (event := self._write(body)) is not None]
 
     def _write(self, body: _Body) -> BodyTaken | None:
         if body.socket.fileno() < 0:
             return None
-        before = body.size
+        previous_size = body.size
         try:
             while body.waiting:
                 sent = body.socket.send(body.waiting[0])
@@ -177,13 +179,13 @@ class BodyStreams:
             if body.is_whole:
                 with contextlib.suppress(OSError):
                     body.socket.shutdown(socket.SHUT_WR)
-        return BodyTaken(body.size, body.slot) if body.size > before else None
+        return BodyTaken(body.size, body.slot) if body.size > previous_size else None
 
 
 class _Body:
-    def __init__(self, slot: int, ours: socket.socket) -> None:
+    def __init__(self, slot: int, sock: socket.socket) -> None:
         self.slot = slot
-        self.socket = ours
+        self.socket = sock
         self.waiting: deque[memoryview] = deque()
         #: Bytes written to the worker so far.
         self.size = 0

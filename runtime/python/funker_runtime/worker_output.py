@@ -35,12 +35,15 @@ class CallOutput:
         self._left = log.limit
         self._tail = b""
         self._rests = {1: b"", 2: b""}
-        # Bytes missing in the log: above the limit; dropped by a blocked log.
-        self._beyond = self._lost = 0
+        # Bytes left out of the log because the call exceeded its limit.
+        self._beyond = 0
+        # Bytes dropped because the log was blocked.
+        self._lost = 0
 
     def begin(self, call: str) -> None:
-        """Attribute further output to a call, with a fresh limit."""
-        self._call, self._left = call, self._log.limit
+        """Attribute further output to a call, and reset the limit."""
+        self._call = call
+        self._left = self._log.limit
 
     def tail(self) -> str:
         """Return the end of the output, including any bytes that the log dropped."""
@@ -61,28 +64,29 @@ class CallOutput:
             self._left -= len(data)
         self._beyond += len(data) - len(allowed)
         if not log.raw(allowed, stream):
-            *lines, rest = (self._rests[stream] + allowed).split(b"\n")
-            if len(rest) >= LOG_LINE:
-                lines.append(whole_characters(rest))
-                rest = rest[len(lines[-1]) :]
-            self._rests[stream] = rest
+            *lines, partial_line = (self._rests[stream] + allowed).split(b"\n")
+            if len(partial_line) >= LOG_LINE:
+                lines.append(whole_characters(partial_line))
+                partial_line = partial_line[len(lines[-1]) :]
+            self._rests[stream] = partial_line
             for line in lines:
                 self._line(line, stream)
 
     def end(self) -> None:
         """Log unterminated lines, and how many bytes were dropped."""
-        for stream, rest in self._rests.items():
-            if rest:
-                self._line(rest, stream)
+        for stream, partial_line in self._rests.items():
+            if partial_line:
+                self._line(partial_line, stream)
             self._rests[stream] = b""
-        for count, why in (
+        for count, reason in (
             (self._beyond, f"a call may log {self._log.limit} bytes (FUNKER_LOG_LIMIT)"),
             (self._lost, "it was blocked"),
         ):
             if count:
-                text = f"funker: {count} bytes of output are not in the log: {why}"
+                text = f"funker: {count} bytes of output are not in the log: {reason}"
                 self._log.line(text, call=self._call, stream=2)
-        self._beyond = self._lost = 0
+        self._beyond = 0
+        self._lost = 0
 
     def _line(self, line: bytes, stream: int) -> None:
         self._log.line(line.decode(errors="replace"), call=self._call, stream=stream)
@@ -115,8 +119,8 @@ class Output:
 
     def begin(self, call: str) -> None:
         """Attribute further output to `call`, and reset the limit."""
-        give_up = time.monotonic() + UNREAD_S
-        while self._has_unread() and time.monotonic() < give_up:
+        deadline = time.monotonic() + UNREAD_S
+        while self._has_unread() and time.monotonic() < deadline:
             time.sleep(0.0005)
         self._call = call
         self._current.begin(call)
@@ -146,7 +150,8 @@ class Output:
 
     def clear(self) -> None:
         """Attribute further output to no call."""
-        self._call, self._current = None, CallOutput(self._log)
+        self._call = None
+        self._current = CallOutput(self._log)
 
     def finish(self) -> None:
         """Drain and close a dead worker's pipes, without waiting for the worker's children.
