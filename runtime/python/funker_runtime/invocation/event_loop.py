@@ -1,6 +1,6 @@
 """The event loop shared by a process's hooks and calls.
 
-Connection pools and the like work only in the loop where they were opened.
+Connection pools and similar objects work only in the event loop that created them.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _left: asyncio.Runner | None = None
 
 
 def begin(awaitable: Awaitable[object]) -> None:
-    """Run an awaitable, and keep the loop for `finish`."""
+    """Run an awaitable, and keep the loop open for `run_and_close`."""
     global _left
     if _left is None:
         _left = asyncio.Runner()
@@ -23,7 +23,7 @@ def begin(awaitable: Awaitable[object]) -> None:
 
 
 def finish(coroutine: Coroutine[Any, Any, Returned]) -> Returned:
-    """Like `asyncio.run`, but in the loop from `begin`, if any."""
+    """Like `asyncio.run`, but reuse the loop that `run_and_keep` left open, if any."""
     global _left
     runner = _left or asyncio.Runner()
     _left = None

@@ -1,4 +1,4 @@
-"""Runs handlers: calls a function with the arguments in a body, and encodes the answer."""
+"""Invokes a handler with the arguments in a request body, and encodes its result."""
 
 from __future__ import annotations
 
@@ -17,59 +17,59 @@ if TYPE_CHECKING:
 
 
 class RawHandler:
-    """A handler for a call's raw header and body, which answers in bytes.
+    """A handler that takes a call's raw header and body, and returns an encoded result.
 
-    Handlers in other languages are raw: their calls run in separate processes.
+    Handlers in other languages are raw handlers, whose calls run in a subprocess.
     """
 
     #: Whether each worker has to run `load`.
     loads_anew = False
-    #: Whether the handler has `respond`, for many calls at once in one event loop.
+    #: Whether the handler implements `handle_async`, for concurrent calls in one event loop.
     is_async = False
-    #: Whether the handler is a separate process for many calls at once.
+    #: Whether the handler is a subprocess that serves concurrent calls.
     is_server = False
 
     def start(self) -> None:
-        """Start slow things early, in the worker of the coming call."""
+        """Begin slow initialization ahead of the call, in the worker that will run it."""
 
     def load(self) -> None:
-        """Return when the handler is ready. Raises the reason if the handler can't be loaded."""
+        """Block until the handler is ready. Raises if it can't be loaded."""
 
     def reads_stream(self, _content_type: str) -> bool:
-        """Return whether the handler reads a body while the caller still sends it."""
+        """Return whether the handler can read a body while the caller is still sending it."""
         return False
 
     def wait(self, link: socket.socket) -> None:
-        """Return when the front has sent something over `link`."""
+        """Block until the main process has sent a message over `link`."""
 
     def stop(self, thread: int) -> None:
-        """Make the `answer` in this thread return soon."""
+        """Interrupt the `handle` call that is running in `thread`."""
 
     def recover(self) -> None:
-        """Return when the stopped call is over."""
+        """Block until the handler has recovered from a stopped call."""
 
     async def join(self) -> None:
-        """Prepare `respond` in the running event loop."""
+        """Attach to the running event loop, before the first `handle_async`."""
 
     def computed(self) -> float:
-        """Return the CPU seconds of a separate process, while it runs."""
+        """Return the CPU seconds of the handler's subprocess, while it is running."""
         return 0.0
 
     def memory(self) -> int:
-        """Return the peak memory of a separate process, in bytes."""
+        """Return the peak memory of the handler's subprocess, in bytes."""
         return 0
 
     def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
-        """Run a call. Raises the function's error."""
+        """Run a call and return its result. Raises the function's error."""
         raise NotImplementedError
 
     async def respond(self, call: Mapping[str, Any], body: bytes) -> Answer:
-        """Like `answer`, beside other calls."""
+        """Like `handle`, but concurrently with other calls."""
         raise NotImplementedError
 
 
 class CallableHandler(RawHandler):
-    """A Python function with more than plain arguments."""
+    """Base class for Python functions that take more than plain arguments."""
 
     def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
         return to_answer(self.run(call, body), call)
@@ -83,7 +83,7 @@ class CallableHandler(RawHandler):
 
 
 class FileHandler(CallableHandler):
-    """A function with a parameter for an open file: the body, perhaps before its end."""
+    """A function with a file parameter, from which it can read the body as it arrives."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
@@ -99,20 +99,20 @@ class FileHandler(CallableHandler):
 
 
 Handler = Callable[..., Any] | RawHandler
-#: Code flags of `async def`, without and with `yield`. (`inspect` takes long to import.)
+#: `CO_COROUTINE | CO_ASYNC_GENERATOR`, spelled out because `inspect` is slow to import.
 _ASYNC = 0x80 | 0x200
 
 
 class Paused(BaseException):
-    """Unwinds the handler of a suspended job in a process that stays. Catching it has no effect."""
+    """Unwinds a suspended job's handler in a long-lived process. Catching it has no effect."""
 
 
 def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> Answer:
-    """Run the handler on a call's body, and a coroutine to the end.
+    """Run the handler on a call's body. A coroutine is run to completion.
 
-    `call` is the header. A function needs `content_type`, and `http` for an HTTP request. Raises
-    the handler's exceptions, `ValueError` if the body contradicts the content type, and `TypeError`
-    for an answer without an encoding.
+    `call` is the call's header. It must have `content_type`, and `http` for an HTTP request. Raises
+    the handler's exceptions, `ValueError` if the body doesn't match its content type, and
+    `TypeError` if the result can't be encoded.
     """
     if "source" in call and not _reads_stream(handler, call):
         from funker_runtime.codec import request_stream
@@ -153,7 +153,7 @@ async def respond(handler: Handler, call: Mapping[str, Any], body: bytes) -> Ans
 
 
 def pause_answer(job: call_context.RunningJob | None) -> Answer | None:
-    """Return the answer of a suspended job, which replaces whatever its handler returns or raises.
+    """Return the result of a suspended job, which overrides whatever its handler returns or raises.
 
     Returns None for all other calls.
     """
@@ -174,19 +174,19 @@ def is_async(handler: Handler) -> bool:
 
 
 def _call_function(handler: Callable[..., Any], call: Mapping[str, Any], body: bytes) -> Any:
-    # This comparison is enough for most calls. A fresh process pays for touching anything else.
+    # Fast path for most calls. In a fresh fork, touching anything else costs page faults.
     if body and call["content_type"] == JSON:
         try:
             value = from_json(body)
         except ValueError:
-            value = argument(call, body, parameters_of(handler))  # raises the right error
+            value = argument(call, body, parameters_of(handler))  # raises the appropriate error
     else:
         value = argument(call, body, parameters_of(handler))
     return handler(**value) if isinstance(value, dict) else handler(value)
 
 
 def to_answer(returned: Any, call: Mapping[str, Any]) -> Answer:
-    """Encode what a handler returned; run a coroutine first. Raises `TypeError`."""
+    """Encode a handler's return value, awaiting it first if needed. Raises `TypeError`."""
     if not hasattr(returned, "__await__"):
         head, body = encode(returned)
         if type(body) is bytes:

@@ -1,7 +1,7 @@
-"""Tells which of several calls in one process printed what.
+"""Attributes output to the right call when several calls run in one process.
 
-A context variable holds the call. Tasks and `asyncio.to_thread` inherit the variable; threads and
-processes started by a handler don't.
+A context variable holds the current call. Tasks and `asyncio.to_thread` inherit it, but threads and
+processes that a handler starts don't.
 """
 
 from __future__ import annotations
@@ -15,21 +15,21 @@ from typing import Any, TextIO, cast
 
 from funker_runtime.invocation import worker_link
 
-#: Bytes of an unfinished line to hold back: most lines should be one message.
+#: Maximum bytes of an unterminated line to buffer. Buffering keeps most lines in one message.
 _LINE = 8192
 
 
 class CallContext:
-    """A running call, with the beginnings of unfinished lines."""
+    """A running call, with its buffered unterminated lines."""
 
     __slots__ = ("id", "is_over", "rests", "slot", "streams")
 
     def __init__(self, slot: int, id: str, streams: Streams | None) -> None:
         self.slot = slot
         self.id = id
-        #: None: the whole output of the process belongs to this call.
+        #: None if all of the process's output belongs to this call.
         self.streams = streams
-        #: Later output belongs to no call.
+        #: Once set, further output is attributed to no call.
         self.is_over = False
         self.rests = {1: b"", 2: b""}
 
@@ -38,12 +38,12 @@ current: ContextVar[CallContext | None] = ContextVar("funker_call", default=None
 
 
 class Streams:
-    """Replaces stdout and stderr, and sends the output of each call to the front."""
+    """Replaces stdout and stderr, and sends each call's output to the main process."""
 
     def __init__(self, link: socket.socket) -> None:
         self._link = link
-        # Kept, because a module may replace the streams: Python would then close these, with the
-        # descriptors.
+        # Keep references. If a module replaced the streams, garbage collection would otherwise
+        # close them along with their descriptors.
         self._opened = sys.stdout, sys.stderr = [_opened(_Stream(self, fd)) for fd in (1, 2)]
         os.register_at_fork(after_in_child=lambda: current.set(None))
 
@@ -58,7 +58,7 @@ class Streams:
             self._send(context, fd, whole + line_break)
 
     def end(self, context: CallContext) -> None:
-        """Send the call's unfinished lines."""
+        """Flush the call's unterminated lines, and stop attributing output to it."""
         context.is_over = True
         for fd, rest in context.rests.items():
             if rest:

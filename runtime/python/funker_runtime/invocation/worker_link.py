@@ -1,7 +1,7 @@
-"""The messages between the front and the workers: lines of JSON.
+"""The messages between the main process and its workers, each a line of JSON.
 
-A small body follows the message. A large body crosses as the descriptor of an anonymous file, and a
-streamed body as the descriptor of a socket.
+A small body follows the JSON inline. A large body is passed as the descriptor of an anonymous file,
+and a streamed body as the descriptor of a socket.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from funker_runtime import linux
 from funker_runtime.codec import error_report
 from funker_runtime.codec.results import Answer, check
 
-#: Bytes of one message; SEQPACKET messages must fit a socket buffer (about 200 KiB).
+#: Maximum size of a message. A SEQPACKET message must fit the socket buffer (about 200 KiB).
 MAX_CONTROL = 96 * 1024
-#: Bytes of a body to send with the message. A file costs eight system calls, 65 µs each way, and is
-#: cheaper for larger bodies.
+#: Maximum size of an inline body. Passing a file costs eight system calls, or 65 µs each way, which
+#: is cheaper only for larger bodies.
 MAX_INLINE = 16 * 1024
 
 
@@ -29,7 +29,7 @@ def send(
 ) -> None:
     """Send a message with a body, or with the socket of a streamed body, which is then closed.
 
-    Raises `OSError` if the other side is gone.
+    Raises `OSError` if the peer is gone.
     """
     data = fast_json.dumps(message)
     if body is None:
@@ -38,7 +38,7 @@ def send(
         socket.send_fds(link, [data], [body.fileno()])
         body.close()
     elif len(body) <= MAX_INLINE:
-        link.sendmsg([data, b"\n", body])  # JSON on one line has no line break
+        link.sendmsg([data, b"\n", body])  # compact JSON contains no newline
     else:
         fd = linux.anonymous_file(body)
         try:
@@ -50,7 +50,7 @@ def send(
 def receive(
     link: socket.socket, *, flags: int = 0, limit: int | None = None
 ) -> tuple[dict[str, Any], bytes | None] | None:
-    """Return the next message and body, cut at `limit` bytes; None if the other side is gone.
+    """Return the next message and its body, truncated to `limit` bytes. None if the peer is gone.
 
     Raises `BlockingIOError` with MSG_DONTWAIT, and `ValueError` for invalid JSON.
     """
@@ -73,7 +73,7 @@ def receive(
 
 
 def send_outcome(link: socket.socket, outcome: dict[str, Any], answer: bytes | None = None) -> None:
-    """Send a call's outcome, or an error if no descriptor is left for the answer."""
+    """Send a call's outcome, or an error if no descriptor is available to pass its body."""
     try:
         send(link, outcome, answer)
     except OSError as error:
@@ -84,7 +84,7 @@ def send_outcome(link: socket.socket, outcome: dict[str, Any], answer: bytes | N
 
 
 def require_body(body: bytes | None) -> bytes:
-    """Raise `OSError` if no descriptor was left to receive a body by."""
+    """Return the body. Raises `OSError` if no descriptor was available to receive it."""
     if body is None:
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
     return body
@@ -116,7 +116,7 @@ def call_header(call: Call) -> dict[str, Any]:
 
 
 def answer_message(answer: Answer, max_body: int) -> tuple[dict[str, Any], bytes | None]:
-    """Return the message for an answer, and the body unless it is too large.
+    """Return the message for a result, and its body unless that is too large.
 
     Raises `ValueError` for an invalid status or header.
     """

@@ -1,22 +1,20 @@
-"""The processes that run calls, for each `--isolation`.
+"""The worker processes that run calls, for each `--isolation` mode.
 
-workers                 what the front needs of each isolation (a type)
-worker                  the process that runs the handler: loads it, runs one call, ends
-worker_link             the messages between the front and a worker
-worker_events           turns them into events for the replica
+base                    the interface between the main loop and an isolation mode
+worker                  the process that loads the handler, runs one call and exits
+worker_events           converts workers' messages and exits into events for the replica
 
-container_isolation     `container`, in the front: one worker, for the one call of the replica
+container_isolation     `container`, main process side: one worker for the replica's only call
 
-process_isolation       `process`, in the front: a fresh worker for each call, many at once
+process_isolation       `process`, main process side: a fresh worker per call, many at once
 zygote                  loads the handler once for all workers
 fork_per_call           forks a worker for each call of a slot, and cleans up after the call
-huge_pages              makes forks cheaper
+huge_pages              makes forks cheaper with transparent huge pages
 
-no_isolation            `none`, in the front: one process for all calls
-shared_process          what the front knows of that process and its calls
-concurrent_calls        runs the calls: one by one, in threads, or in an event loop
-output_by_call          tells which call printed what
-shared_process_starter  starts the process, and each successor
-process_replacement     decides when a successor takes over (pure)
-crash_attribution       decides whether a call has caused a crash of the process (pure)
+no_isolation            `none`, main process side: one shared process for all calls
+shared_process          the main process's record of that process and its calls
+concurrent_calls        runs the calls sequentially, in threads or in an event loop
+shared_process_starter  starts the shared process and its successors
+recycling               decides when to replace the shared process (pure)
+crash_attribution       decides whether a call caused the shared process to crash (pure)
 """

@@ -1,4 +1,4 @@
-"""What the front needs of each isolation. Only a type."""
+"""The interface between the main loop and an isolation mode."""
 
 from __future__ import annotations
 
@@ -15,26 +15,26 @@ if TYPE_CHECKING:
 class Workers(Protocol):
     """The workers of a replica, by slot."""
 
-    #: The process group to kill if the front is killed.
+    #: The process group to kill if the main process is killed.
     leader: int
 
     def watch(self, poller: zmq.Poller) -> None:
-        """Register the descriptors for `events`."""
+        """Register the descriptors that `events` depends on."""
 
     def wakeup(self) -> float:
-        """Return when `events` has something to do at the latest."""
+        """Return the latest time at which `events` must be called."""
 
     def events(self, ready: dict[Any, int]) -> list[Event]:
-        """Return what happened, given a poll's result. Never waits."""
+        """Return the pending events, given the result of a poll. Never blocks."""
 
     def start(self, call: Call, slot: int, body: bytes | socket.socket) -> None:
-        """Give a worker a call. `body` may be the socket of a streamed body."""
+        """Dispatch a call to a slot's worker. For a streamed body, `body` is a socket."""
 
     def release(self, slot: int) -> None:
-        """Let a worker end after its answer."""
+        """Allow a worker to exit after it has returned its result."""
 
     def kill(self, slot: int) -> None:
-        """End a call, or the loading of the handler, by force."""
+        """Forcibly stop a call, or the loading of the handler."""
 
     def close(self) -> None:
-        """End all processes, as the front is about to exit."""
+        """Stop all processes, because the main process is about to exit."""

@@ -1,16 +1,19 @@
-"""`isolation: none`, in the process that stays: runs call after call.
+"""`isolation: none`, worker side: the long-lived process that runs all calls.
 
-    worker → front   {"loaded": {"slots", "alone", "signal"}} | {"failed": …}
-    front → worker   {"slot", "call": {…header}} + body     {"slot", "stop": id}     {"end": true}
-    worker → front   {"slot", "heard": id}, which confirms a stop
-                     {"slot", "answer" | "oversized" | "error" | "stopped"} + body, as in `worker`
-                     {"slot", "printed": 1 or 2, "id"} + text, with several slots
+    worker → main   {"loaded": {"slots", "alone", "signal"}} | {"failed": …}
+    main → worker   {"slot", "call": {…header}} + body     {"slot", "stop": id}     {"end": true}
+    worker → main   {"slot", "heard": id}, which acknowledges a stop
+                    {"slot", "answer" | "oversized" | "error" | "stopped"} + body, as in `worker`
+                    {"slot", "printed": 1 or 2, "id"} + text, if there are several slots
 
-The handler decides how calls run:
+"alone" means that the process holds a port, so its successor can't run alongside it. "signal" means
+that a stop message must be followed by `STOP_SIGNAL`.
 
-OneByOne   one slot: in the main thread, where a signal stops even a call that sleeps
-Threads    several slots, or an HTTP server
-Loop       `async def` and JavaScript: in one event loop
+The handler determines how calls run:
+
+SequentialRunner  one slot: in the main thread, where a signal can interrupt even a sleeping call
+ThreadRunner      several slots, or an HTTP server: one thread per call
+AsyncRunner       `async def` and JavaScript: in one event loop
 """
 
 from __future__ import annotations
@@ -85,7 +88,7 @@ class _Calls:
         self._streams = streams
 
     def serve(self) -> NoReturn:
-        """Run calls until the front ends this process."""
+        """Run calls until the main process stops this process."""
         raise NotImplementedError
 
     def _say_loaded(self) -> None:
@@ -95,7 +98,7 @@ class _Calls:
         worker_link.send(self._link, {"loaded": loaded})
 
     def _begin(self, message: dict[str, Any]) -> CallContext:
-        """Attribute this context's output to the call."""
+        """Attribute the current context's output and outgoing calls to this call."""
         context = CallContext(message["slot"], message["call"]["id"], self._streams)
         message["call"]["outlet"] = self._link, context.slot, self._max_body
         current.set(context)
@@ -111,7 +114,7 @@ class _Calls:
         worker_link.send_outcome(self._link, {"slot": context.slot, **outcome}, answer)
 
     def _confirm_stop(self, message: dict[str, Any]) -> None:
-        """The front assumes that a process without this answer hangs."""
+        """Acknowledge a stop. Without this, the main process considers this process hung."""
         worker_link.send(self._link, {"slot": message["slot"], "heard": message["stop"]})
 
     def _answered(self, call: dict[str, Any], body: bytes | None) -> Outcome:
@@ -123,7 +126,7 @@ class _Calls:
 
 
 class OneByOne(_Calls):
-    """Runs calls in the main thread."""
+    """Runs one call at a time, in the main thread."""
 
     has_signal = True
     _running = ""
@@ -160,7 +163,7 @@ class OneByOne(_Calls):
         worker_link.send_outcome(self._link, {"slot": 0, **outcome, "process": used}, answer)
 
     def _stop(self, *_: object) -> None:
-        """Handle the signal after a "stop" message, whose call may be over by now."""
+        """Handle the signal that follows a "stop" message. The call may have finished by now."""
         with contextlib.suppress(BlockingIOError):
             peek = socket.MSG_PEEK | socket.MSG_DONTWAIT
             message, _body = worker_link.receive(self._link, flags=peek) or ({}, None)
@@ -173,12 +176,12 @@ class OneByOne(_Calls):
 
 
 class Threads(_Calls):
-    """Runs each call in a thread. Another thread waits for the next message."""
+    """Runs each call in a thread, while a spare thread waits for the next message."""
 
     def serve(self) -> NoReturn:
-        # The call and the thread of each slot. Ending or stopping a call takes the lock.
+        # Each slot's call and thread id. Finishing or stopping a call requires the lock.
         self._running: dict[int, tuple[CallContext, int]] = {}
-        # By slot, the id of a call that was stopped before its start or after its end.
+        # By slot, the id of a call that was stopped before it started or after it finished.
         self._stopped: dict[int, str] = {}
         self._changing = threading.Lock()
         self._threads = self._listening = 0
@@ -228,13 +231,13 @@ class Threads(_Calls):
                 outcome["process"] = {"cpu_us": int((time.thread_time() - begun) * 1e6)}
             self._unregister(context, me)
         except Stopped:
-            # The exception comes once, here at the latest.
+            # `Stopped` is raised only once, so nothing can interrupt this block.
             self._running.pop(context.slot, None)
             if isinstance(self._function, RawHandler):
                 self._function.recover()
             outcome = {"stopped": True}
         with self._changing:
-            self._listening += 1  # before the answer, which the next call follows
+            self._listening += 1  # before sending the outcome, which triggers the next call
         self._send_outcome(context, outcome, answer)
 
     def _outcome(self, call: dict[str, Any], body: bytes | None) -> Outcome:
@@ -247,7 +250,7 @@ class Threads(_Calls):
 
     def _unregister(self, context: CallContext, me: int) -> None:
         with self._changing:
-            # If `_stop` removed the call, the exception may still be on the way.
+            # If `_stop` has removed the call, its asynchronous exception may still be pending.
             if self._running.pop(context.slot, None) is None:
                 _raise_in(me, None)
 
@@ -264,7 +267,7 @@ class Threads(_Calls):
 
 
 def _raise_in(thread: int, error: type[BaseException] | None) -> None:
-    """Raise an exception in a thread once the thread runs Python code; None: cancel that."""
+    """Raise an exception in a thread when it next runs Python code. None cancels a pending one."""
     import ctypes
 
     which = None if error is None else ctypes.py_object(error)
@@ -272,6 +275,8 @@ def _raise_in(thread: int, error: type[BaseException] | None) -> None:
 
 
 class Loop(_Calls):
+    """Runs each call as a task in one event loop."""
+
     def serve(self) -> NoReturn:
         event_loop.finish(self._serve())
         worker.leave(0)
@@ -296,7 +301,7 @@ class Loop(_Calls):
         if "call" in message:
             contextvars.copy_context().run(self._start, message, body)
         elif "stop" in message:
-            if not is_server(self._function):  # the server confirms by itself
+            if not is_server(self._function):  # for Node.js, the "stopped" outcome acknowledges it
                 self._confirm_stop(message)
             id, task = self._tasks.get(message["slot"], ("", None))
             if task is not None and id == message["stop"]:
@@ -309,7 +314,7 @@ class Loop(_Calls):
         call = message["call"]
         task = asyncio.get_running_loop().create_task(self._outcome(call, body))
         self._tasks[context.slot] = context.id, task
-        # Outside of the task: a task cancelled before its first step would never answer.
+        # Not inside the task: a task cancelled before its first step would never send an outcome.
         task.add_done_callback(lambda task: self._done(context, task))
 
     async def _outcome(self, call: dict[str, Any], body: bytes | None) -> Outcome:
@@ -332,8 +337,9 @@ class Loop(_Calls):
 def _is_stopped() -> bool:
     """Return whether the current task was cancelled.
 
-    A separate function, since the task's error keeps the task's frames. If these referred to the
-    task, all objects of the call would stay until the next garbage collection, which is rare.
+    This is a separate function to avoid a reference cycle. The task's exception references the
+    task's frames. If they referenced the task, all of the call's objects would stay alive until the
+    next garbage collection, which is rare.
     """
     task = asyncio.current_task()
     return task is not None and bool(task.cancelling())

@@ -1,4 +1,4 @@
-"""`isolation: container`, in the front: one worker, for the replica's only call."""
+"""`isolation: container`, main process side: one worker for the replica's only call."""
 
 from __future__ import annotations
 
@@ -41,8 +41,9 @@ class ContainerIsolation:
         self._death_watch = linux.death_watch(pid)
         self._how: str | None = None
         self._killed = False
-        # The worker's CPU seconds before its call, and its figures at the end.
+        # The worker's CPU seconds before its call.
         self._begun = 0.0
+        # The worker's resource usage and exit status, once it has exited.
         self._process: dict[str, int] = {}
         self._output_by = float("inf")
         self._warm_rounds = 0
@@ -58,7 +59,7 @@ class ContainerIsolation:
 
     def events(self, ready: dict[Any, int]) -> list[Event]:
         happened: list[Event] = []
-        # The last message comes before the news of the worker's death.
+        # Deliver the worker's last message before reporting its exit.
         if self._link.fileno() in ready:
             happened += self._receive()
         if self._death_watch in ready:
@@ -81,8 +82,8 @@ class ContainerIsolation:
         self._send({"end": True})
 
     def kill(self, _: int = 0) -> None:
-        # No other group gets the number before the worker is reaped. The group doesn't exist before
-        # the worker's first act.
+        # The group id can't be reused until the worker is reaped. The group doesn't exist until the
+        # worker has called setsid().
         if self._how is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self._pid, signal.SIGKILL)
@@ -91,7 +92,7 @@ class ContainerIsolation:
         self.kill()
 
     def _send(self, message: dict[str, Any], body: bytes | socket.socket | None = None) -> None:
-        # The news of the worker's death answers the caller.
+        # If the worker has died, its exit event fails the call.
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):
             worker_link.send(self._link, message, body)
 
@@ -122,7 +123,7 @@ class ContainerIsolation:
         happened: list[Event] = []
         while self._link.fileno() in dict(self._poller.poll(0)):
             happened += self._receive()
-        self.kill()  # processes left by the worker
+        self.kill()  # any processes that the worker left behind
         _, status, used = os.wait4(self._pid, 0)
         self._how = how_it_died(status)
         self._killed = was_killed(status)

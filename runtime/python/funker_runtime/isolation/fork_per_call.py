@@ -1,21 +1,21 @@
-"""The supervisor of a slot: forks a fresh worker for each call, and cleans up after the call.
+"""A slot's supervisor: forks a fresh worker for each call, and cleans up after the call.
 
-The zygote forks the supervisor, with the handler loaded. The next worker is always ready, so that
-no call waits for a fork. The supervisor hands it over after the cleanup. So one call at a time runs
-beneath a supervisor, and all descendants belong to that call.
+The zygote forks the supervisor with the handler already loaded. The next worker is preforked, so
+that no call waits for a fork, and is handed to the main process after the cleanup. Only one call at
+a time therefore runs under a supervisor, and all other descendants belong to that call.
 
-After a fork, a process pays for each page of memory that it writes to, and Python writes nearly
-everywhere. So the code for each call uses as little of Python as possible, and runs in the
+After a fork, each page that a process writes to is copied (copy-on-write), and Python writes almost
+everywhere. The per-call code therefore uses as little of Python as possible, and runs in the
 supervisor rather than in the worker.
 
-The supervisor has one thread and gets no messages: the front kills workers itself. The front gets
-these messages (`tree`), with descriptors:
+The supervisor is single-threaded and receives no messages, since the main process kills workers
+directly. It sends these messages, with descriptors, over the control socket:
 
-    {"slot", "pipes"} + stdout, stderr             the output of all workers of the slot
+    {"slot", "pipes"} + stdout, stderr             the output of all of the slot's workers
     {"slot", "next"} + link, pidfd                 the next worker
-    {"slot", "next", "died": status} + the same    also reports how the last worker ended
-    {"slot", "died": status, "cpu_us"}             before the cleanup, which may take long
-    {"slot", "left": text}                         the cleanup failed: the replica has to end
+    {"slot", "next", "died": status} + the same    also reports the previous worker's exit status
+    {"slot", "died": status, "cpu_us"}             sent before the cleanup, which may be slow
+    {"slot", "left": text}                         the cleanup failed, so the replica must exit
 
 When the zygote dies, the kernel sends the supervisor SIGTERM.
 """
@@ -44,19 +44,20 @@ if TYPE_CHECKING:
     from funker_runtime.invocation.handler import Handler
     from funker_runtime.sandbox.call_setup import CallSetup
 
-#: Seconds for the cleanup: a disk may remove only a thousand files a second. Then the replica ends.
+#: Time limit for the cleanup, after which the replica exits. A slow disk may delete only a thousand
+#: files per second.
 CLEAN_S = 30.0
-#: Seconds until the next try if the machine has no room for a fork.
+#: Delay before retrying a fork that failed for lack of resources.
 RETRY_S = 0.02
-#: The default size of a pipe's buffer, in bytes.
+#: The default capacity of a pipe, in bytes.
 PIPE = 65536
 _ANY_CALL = {"content_type": JSON}
-#: Workers in a row that may die before a call.
+#: The supervisor exits after this many consecutive workers have died before getting a call.
 STILLBORN = 3
 
 
 class Worker(NamedTuple):
-    """`link` is the front's end."""
+    """A forked worker. `link` is the main process's end of the worker's socket."""
 
     pid: int
     directory: str
@@ -65,7 +66,7 @@ class Worker(NamedTuple):
 
 
 class SlotSupervisor:
-    """All supervisors share `tree`, the socket to the front."""
+    """Supplies one slot with workers. All supervisors share `control`, to the main process."""
 
     def __init__(
         self,
@@ -80,7 +81,7 @@ class SlotSupervisor:
         self._number = number
         self._zygote = zygote
         self._pid = os.getpid()
-        # If all processes end with the front, workers needn't watch this one.
+        # If the PID namespace ends with the main process, workers need no parent-death signal.
         self._all_end = linux.all_end_with(linux.parent(zygote))
         self._end_with_parent = linux.death_signal(signal.SIGKILL)
         self._tree = tree
@@ -88,7 +89,7 @@ class SlotSupervisor:
         self._setup = setup
         setup.serve(number)
         self._max_body = max_body
-        # All workers share the pipes: only the running call writes to them.
+        # The slot's workers share these pipes. Only the running call writes to them.
         out, self._out = os.pipe()
         err, self._err = os.pipe()
         self._report('"pipes":true', out, err)
@@ -106,10 +107,10 @@ class SlotSupervisor:
                 linux.adopt_orphans()
                 linux.hear_of_death(self._zygote, signal.SIGTERM)
                 self._supply_workers()
-            finally:  # within the outer block, because the signal may follow another error
+            finally:  # inside the outer try, because SIGTERM may arrive during another error
                 signal.signal(signal.SIGTERM, signal.SIG_IGN)
         except (BrokenPipeError, ConnectionResetError, SystemExit):
-            pass  # the front or the zygote is gone
+            pass  # the main process or the zygote is gone
         except BaseException:  # noqa: BLE001 - logged
             sys.excepthook(*sys.exc_info())
         finally:
@@ -125,7 +126,7 @@ class SlotSupervisor:
             following = self._fork_worker()
             status = self._wait(current)
             news = f',"died":{status}'
-            if status:  # an error shouldn't wait for the cleanup
+            if status:  # report a failure without waiting for the cleanup
                 cpu_us = int(linux.computed(current.pid) * 1e6)
                 self._report(f'{news[1:]},"cpu_us":{cpu_us}')
                 news = ""
@@ -140,13 +141,13 @@ class SlotSupervisor:
             self._hand_over(current, news)
 
     def _wait(self, current: Worker) -> int:
-        """Wait for a worker's death, without reaping the worker. Return a `waitpid` status."""
+        """Wait for a worker to exit, without reaping it. Return a `waitpid` status."""
         how = os.waitid(os.P_PID, current.pid, os.WEXITED | os.WNOWAIT)
         assert how is not None
         return how.si_status << 8 if how.si_code == os.CLD_EXITED else how.si_status
 
     def _living_worker(self, following: Worker) -> Worker:
-        """Return the worker that was forked ahead, or another if this one has died."""
+        """Return the preforked worker, or a new one if that worker has died."""
         for _ in range(STILLBORN):
             if os.waitpid(following.pid, os.WNOHANG) == (0, 0):
                 return following
@@ -158,7 +159,7 @@ class SlotSupervisor:
         sys.exit(1)
 
     def _hand_over(self, current: Worker, news: str) -> None:
-        # Not at the fork: the previous call could still change the pipes then.
+        # This can't happen at fork time, when the previous call could still modify the pipes.
         for pipe in (self._out, self._err):
             _reset_pipe(pipe)
         self._report(f'"next":true{news}', current.link.fileno(), current.pidfd)
@@ -166,7 +167,7 @@ class SlotSupervisor:
         os.close(current.pidfd)
 
     def _report(self, news: str, *fds: int) -> None:
-        # Without json and send_fds: each touches a hundred pages of memory.
+        # Avoids json and socket.send_fds, each of which touches a hundred pages of memory.
         rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack(f"{len(fds)}i", *fds))
         text = f'{{"slot":{self._number},{news}}}'
         self._tree.sendmsg([text.encode()], [rights] if fds else ())
@@ -176,12 +177,12 @@ class SlotSupervisor:
             try:
                 return self._fork()
             except OSError:
-                time.sleep(RETRY_S)  # nothing tells when there is room
+                time.sleep(RETRY_S)  # no event signals that resources are available again
 
     def _fork(self) -> Worker:
         directory = self._setup.take()
         try:
-            # Opened anew for each worker: all users of an open file share flags such as O_NONBLOCK.
+            # Reopen for each worker: duplicates of a descriptor share flags such as O_NONBLOCK.
             for number, pipe, path in self._pipes:
                 try:
                     fd = os.open(path, os.O_WRONLY)
@@ -201,7 +202,7 @@ class SlotSupervisor:
 
     def _run_worker(self, link: socket.socket, workers_link: socket.socket) -> NoReturn:
         try:
-            # Importing `signal`'s enumerations would copy many pages.
+            # `_signal`, because the enums of the `signal` module would touch many pages.
             _signal.signal(_signal.SIGTERM, _signal.SIG_DFL)
             if not self._all_end:
                 self._end_with_parent()
@@ -215,7 +216,7 @@ class SlotSupervisor:
             self._setup.enter()
             if isinstance(self._function, handler.RawHandler):
                 self._function.start()
-            handler.invoke(dict, _ANY_CALL, b'{"x":1}')  # touch the pages of a call
+            handler.invoke(dict, _ANY_CALL, b'{"x":1}')  # pre-fault the pages that a call touches
         except BaseException:  # noqa: BLE001 - logged
             sys.excepthook(*sys.exc_info())
             os._exit(1)
@@ -225,7 +226,7 @@ class SlotSupervisor:
 
 
 def _reset_pipe(pipe: int) -> None:
-    """Undo lasting changes of a pipe: mode, times and size."""
+    """Reset what a call can change about a pipe: its mode, timestamps and capacity."""
     os.fchmod(pipe, 0o600)
     os.utime(pipe)
     with contextlib.suppress(OSError):  # the user's pipes exceed the system's limit
@@ -233,6 +234,6 @@ def _reset_pipe(pipe: int) -> None:
 
 
 def _leave(*_: object) -> NoReturn:
-    """Raise `SystemExit` for the first SIGTERM. Another would interrupt the cleanup."""
+    """Raise `SystemExit` on the first SIGTERM. Ignore later ones, which would abort the cleanup."""
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     sys.exit(0)

@@ -1,8 +1,8 @@
-"""Joins memory into huge pages, which makes a process cheap to fork.
+"""Collapses memory into transparent huge pages, which makes a process cheaper to fork.
 
-A fork copies an entry for each page of memory, and the end of the new process removes the entries.
-With 60 MB in a handler's module, a call took 13 ms, and 5 ms with huge pages. Written pages are
-still copied one by one.
+A fork copies one page table entry per page, and the child's exit tears them down again. With 60 MB
+in a handler's module, a call took 13 ms without huge pages and 5 ms with them. Copy-on-write still
+copies single small pages.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ import re
 
 from funker_runtime import linux
 
-#: Bytes of a huge page, if a page has 4 KiB.
+#: The size of a huge page on systems with 4 KiB pages, in bytes.
 HUGE = 2 * 1024 * 1024
-#: The share of a range in use from which joining pays.
+#: A mapping is worth collapsing only if at least this fraction of it is resident.
 FULL = 0.9
 
 _MADV_COLLAPSE = 25
 
-#: A writable, private range without a file: start and end, and the kB in use.
+#: Matches a private, writable, anonymous mapping. Captures its start, end and RSS in kB.
 _range = re.compile(
     r"^([0-9a-f]+)-([0-9a-f]+) rw-p \S+ \S+ 0 *(?:\[heap\])?\n(?:.*\n)*?Rss: +([0-9]+) kB",
     re.MULTILINE,
@@ -26,7 +26,7 @@ _range = re.compile(
 
 
 def join_pages() -> None:
-    """Do nothing on Linux before 6.1."""
+    """Collapse this process's densely used mappings. Does nothing before Linux 6.1."""
     try:
         with open("/proc/self/smaps") as file:
             found = joinable(file.read())
@@ -37,7 +37,7 @@ def join_pages() -> None:
 
 
 def joinable(smaps: str) -> list[tuple[int, int]]:
-    """Return start and length of each range to join, given /proc/PID/smaps."""
+    """Return the start and length of each range worth collapsing, given /proc/PID/smaps."""
     found = []
     for first, last, used in _range.findall(smaps):
         start = int(first, 16)

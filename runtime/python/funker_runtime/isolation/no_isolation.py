@@ -1,18 +1,19 @@
-"""`isolation: none`, in the front: one process runs all calls of the replica.
+"""`isolation: none`, main process side: one shared process runs all of the replica's calls.
 
-    front ── starter ─┬─ shared process: has the calls
-                      └─ its successor: loads the handler
+    main process ── starter ─┬─ shared process: runs the calls
+                             └─ its successor: loads the handler
 
-To the replica's state machine, each slot has a worker that waits, runs a call, and waits again. If
-the process dies, exactly its calls have crashed, and the starter starts another process.
-`process_replacement` decides when to replace a living process. The successor takes over with the
-handler loaded, while running calls finish in the old process. An HTTP server needs its port, so the
-old one ends before the successor starts. `crash_attribution` decides whether a call has caused a
-crash, and may pause the calls to find out.
+The replica's state machine sees one worker per slot, which is idle, runs a call, and is idle again.
+If the process dies, exactly its calls fail as crashed, and the starter starts another process.
+`recycling` decides when to replace a live process. The successor takes over once it has loaded the
+handler, while running calls finish in the old process. An HTTP server needs its port, so the old
+server is drained and stopped before the successor starts. `crash_attribution` decides whether a
+call caused a crash, and may pause dispatch to find out.
 
-A stopped call is over for its caller after `STOP_S`, even if the handler continues. A process that
-doesn't confirm the stop counts as hanging, and so does a server that answers no other request. Such
-a process gets no calls until the next answer, and is killed when the successor is ready.
+A stopped call is abandoned after `STOP_TIMEOUT_S`: the caller gets its error even if the handler is
+still running. A process that doesn't acknowledge the stop counts as hung, and so does a server that
+responds to no other request. A hung process gets no calls until it responds again, and is killed
+once its successor is ready.
 """
 
 from __future__ import annotations
@@ -62,22 +63,24 @@ if TYPE_CHECKING:
     from funker_runtime.log import Log, Source
     from funker_runtime.settings import Settings
 
-#: Seconds for a call to stop.
+#: How long a call has to stop before it is abandoned.
 STOP_S = 0.1
-#: Seconds between two checks of the process's memory.
+#: Interval between checks of whether to recycle the process, for example for its memory use.
 LOOK_S = 1.0
-#: Seconds after which a process that ends between calls has had an accident, not a broken handler.
+#: Uptime after which an exit before any call counts as transient rather than as a broken handler.
 STEADY_S = 1.0
-#: Seconds for the last calls of a server to end, while new calls wait. After that the server
-#: continues, and the front tries again later.
+#: How long a server that is being recycled has to finish its calls while new calls queue. After
+#: that the server resumes, and recycling is retried later.
 DRAIN_S = 5.0
-#: Messages to read at once.
+#: Maximum messages to read from a process per poll.
 _BATCH = 64
 
 
 class NoIsolation:
-    """`pid` is the starter, `tree` the socket to the starter; `out` and `err` are the starter's
-    output."""
+    """Manages the shared process.
+
+    `pid` is the starter's pid, `control` the socket to it, and `out` and `err` its output pipes.
+    """
 
     def __init__(
         self, pid: int, tree: socket.socket, out: int, err: int, log: Log, settings: Settings
@@ -87,21 +90,23 @@ class NoIsolation:
         self._log = log
         self._own_output = Output(out, err, log)
         self._settings = settings
-        #: By the descriptor of the link, the processes with unfinished output.
+        #: The processes that are alive or have undrained output, by the descriptor of their link.
         self._processes: dict[int, SharedProcess] = {}
-        #: The process for new calls.
+        #: The process that gets new calls.
         self._current: SharedProcess | None = None
-        #: Whether a successor loads the handler. The first process starts without the front.
+        #: Whether a new process is loading the handler. The first one starts without a request.
         self._is_starting = True
-        #: Whether the current process has to end before the successor starts.
+        #: Whether the current process must exit before its successor starts.
         self._is_draining = False
         self._drain_by = NEVER
         self._replaced_at = -NEVER
         self._crashes = CrashAttribution()
         self._is_paused = False
-        #: The slots waiting for a call, and the slots without a process, as the replica knows them.
+        #: The slots that the state machine sees as having an idle worker.
         self._waiting: set[int] = set()
+        #: The slots that the state machine sees as having no worker.
         self._empty: set[int] = set()
+        #: The most recent call of each slot.
         self._last: dict[int, RunningCall] = {}
         self._slots = 0
         self._replacement = self._new_replacement()
@@ -114,7 +119,7 @@ class NoIsolation:
         return Replacement(
             max_calls=self._settings.max_calls,
             max_memory=self._settings.max_memory,
-            chance=random.random(),  # noqa: S311 - no secret
+            chance=random.random(),  # noqa: S311 - only for jitter
             since=self._replaced_at,
         )
 
@@ -148,7 +153,7 @@ class NoIsolation:
         if self._slots == 1:
             process.output.begin(call.id)  # all output belongs to this call
         if slot in self._last:
-            self._last[slot].is_given_up = True  # ignore what the previous call sends
+            self._last[slot].is_given_up = True  # ignore late messages from the previous call
         self._last[slot] = process.calls[slot] = RunningCall(call.id, time.monotonic())
         process.count += 1
         process.send({"slot": slot, "call": worker_link.call_header(call)}, body)
@@ -156,10 +161,10 @@ class NoIsolation:
             self._due = 0.0
 
     def release(self, _: int) -> None:
-        """Do nothing: the process waits for the next call."""
+        """Do nothing: the process stays alive for the next call."""
 
     def kill(self, slot: int = 0) -> None:
-        """Stop a call. Before the handler is loaded, kill the process."""
+        """Stop a call, or kill the process if the handler hasn't loaded yet."""
         now = time.monotonic()
         for process in self._processes.values():
             running = process.calls.get(slot)
@@ -183,7 +188,7 @@ class NoIsolation:
                 return
 
     def _receive(self, process: SharedProcess, happened: list[Event]) -> bool:
-        """Return whether the process may have sent more."""
+        """Process a batch of messages. Return whether more may be pending."""
         limit = self._settings.max_body + 1
         try:
             for _ in range(_BATCH):
@@ -191,14 +196,14 @@ class NoIsolation:
                 if received is None:
                     with contextlib.suppress(FileNotFoundError):  # unregistered already
                         self._epoll.unregister(process.link)
-                    process.signal(signal.SIGKILL)  # the process may live on with a closed link
+                    process.signal(signal.SIGKILL)  # it may have closed the link without exiting
                     self._lose(process, happened)
                     return False
                 self._on_message(process, *received, happened)
         except BlockingIOError:
             return False
         except (ValueError, RecursionError, TypeError, KeyError) as error:
-            # The handler's code can write to the link.
+            # The handler's code can write garbage to the link.
             self._log.note(f"funker: the shared process was killed: {error!r:.200}\n")
             process.signal(signal.SIGKILL)
             return False
@@ -259,7 +264,7 @@ class NoIsolation:
         self._log.run_in_thread(functools.partial(running.output.add, data, stream))
 
     def _on_output(self, output: Source, happened: list[Event]) -> None:
-        """Handle the end of an output: of a dead process, or of the only call."""
+        """Handle a drained output: that of a dead process, or of the call in the only slot."""
         for process in list(self._processes.values()):
             if process.output is output and process.output_by < NEVER:
                 process.output_by = NEVER
@@ -289,7 +294,7 @@ class NoIsolation:
         return text_of_end(running.tail)
 
     def _fill(self, slot: int, happened: list[Event]) -> None:
-        """Report a waiting worker if the current process takes calls."""
+        """Report the slot's worker as idle if the current process accepts calls."""
         current = self._current
         is_held_back = self._is_draining or self._is_paused
         if current is None or not current.takes_calls or is_held_back or slot in current.calls:
@@ -304,8 +309,8 @@ class NoIsolation:
             self._fill(slot, happened)
 
     def _leave_slots(self, how: str, happened: list[Event]) -> None:
-        """Report the death of all waiting workers."""
-        # Drop workers reported just now, or the replica would give them calls.
+        """Report all idle workers as dead, so that their slots get no calls."""
+        # Withdraw `Loaded` events from this batch, or the replica would dispatch calls to them.
         happened[:] = [
             event
             for event in happened
@@ -338,7 +343,7 @@ class NoIsolation:
             case {"started": int(pid)}:
                 process = SharedProcess(pid, fds, self._log, self._epoll)
                 self._processes[process.link.fileno()] = process
-                if self._slots:  # the replica limits the loading time of the first process
+                if self._slots:  # the state machine enforces the first process's load timeout
                     process.end_by = time.monotonic() + self._settings.load_timeout
                     self._due = min(self._due, process.end_by)
             case {"died": int(pid), "status": int(status)}:
@@ -389,7 +394,7 @@ class NoIsolation:
             self._due = min(self._due, process.loaded_at + LOOK_S)
 
     def _follow_pause(self, now: float, happened: list[Event]) -> None:
-        """Begin or end the pause that `crash_attribution` has planned."""
+        """Begin or end the dispatch pause that `crash_attribution` has planned."""
         crashes = self._crashes
         if now >= crashes.pause_until:
             crashes.on_survived(now)
@@ -419,7 +424,7 @@ class NoIsolation:
         return (has_left or self._is_draining) and process.is_done
 
     def _end(self, process: SharedProcess) -> None:
-        """End a process in order, or kill it soon if stopped calls still run."""
+        """Shut a process down gracefully, or kill it at once if abandoned calls still run."""
         if process.end_by == NEVER and process.status is None:
             process.is_dismissed = True
             process.send({"end": True})
@@ -447,7 +452,7 @@ class NoIsolation:
                 exit = {"exit": exit_status(status)}
                 happened.append(Died(how, last, slot, was_killed(status), exit))
                 self._fill(slot, happened)
-        if process.loaded_at == NEVER and self._is_starting:  # otherwise the process said why
+        if process.loaded_at == NEVER and self._is_starting:  # died without reporting a failure
             self._is_starting = False
             if self._current is None:
                 happened.append(PoolDied(how, tail, was_killed(status)))
@@ -456,7 +461,7 @@ class NoIsolation:
         elif was_current and not self._is_starting:
             if process.count or now >= process.loaded_at + STEADY_S:
                 self._start_next()
-            else:  # the next process would end, too
+            else:  # a successor would exit just as quickly
                 happened.append(PoolDied(how, tail, was_killed(status)))
 
     def _on_time(self, happened: list[Event]) -> None:

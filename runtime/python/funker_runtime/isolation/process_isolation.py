@@ -1,11 +1,12 @@
-"""`isolation: process`, in the front: a fresh worker for each call, many at once.
+"""`isolation: process`, main process side: a fresh worker for each call, many at once.
 
-    front ── zygote ─┬─ supervisor of slot 0 ─┬─ worker: runs a call
-                     │                        └─ worker: comes next
-                     └─ supervisor of slot 1 …
+    main process ── zygote ─┬─ supervisor of slot 0 ─┬─ worker: runs a call
+                            │                        └─ worker: preforked for the next call
+                            └─ supervisor of slot 1 …
 
-The zygote and the supervisors share one socket for messages, and send the links to the workers over
-it. The front checks all messages of workers, as the handler's code can write to a link.
+The zygote and the supervisors share one control socket, over which they also pass the workers'
+links. The main process validates every message from a worker, because the handler's code can write
+to its link.
 """
 
 from __future__ import annotations
@@ -41,18 +42,18 @@ if TYPE_CHECKING:
     from funker_runtime.log import Log, Source
     from funker_runtime.sandbox.shared_memory import Beginnings
 
-#: Messages of the zygote and the supervisors to read at once.
+#: Maximum messages to read from the control socket per poll.
 _BATCH = 16
-#: The most descriptors of one message.
+#: Maximum descriptors in one message.
 _MAX_FDS = 4
-#: Seconds for all processes to end when the front ends.
+#: How long all processes have to exit once the zygote has been killed or has died.
 _END_S = 1.0
 
 _NEVER = float("inf")
 
 
 class _Seat:
-    """A slot's current worker, and perhaps the next."""
+    """A slot's current worker, and the next worker once it has been handed over."""
 
     def __init__(self, number: int) -> None:
         self.number = number
@@ -60,19 +61,20 @@ class _Seat:
         self.link: socket.socket | None = None
         self.pidfd = -1
         self.warm_rounds = 0
-        #: How the worker died, and until when the front waits for the last output.
+        #: How the worker died. None while it is alive.
         self.how: str | None = None
         self.killed = False
         self.process: dict[str, int] = {}
+        #: The deadline for the dead worker's last output.
         self.output_by = _NEVER
-        #: Whether the supervisor has died: then the pipes end, too.
+        #: Whether the supervisor has died, which also closes the pipes.
         self.is_closing = False
         self.pipes: tuple[int, int] | None = None
         self.following: tuple[socket.socket, int] | None = None
 
 
 class ProcessIsolation:
-    """`pid` is the zygote, `tree` the socket of the zygote and the supervisors."""
+    """Manages the workers. `pid` is the zygote; it shares `control` with the supervisors."""
 
     def __init__(
         self,
@@ -103,10 +105,10 @@ class ProcessIsolation:
         self._ended: str | None = None  # how the zygote died
         self._killed = False
         self._output_by = _NEVER
-        #: When the supervisors and workers are gone, after the zygote's death.
+        #: The deadline for the supervisors and workers to exit after the zygote's death.
         self._gone_by = _NEVER
         self._death_watch = linux.death_watch(pid)
-        # A single descriptor for the front's poll, whose cost grows with the number of descriptors.
+        # Expose a single descriptor, because the cost of the main loop's poll grows with each one.
         self._epoll = select.epoll()
         for fd in (tree.fileno(), self._death_watch, log.ended):
             self._epoll.register(fd, select.EPOLLIN)
@@ -153,10 +155,10 @@ class ProcessIsolation:
         self._send(seat, {"call": worker_link.call_header(call)}, body)
 
     def release(self, slot: int) -> None:
-        """Do nothing: workers end by themselves here."""
+        """Do nothing: these workers exit on their own."""
 
     def kill(self, slot: int = 0) -> None:
-        """Kill a worker, whose supervisor kills the rest of the call; or all while loading."""
+        """Kill a worker, whose supervisor then kills its children. While loading, kill the zygote."""
         seat = self._seats[slot]
         if seat.pidfd >= 0:
             with contextlib.suppress(ProcessLookupError):
@@ -176,13 +178,13 @@ class ProcessIsolation:
             os.kill(self._pid, signal.SIGKILL)
 
     def _send(self, seat: _Seat, message: dict[str, Any], body: bytes | socket.socket) -> None:
-        # The news of the worker's death answers the caller.
+        # If the worker has died, its exit event fails the call.
         if seat.link is not None:
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):
                 worker_link.send(seat.link, message, body)
 
     def _receive_from_worker(self, seat: _Seat, happened: list[Event]) -> bool:
-        """Return whether the worker may have sent more."""
+        """Process one message. Return whether more may be pending."""
         if seat.link is None:
             return False
         try:
@@ -220,7 +222,7 @@ class ProcessIsolation:
             happened.append(Loaded(seat.number, self._residue))
 
     def _is_loading(self, seat: _Seat) -> bool:
-        """Return whether the slot's worker still loads the handler."""
+        """Return whether the slot's worker is still loading the handler."""
         return self._anew and seat.warm_rounds <= WARM_ROUNDS
 
     def _unlink(self, seat: _Seat) -> None:
@@ -262,7 +264,7 @@ class ProcessIsolation:
         if "left" in news:
             self._end_of_all(f"can't get rid of {news['left']}", happened)
         if "supervisor" in news:
-            # The workers died, too. The next supervisor makes new pipes.
+            # Its workers died with it. The next supervisor creates new pipes.
             self._on_death(seat, news["supervisor"], happened, last=True)
         if "died" in news:
             if "cpu_us" in news:
@@ -328,7 +330,8 @@ class ProcessIsolation:
         (seat.link, seat.pidfd), seat.following = seat.following, None
         self._links[seat.link.fileno()] = seat
         self._epoll.register(seat.link, select.EPOLLIN)
-        if self._anew:  # load while warming up, not ahead: the output of loading belongs to no call
+        # Load during a warm-up round, not at the fork, so that its output is attributed to no call.
+        if self._anew:
             seat.warm_rounds = min(seat.warm_rounds, WARM_ROUNDS)
         if seat.warm_rounds <= WARM_ROUNDS:
             self._send(seat, {"warm": True}, b'{"x":1}')
@@ -347,7 +350,7 @@ class ProcessIsolation:
                 self._settle(seat, happened)
 
     def _bury_zygote(self) -> None:
-        """The supervisors and workers end with the zygote, and close `tree`."""
+        """Reap the zygote. The supervisors and workers exit with it, closing the control socket."""
         self._epoll.unregister(self._death_watch)
         if self._listener >= 0:
             os.close(self._listener)  # the descriptor would stay readable

@@ -1,38 +1,41 @@
-"""Decides when another process takes over the calls of `isolation: none`. Pure.
+"""Decides when to recycle the shared process of `isolation: none`. Pure.
 
-- A stopped call continues. Only the end of the process frees the blocked thread or event loop. In
-  an HTTP server the call counts as running until the server answers another request.
+There are two reasons:
+
+- A stopped call keeps running. Only ending the process frees the blocked thread or event loop. In
+  an HTTP server, the call counts as running until the server responds to another request.
 - The process has reached `--max-calls` or `--max-memory`, for example because a library leaks.
 
-The next process starts beside the old one, and takes over with the handler loaded. So no call
-waits, and a process without a working handler replaces nothing.
+The successor starts alongside the old process and takes over once it has loaded the handler. No
+call has to wait, and a successor that fails to load replaces nothing.
 """
 
 from __future__ import annotations
 
-#: Seconds for which a stopped call may continue.
+#: How long a stopped call may keep running before its process is recycled.
 STUCK_S = 1.0
-#: The same for a server, where one long request may follow another.
+#: Like `STUCK_TIMEOUT_S`, but for an HTTP server, where one slow request may follow another.
 SERVER_STUCK_S = 5.0
-#: Seconds until the next try after a failed replacement; and seconds before the memory of a new
-#: process counts.
+#: Delay before retrying a failed replacement. Also the minimum time between one replacement and the
+#: next one for memory use.
 AGAIN_S = 10.0
-#: The largest share by which to lower the limits of a process, so that replicas started together
-#: aren't replaced together.
+#: The largest fraction by which a process's limits are randomly lowered, so that replicas that
+#: started together aren't all recycled at once.
 JITTER = 0.1
 
 
 class Replacement:
-    """`max_calls` and `max_memory` (bytes) limit one process; 0: no limit.
+    """The recycling policy for one process.
 
-    `chance` from 0 to 1 decides how far to lower the limits. `since` is when the process took over.
+    `max_calls` and `max_memory` (bytes) are its limits, with 0 for none. `jitter`, a random number
+    from 0 to 1, determines how far they are lowered. `since` is when the last replacement began.
     """
 
     def __init__(
         self, *, max_calls: int, max_memory: int, chance: float, since: float = -AGAIN_S
     ) -> None:
         share = 1 - JITTER * chance
-        #: After the lowering; 0: no limit.
+        #: The limit with jitter applied, or 0 for none.
         self.max_calls = max(1, round(max_calls * share)) if max_calls else 0
         self._max_memory = max_memory * share
         self._measured_from = since + AGAIN_S
@@ -48,9 +51,9 @@ class Replacement:
     def why(
         self, *, calls: int, memory: int, stopped_at: float, now: float, is_server: bool = False
     ) -> str:
-        """Return why another process should start now, for the log, or an empty string.
+        """Return the reason to recycle the process now, for the log, or "" if there is none.
 
-        `stopped_at` is when the front stopped the first call still running (infinity: none).
+        `stopped_at` is when the oldest stopped call that still runs was stopped, or infinity.
         """
         if now < self._not_before:
             return ""

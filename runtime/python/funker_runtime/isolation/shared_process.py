@@ -1,4 +1,4 @@
-"""The front's view of a process for all calls of `isolation: none`, and of these calls."""
+"""The main process's record of a shared process (`isolation: none`) and of its calls."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class RunningCall:
         #: When the front stopped the call, and until when to wait for the end.
         self.stopped_at = self.stop_by = NEVER
         self.is_heard = False
-        #: Whether the call is over for the caller, although the handler may continue.
+        #: Whether the call has ended for its caller, although the handler may still be running.
         self.is_given_up = False
         self.is_answered = False
 
@@ -44,8 +44,8 @@ class SharedProcess:
         self.pid = pid
         self.link = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET, 0, fileno=link)
         self.link.setblocking(False)
-        # Messages waiting for room in the socket: a hanging process reads nothing, and the front
-        # never waits.
+        # Messages queued while the socket buffer is full. A hung process reads nothing, and the
+        # main process must never block.
         self._unsent: deque[tuple[dict[str, Any], bytes | socket.socket | None]] = deque()
         self._epoll = epoll
         self._watched = select.EPOLLIN
@@ -61,11 +61,11 @@ class SharedProcess:
         self.status: int | None = None
         #: `is_hung`: a stop is unconfirmed. `is_gone`: the process is dead, or can't send any more.
         self.is_hung = self.is_gone = False
-        #: Whether the front has told the process to end.
+        #: Whether the main process has requested a shutdown.
         self.is_dismissed = False
-        #: The deadline for loading the handler, or for an orderly end.
+        #: The deadline for loading the handler or for a graceful shutdown. SIGKILL follows.
         self.end_by = NEVER
-        #: Until when the front waits for the last output, of the process or of the only call.
+        #: The deadline for the last output of the dead process, or of the call in the only slot.
         self.output_by = NEVER
 
     def send(self, message: dict[str, Any], body: bytes | socket.socket | None = None) -> None:
@@ -73,7 +73,7 @@ class SharedProcess:
         self.flush()
 
     def flush(self) -> None:
-        # The news of the process's death answers the callers.
+        # If the process has died, its exit event fails the calls.
         with contextlib.suppress(BlockingIOError, BrokenPipeError, ConnectionResetError):
             while self._unsent:
                 worker_link.send(self.link, *self._unsent[0])
@@ -92,17 +92,17 @@ class SharedProcess:
     def takes_calls(self) -> bool:
         if self.is_hung or self.is_gone:
             return False
-        # A stopped call blocks an HTTP server until the server answers another request.
+        # An HTTP server with a stopped call counts as blocked until it responds to another request.
         return not (self.is_alone and any(run.is_given_up for run in self.calls.values()))
 
     @property
     def is_done(self) -> bool:
-        """Whether no caller waits for a call here."""
+        """Whether no caller is waiting for a call in this process."""
         return all(running.is_given_up for running in self.calls.values())
 
     @property
     def stopped_at(self) -> float:
-        """When the front stopped the first call still running."""
+        """When the oldest abandoned call that still runs was stopped, or infinity."""
         stopped = (run.stopped_at for run in self.calls.values() if run.is_given_up)
         return min(stopped, default=NEVER)
 

@@ -1,13 +1,13 @@
-"""Starts the process for all calls of `isolation: none`, and each successor.
+"""Starts the shared process of `isolation: none`, and each of its successors.
 
-The front forks the starter before making threads or a ZeroMQ context, which don't survive a fork.
-The starter has one thread and no handler. A first process (`concurrent_calls`) starts at once, and
-another for each byte from the front. The front gets:
+The main process forks the starter before it creates threads or a ZeroMQ context, which don't
+survive a fork. The starter is single-threaded and never loads the handler. It starts the first
+process (`concurrent_calls`) at once, and another for each byte from the main process. It sends:
 
     {"started": pid} + link, stdout, stderr, pidfd
-    {"died": pid, "status": …}   the `waitpid` status; the rest of the process group is dead
+    {"died": pid, "status": …}   the `waitpid` status; the rest of the process group has been killed
 
-When the front closes the socket or dies, all processes have `END_S` to end in order.
+When the main process closes the socket or dies, all processes have `SHUTDOWN_TIMEOUT_S` to exit.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ from funker_runtime import linux
 from funker_runtime.isolation import worker
 from funker_runtime.sandbox import cleanup
 
-#: Seconds to close connections, to send the last metrics, and to run `atexit` functions.
+#: Grace period for closing connections, flushing metrics and running `atexit` functions.
 END_S = 5.0
-#: Seconds for the remaining processes to die.
+#: How long the remaining processes have to die after SIGKILL.
 CLEAN_S = 10.0
 
 
 def main(front: socket.socket, life: Callable[[socket.socket], NoReturn]) -> NoReturn:
-    # The socket tells of the front's end. A signal's handler could interrupt the cleanup.
+    # EOF on the socket signals shutdown. A signal handler could interrupt the cleanup.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     linux.hear_of_death(os.getppid(), signal.SIGTERM)  # instead of SIGKILL, which workers get
     linux.adopt_orphans()
@@ -44,12 +44,12 @@ def main(front: socket.socket, life: Callable[[socket.socket], NoReturn]) -> NoR
 
             private_mounts.read_only(os.getcwd())  # noqa: PTH109 - pathlib costs 5 ms of the start
         with contextlib.suppress(ValueError, OSError):
-            os.close(int(os.environ.pop("FUNKER_LIFELINE")))  # the front's
+            os.close(int(os.environ.pop("FUNKER_LIFELINE")))  # belongs to the main process
     starter = _Starter(front, life)
     try:
         starter.run()
     except (BrokenPipeError, ConnectionResetError):
-        pass  # the front is gone
+        pass  # the main process is gone
     except BaseException:  # noqa: BLE001 - logged
         sys.excepthook(*sys.exc_info())
     finally:
@@ -61,13 +61,13 @@ class _Starter:
     def __init__(self, front: socket.socket, life: Callable[[socket.socket], NoReturn]) -> None:
         self._front = front
         self._life = life
-        # The pids of living processes, by pidfd.
+        # The pids of running processes, by pidfd.
         self._living: dict[int, int] = {}
         self._poller = select.poll()
         self._poller.register(front, select.POLLIN)
 
     def run(self) -> None:
-        """Start processes until the front closes the socket or dies."""
+        """Start processes on request until the main process closes the socket or dies."""
         self._start()
         while True:
             for fd, _ in self._poller.poll():
@@ -109,7 +109,7 @@ class _Starter:
         self._poller.unregister(death_watch)
         os.close(death_watch)
         with contextlib.suppress(ProcessLookupError):
-            os.killpg(pid, signal.SIGKILL)  # no other group gets the number before the `waitpid`
+            os.killpg(pid, signal.SIGKILL)  # the group id can't be reused before the `waitpid`
         _, status = os.waitpid(pid, 0)
         if not self._living:  # otherwise orphans may belong to the other process
             cleanup.end((), time.monotonic() + CLEAN_S)

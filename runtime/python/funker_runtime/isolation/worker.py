@@ -1,18 +1,18 @@
-"""The process that runs the handler: loads it, waits, runs one call, and ends.
+"""The worker process: loads the handler, waits for a call, runs it, and exits.
 
-The front forks the worker before making a ZeroMQ context. The worker leads a session and a process
-group, and talks to the front over one socket (`worker_link`):
+The main process forks the worker before it creates a ZeroMQ context. The worker leads its own
+session and process group, and talks to the main process over one socket (`worker_link`):
 
-    worker → front   {"loaded": true} | {"failed": …}
-    front → worker   {"warm": true} + JSON  → echoed    {"call": {…header}} + body
-    worker → front   {"begun": {content_type, http, items}} + the socket with the streamed answer
-    worker → front   {"answer": {content_type, http, items}} + body | {"oversized": bytes}
-                     | {"error": {…}}, each with `process`, the resources used by the call
-    front → worker   {"end": true}, after an answer
+    worker → main   {"loaded": true} | {"failed": …}
+    main → worker   {"warm": true} + JSON  → echoed    {"call": {…header}} + body
+    worker → main   {"begun": {content_type, http, items}} + the socket of a streamed result
+    worker → main   {"answer": {content_type, http, items}} + body | {"oversized": bytes}
+                    | {"error": {…}}, each with `process`, the call's resource usage
+    main → worker   {"end": true}, after a result
 
-With `isolation: process`, `fork_per_call` forks the worker with the handler loaded. Such a worker
-ends without waiting for the front, and reports only a handler in another language that can't be
-loaded.
+With `isolation: process`, `fork_per_call` forks the worker with the handler already loaded. Such a
+worker exits without waiting for "end". It never sends "loaded", and sends "failed" only if a
+handler in another language can't be loaded.
 """
 
 from __future__ import annotations
@@ -42,15 +42,15 @@ from funker_runtime.invocation.worker_link import (
 if TYPE_CHECKING:
     from funker_runtime.settings import Settings
 
-#: Loads the handler.
+#: A function that loads the handler.
 Finder = Callable[["Settings"], Handler]
 
-#: Bytes in a unit of `ru_maxrss`.
+#: Bytes per unit of `ru_maxrss`.
 MAXRSS = 1 if sys.platform == "darwin" else 1024
 
 
 def main(link: socket.socket, find: Finder, settings: Settings) -> NoReturn:
-    """Run a worker from loading the handler on."""
+    """Load the handler and serve one call."""
     prepare_streams()
     if "FUNKER_LIFELINE" in os.environ and os.geteuid() == 0 and not os.getenv("FUNKER_COPY_OF"):
         from funker_runtime.sandbox import private_mounts
@@ -62,7 +62,7 @@ def main(link: socket.socket, find: Finder, settings: Settings) -> NoReturn:
 
 
 def load(link: socket.socket, find: Finder, settings: Settings) -> Handler:
-    """Return the loaded handler. After an error, tell the front why, and end this process."""
+    """Load and return the handler. On an error, report it to the main process and exit."""
     try:
         function = find(settings)
         if settings.ulimits:
@@ -82,14 +82,14 @@ def load(link: socket.socket, find: Finder, settings: Settings) -> Handler:
 
 
 def serve(link: socket.socket, function: Handler, *, max_body: int, waits: bool) -> NoReturn:
-    """Wait for a call, run it, and end. `waits`: end only when the front says so."""
+    """Wait for a call, run it, and exit. With `wait_for_release`, exit only when released."""
     foreign = function if isinstance(function, RawHandler) else None
     while True:
         if foreign is not None:
             foreign.wait(link)
         begun = computed(foreign)  # the call doesn't pay for loading and rehearsing
         if (received := receive(link)) is None:
-            os._exit(0)  # the front left without a call
+            os._exit(0)  # the main process exited without sending a call
         message, body = received
         if "warm" in message:
             if foreign is not None:
@@ -97,7 +97,7 @@ def serve(link: socket.socket, function: Handler, *, max_body: int, waits: bool)
             send(link, message, invoke(dict, {"content_type": JSON}, body or b"")[1])
             continue
         if run_call(link, function, message, body, max_body=max_body, begun=begun) and waits:
-            receive(link)  # the end of a process delays others; the answer goes first
+            receive(link)  # process teardown takes CPU time, so let the result go out first
         leave(0)
 
 
@@ -119,9 +119,9 @@ def run_call(
     begun: float = 0.0,
     rehearsal: bool = False,
 ) -> bool:
-    """Run a call and send the outcome. Return whether the handler answered.
+    """Run a call and send its outcome. Return whether the handler returned a result.
 
-    `begun` is the result of `computed` before the call. A rehearsal runs no hooks.
+    `cpu_start` is the value of `cpu_seconds` before the call. A `warm_up` call runs no hooks.
     """
     message["call"]["outlet"] = link, None, max_body
     trace = message["call"].get("traceparent")
@@ -143,10 +143,10 @@ def run_call(
 
 
 def computed(foreign: RawHandler | None = None) -> float:
-    """Return the CPU seconds of this process and of its dead children."""
+    """Return the CPU seconds of this process, its reaped children and the handler's subprocess."""
     own = getrusage(RUSAGE_SELF)
     others = getrusage(RUSAGE_CHILDREN)
-    # By index, ru_utime and ru_stime: looking up names touches more pages of memory.
+    # ru_utime and ru_stime by index, because attribute lookups touch more pages of memory.
     seconds = own[0] + own[1] + others[0] + others[1]
     return seconds if foreign is None else seconds + foreign.computed()
 
@@ -174,15 +174,15 @@ def rehearse(rounds: int) -> None:
 
 
 def prepare_streams() -> None:
-    """Buffer stdout by lines: Python's own buffering would lose output in a crash."""
+    """Make stdout line-buffered, so that a crash loses no output."""
     if sys.stdout is None:
-        # Closed at the program's start; here 1 and 2 are the pipes to the front.
+        # The streams were closed at startup. By now, 1 and 2 are the pipes to the main process.
         sys.stdout, sys.stderr = os.fdopen(1, "w"), os.fdopen(2, "w")
     sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
 
 
 def leave(status: int) -> NoReturn:
-    """End like a program, atexit functions included, but without tearing down modules."""
+    """Run `atexit` functions, flush the output, and exit without interpreter teardown."""
     atexit._run_exitfuncs()
     for stream in (sys.stdout, sys.stderr):
         if stream is not None and not stream.closed:
@@ -191,7 +191,7 @@ def leave(status: int) -> NoReturn:
 
 
 def run(life: Callable[[], NoReturn]) -> NoReturn:
-    """Run `life` and end this process, whatever happens in the handler."""
+    """Run `target` and exit this process, whatever the handler raises."""
     try:
         life()
     except SystemExit as leaving:
@@ -210,10 +210,10 @@ def run(life: Callable[[], NoReturn]) -> NoReturn:
 
 
 def fork(life: Callable[[socket.socket], NoReturn]) -> tuple[int, socket.socket, int, int]:
-    """Fork a process for `life(link)`.
+    """Fork a process that runs `target(link)`.
 
-    Return the pid, the other end of the link, and the reading ends of stdout and stderr. Call this
-    before making threads or a ZeroMQ context: neither survives a fork.
+    Return its pid, the other end of the link, and the read ends of its stdout and stderr. Call this
+    before creating threads or a ZeroMQ context, because neither survives a fork.
     """
     _occupy_standard_descriptors()
     for stream in (sys.stdout, sys.stderr):
@@ -232,7 +232,7 @@ def fork(life: Callable[[socket.socket], NoReturn]) -> tuple[int, socket.socket,
         return pid, link, out, err
     try:
         linux.die_with_parent(front, grandparent)
-        os.setsid()  # Ctrl-C reaches the front alone, and the front can kill the whole group
+        os.setsid()  # Ctrl-C reaches only the main process, which can kill the whole group
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, signal.SIG_DFL)
         os.dup2(workers_out, 1)
@@ -246,7 +246,7 @@ def fork(life: Callable[[socket.socket], NoReturn]) -> tuple[int, socket.socket,
 
 
 def _occupy_standard_descriptors() -> None:
-    """Keep pipes from getting the numbers 0, 1 and 2, if the program started without them."""
+    """Fill descriptors 0 to 2 if they were closed at startup, so that no pipe is assigned one."""
     while (fd := os.open(os.devnull, os.O_RDWR)) <= 2:
         pass
     os.close(fd)

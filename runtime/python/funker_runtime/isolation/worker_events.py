@@ -1,4 +1,4 @@
-"""Turns the messages and the deaths of workers into events for the replica."""
+"""Converts workers' messages and exit statuses into events for the replica."""
 
 from __future__ import annotations
 
@@ -11,33 +11,33 @@ from typing import Any
 from funker_runtime.codec import results
 from funker_runtime.events import AnswerBegun, Answered, Event, LoadFailed, Raised
 
-#: Seconds to wait for a dead worker's last output: the log may be blocked.
+#: How long to wait for a dead worker's last output. Bounded because the log may be blocked.
 OUTPUT_S = 0.2
-#: Rounds of dummy traffic before READY: the first round trip through fresh code paths, page
-#: faults and sockets takes about twice as long as the next.
+#: Rounds of dummy traffic before READY. With cold code paths and page faults, the first round trip
+#: takes about twice as long as later ones.
 WARM_ROUNDS = 3
 
-#: What a worker may say instead of `function_error`.
+#: The error codes that a worker may report instead of `function_error`.
 OTHER_CODES = ("payload_too_large", "bad_request")
-#: Above every plausible number of microseconds and bytes: ten years, a petabyte.
+#: Upper bound on plausible usage values: over ten years in microseconds, or a petabyte.
 _MAX_FIGURE = 10**15
 
 
 def event_from(
     message: dict[str, Any], body: bytes | None, slot: int, log: Callable[[str], None]
 ) -> Event:
-    """Turn a worker's message into an event, and `log` a traceback.
+    """Convert a worker's message into an event. Passes any traceback to `log`.
 
-    Raises `ValueError` for an invalid message: the handler's code can write to the link.
+    Raises `ValueError` for an invalid message, which the handler's code can write to the link.
     """
-    # No `match`: patterns of mappings take five times as long.
+    # Avoids `match`, whose mapping patterns are five times slower.
     if type(message) is not dict:
         raise ValueError(f"a worker said {message!r:.200}")
     process = _figures(message.get("process"))
     if type(head := message.get("answer")) is dict:
         if type(content_type := head.get("content_type")) is str and len(content_type) < 1024:
             results.check(head)
-            if body is None:  # no descriptor was left to receive the body by
+            if body is None:  # no descriptor was available to receive the body
                 raise ValueError("a worker's answer was lost: this process has too many open files")
             items = head.get("items") is True
             return Answered(content_type, body, slot, 0, head.get("http"), items, process)
@@ -65,7 +65,7 @@ def event_from(
 
 
 def load_failure(description: dict[str, Any], log: Callable[[str], None]) -> LoadFailed:
-    """Turn the reason why a handler can't be loaded into an event, and `log` the reason."""
+    """Convert a worker's load failure report into an event, and pass the reason to `log`."""
     message = str(description["message"])
     traceback = str(description["traceback"])
     log(traceback or f"{message}\n")
@@ -73,7 +73,7 @@ def load_failure(description: dict[str, Any], log: Callable[[str], None]) -> Loa
 
 
 def _figures(process: Any) -> dict[str, int]:
-    """Drop implausible figures from a worker's report."""
+    """Return the resource usage in a worker's report, without implausible values."""
     if type(process) is not dict:
         return {}
     found = {name: process.get(name) for name in ("cpu_us", "memory")}
@@ -81,18 +81,18 @@ def _figures(process: Any) -> dict[str, int]:
 
 
 def exit_status(status: int) -> int:
-    """Return a `waitpid` status as a shell shows it: 137 is SIGKILL."""
+    """Convert a `waitpid` status to a shell's exit code, such as 137 for SIGKILL."""
     code = os.waitstatus_to_exitcode(status)
     return code if code >= 0 else 128 - code
 
 
 def was_killed(status: int) -> bool:
-    """Return whether SIGKILL ended the process, which comes from outside or for lack of memory."""
+    """Return whether the process died of SIGKILL, from another process or the OOM killer."""
     return os.WIFSIGNALED(status) and os.WTERMSIG(status) == signal.SIGKILL
 
 
 def how_it_died(status: int) -> str:
-    """Return a `waitpid` status in words."""
+    """Describe a `waitpid` status, as in "exited with status 3"."""
     if os.WIFSIGNALED(status):
         name = signal.Signals(os.WTERMSIG(status)).name
         return f"was killed by {name}" + (" (out of memory?)" if name == "SIGKILL" else "")

@@ -1,17 +1,17 @@
 """The zygote: loads the handler once for all workers of `isolation: process`.
 
-The front forks the zygote before making a ZeroMQ context. The zygote has one thread, and forks a
-supervisor for each slot (`fork_per_call`). If a supervisor dies, the zygote kills the remains of
-the slot and forks another. The zygote dies with the front, and the supervisors with the zygote: no
-process outlives the front.
+The main process forks the zygote before it creates a ZeroMQ context. The zygote is single-threaded
+and forks one supervisor per slot (`fork_per_call`). If a supervisor dies, the zygote kills the
+slot's remaining processes and forks a new supervisor. The zygote dies with the main process, and
+the supervisors with the zygote, so no process outlives the main process.
 
-Messages to the front, over a socket shared with the supervisors:
+Messages to the main process, over the control socket that the supervisors share:
 
-    {"loaded": residue, "anew": bool}        the handler is loaded, and what the sandbox enforces;
-                                             whether each worker has to load the handler again.
-                                             With the descriptor for `process_priorities`, if any
+    {"loaded": status, "anew": bool}         the handler is loaded. Carries the sandbox status,
+                                             whether each worker has to load the handler itself,
+                                             and the descriptor for `process_priorities`, if any
     {"failed": …}                            why the handler can't be loaded
-    {"slot": number, "supervisor": status}   a supervisor has died; another follows
+    {"slot": number, "supervisor": status}   a supervisor has died and will be replaced
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from funker_runtime.sandbox.call_setup import CallSetup
     from funker_runtime.settings import Settings
 
-#: Dummy calls to run first: every worker inherits the warm code and memory.
+#: Dummy calls to run before forking, so that every worker inherits warm code and memory.
 WARM_ROUNDS = 20
 #: Deaths of supervisors within so many seconds. After more, nothing can run on this machine.
 DEATHS, WITHIN_S = 10, 10.0
@@ -50,7 +50,7 @@ def main(
 ) -> NoReturn:
     worker.prepare_streams()
     with contextlib.suppress(KeyError, ValueError, OSError):
-        os.close(int(os.environ.pop("FUNKER_LIFELINE")))  # the front's
+        os.close(int(os.environ.pop("FUNKER_LIFELINE")))  # belongs to the main process
     has_memory = shared_memory.separate()
     try:
         function = find(settings)
@@ -74,7 +74,7 @@ def main(
     loaded = json.dumps({"loaded": setup.residue, "anew": anew}).encode()
     if (listener := setup.listener) >= 0:
         socket.send_fds(tree, [loaded], [listener])
-        os.close(listener)  # otherwise calls could answer for themselves
+        os.close(listener)  # otherwise calls could approve their own system calls
     else:
         tree.send(loaded)
     Zygote(tree, function, setup, settings).run()
@@ -93,7 +93,7 @@ class Zygote:
         self._function = function
         self._setup = setup
         self._settings = settings
-        self._slots: dict[int, int] = {}  # slots by their supervisor's pid
+        self._slots: dict[int, int] = {}  # slot numbers by supervisor pid
         self._deaths: list[float] = []
 
     def run(self) -> NoReturn:
@@ -119,7 +119,7 @@ class Zygote:
             try:
                 pid = os.fork()
             except OSError:
-                time.sleep(RETRY_S)  # nothing tells when there is room
+                time.sleep(RETRY_S)  # no event signals that resources are available again
                 continue
             if pid == 0:
                 supervisor = SlotSupervisor(
