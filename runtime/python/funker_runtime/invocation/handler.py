@@ -121,14 +121,14 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> Answer:
     job = call_context.begin(call)
     try:
         if isinstance(handler, RawHandler):
-            answer = handler.answer(call, body)
+            result = handler.answer(call, body)
         else:
-            answer = to_answer(_call_function(handler, call, body), call)
+            result = to_answer(_call_function(handler, call, body), call)
     except BaseException as error:
         if isinstance(error, KeyboardInterrupt) or (paused := pause_answer(job)) is None:
             raise
         return paused
-    return answer if job is None else pause_answer(job) or answer
+    return result if job is None else pause_answer(job) or result
 
 
 async def respond(handler: Handler, call: Mapping[str, Any], body: bytes) -> Answer:
@@ -142,14 +142,14 @@ async def respond(handler: Handler, call: Mapping[str, Any], body: bytes) -> Ans
     job = call_context.begin(call)
     try:
         if isinstance(handler, RawHandler):
-            answer = await handler.respond(call, body)
+            result = await handler.respond(call, body)
         else:
-            answer = await to_answer_async(_call_function(handler, call, body), call)
+            result = await to_answer_async(_call_function(handler, call, body), call)
     except BaseException:
         if (paused := pause_answer(job)) is None:
             raise
         return paused
-    return pause_answer(job) or answer
+    return pause_answer(job) or result
 
 
 def pause_answer(job: call_context.RunningJob | None) -> Answer | None:

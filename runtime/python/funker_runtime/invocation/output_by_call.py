@@ -48,21 +48,21 @@ class Streams:
         os.register_at_fork(after_in_child=lambda: current.set(None))
 
     def printed(self, context: CallContext, fd: int, data: bytes) -> None:
-        whole, line_break, rest = (context.rests[fd] + data).rpartition(b"\n")
-        if len(rest) > _LINE:
-            whole = whole + line_break + rest
+        lines, line_break, partial_line = (context.rests[fd] + data).rpartition(b"\n")
+        if len(partial_line) > _LINE:
+            lines = lines + line_break + partial_line
             line_break = b""
-            rest = b""
-        context.rests[fd] = rest
-        if whole or line_break:
-            self._send(context, fd, whole + line_break)
+            partial_line = b""
+        context.rests[fd] = partial_line
+        if lines or line_break:
+            self._send(context, fd, lines + line_break)
 
     def end(self, context: CallContext) -> None:
         """Flush the call's unterminated lines, and stop attributing output to it."""
         context.is_over = True
-        for fd, rest in context.rests.items():
-            if rest:
-                self._send(context, fd, rest)
+        for fd, partial_line in context.rests.items():
+            if partial_line:
+                self._send(context, fd, partial_line)
 
     def _send(self, context: CallContext, fd: int, data: bytes) -> None:
         worker_link.send(self._link, {"slot": context.slot, "printed": fd, "id": context.id}, data)

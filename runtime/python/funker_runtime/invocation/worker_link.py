@@ -60,24 +60,24 @@ def receive(
         return None
     if not data:
         return None
-    head, inline, rest = data.partition(b"\n")
+    head, separator, inline_body = data.partition(b"\n")
     message = fast_json.loads(head)
     if type(message) is dict and "begun" in message:
         return {**message, "socket": fds[0] if fds else None}, None
     if not fds:
-        return message, rest if inline else None
+        return message, inline_body if separator else None
     if type(message) is dict and type(call := message.get("call")) is dict and call.get("upload"):
         call["source"] = fds[0]
         return message, b""
     return message, linux.read_file(fds[0], limit)
 
 
-def send_outcome(link: socket.socket, outcome: dict[str, Any], answer: bytes | None = None) -> None:
+def send_outcome(link: socket.socket, outcome: dict[str, Any], body: bytes | None = None) -> None:
     """Send a call's outcome, or an error if no descriptor is available to pass its body."""
     try:
-        send(link, outcome, answer)
+        send(link, outcome, body)
     except OSError as error:
-        if answer is None:
+        if body is None:
             raise
         others = {key: value for key, value in outcome.items() if key != "answer"}
         send(link, {**others, "error": error_report.describe(error)})
@@ -115,12 +115,12 @@ def call_header(call: Call) -> dict[str, Any]:
     return header
 
 
-def answer_message(answer: Answer, max_body: int) -> tuple[dict[str, Any], bytes | None]:
+def answer_message(result: Answer, max_body: int) -> tuple[dict[str, Any], bytes | None]:
     """Return the message for a result, and its body unless that is too large.
 
     Raises `ValueError` for an invalid status or header.
     """
-    head, body = answer
+    head, body = result
     check(head)
     if len(body) > max_body:
         return {"oversized": len(body)}, None

@@ -49,15 +49,15 @@ class Stopped(BaseException):
     """Raised in a call to stop it."""
 
 
-def main(link: socket.socket, find: worker.Finder, settings: Settings) -> NoReturn:
+def main(link: socket.socket, loader: worker.Finder, settings: Settings) -> NoReturn:
     worker.prepare_streams()
-    own = sys.stdout, sys.stderr
+    original_streams = sys.stdout, sys.stderr
     streams = None if settings.slots == 1 else Streams(link)
-    function = worker.load(link, find, settings)
+    function = worker.load(link, loader, settings)
     for_many = is_async(function) or is_server(function)
     slots = settings.slots or (SHARED_SLOTS if for_many else 1)
     if slots == 1:
-        sys.stdout, sys.stderr = own
+        sys.stdout, sys.stderr = original_streams
         streams = None
     way: type[_Calls] = Loop if is_async(function) else Threads
     if slots == 1 and not for_many:
@@ -107,11 +107,11 @@ class _Calls:
         return context
 
     def _send_outcome(
-        self, context: CallContext, outcome: dict[str, Any], answer: bytes | None = None
+        self, context: CallContext, outcome: dict[str, Any], result_body: bytes | None = None
     ) -> None:
         if self._streams is not None:
             self._streams.end(context)
-        worker_link.send_outcome(self._link, {"slot": context.slot, **outcome}, answer)
+        worker_link.send_outcome(self._link, {"slot": context.slot, **outcome}, result_body)
 
     def _confirm_stop(self, message: dict[str, Any]) -> None:
         """Acknowledge a stop. Without this, the main process considers this process hung."""
@@ -119,8 +119,8 @@ class _Calls:
 
     def _answered(self, call: dict[str, Any], body: bytes | None) -> Outcome:
         try:
-            answer = invoke(self._function, call, worker_link.require_body(body))
-            return worker_link.answer_message(answer, self._max_body)
+            result = invoke(self._function, call, worker_link.require_body(body))
+            return worker_link.answer_message(result, self._max_body)
         except Exception as error:  # noqa: BLE001 - a handler can raise anything
             return {"error": error_report.describe(error)}, None
 
@@ -154,13 +154,13 @@ class OneByOne(_Calls):
         begun = worker.computed()
         try:
             self._running = call["id"]
-            outcome, answer = self._answered(call, body)
+            outcome, result_body = self._answered(call, body)
             self._running = ""
         except Stopped:
             outcome = {"stopped": True}
-            answer = None
+            result_body = None
         used = {"cpu_us": int((worker.computed() - begun) * 1e6)}
-        worker_link.send_outcome(self._link, {"slot": 0, **outcome, "process": used}, answer)
+        worker_link.send_outcome(self._link, {"slot": 0, **outcome, "process": used}, result_body)
 
     def _stop(self, *_: object) -> None:
         """Handle the signal that follows a "stop" message. The call may have finished by now."""
@@ -184,13 +184,14 @@ class Threads(_Calls):
         # By slot, the id of a call that was stopped before it started or after it finished.
         self._stopped: dict[int, str] = {}
         self._changing = threading.Lock()
-        self._threads = self._listening = 0
-        over, self._over = socket.socketpair()
+        self._threads = 0
+        self._listening = 0
+        shutdown_reader, self._over = socket.socketpair()
         self._listen()
         self._say_loaded()
         if isinstance(self._function, RawHandler):
-            self._function.wait(over)
-        over.recv(1)
+            self._function.wait(shutdown_reader)
+        shutdown_reader.recv(1)
         worker.leave(0)
 
     def _listen(self) -> None:
@@ -219,14 +220,14 @@ class Threads(_Calls):
     def _run(self, message: dict[str, Any], body: bytes | None) -> None:
         context = self._begin(message)
         me = threading.get_ident()
-        answer: bytes | None = None
+        result_body: bytes | None = None
         try:
             begun = time.thread_time()
             with self._changing:
                 if self._stopped.pop(context.slot, "") == context.id:
                     raise Stopped
                 self._running[context.slot] = context, me
-            outcome, answer = self._outcome(message["call"], body)
+            outcome, result_body = self._outcome(message["call"], body)
             if not is_server(self._function):
                 outcome["process"] = {"cpu_us": int((time.thread_time() - begun) * 1e6)}
             self._unregister(context, me)
@@ -238,7 +239,7 @@ class Threads(_Calls):
             outcome = {"stopped": True}
         with self._changing:
             self._listening += 1  # before sending the outcome, which triggers the next call
-        self._send_outcome(context, outcome, answer)
+        self._send_outcome(context, outcome, result_body)
 
     def _outcome(self, call: dict[str, Any], body: bytes | None) -> Outcome:
         try:
@@ -248,11 +249,11 @@ class Threads(_Calls):
         except BaseException as error:  # noqa: BLE001 - sys.exit() ends only this call
             return {"error": error_report.describe(error)}, None
 
-    def _unregister(self, context: CallContext, me: int) -> None:
+    def _unregister(self, context: CallContext, thread_id: int) -> None:
         with self._changing:
             # If `_stop` has removed the call, its asynchronous exception may still be pending.
             if self._running.pop(context.slot, None) is None:
-                _raise_in(me, None)
+                _raise_in(thread_id, None)
 
     def _stop(self, slot: int, id: str) -> None:
         with self._changing:
@@ -270,8 +271,8 @@ def _raise_in(thread: int, error: type[BaseException] | None) -> None:
     """Raise an exception in a thread when it next runs Python code. None cancels a pending one."""
     import ctypes
 
-    which = None if error is None else ctypes.py_object(error)
-    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), which)
+    exception = None if error is None else ctypes.py_object(error)
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), exception)
 
 
 class Loop(_Calls):
@@ -319,8 +320,8 @@ class Loop(_Calls):
 
     async def _outcome(self, call: dict[str, Any], body: bytes | None) -> Outcome:
         try:
-            answer = await respond(self._function, call, worker_link.require_body(body))
-            return worker_link.answer_message(answer, self._max_body)
+            result = await respond(self._function, call, worker_link.require_body(body))
+            return worker_link.answer_message(result, self._max_body)
         except asyncio.CancelledError as error:
             if _is_stopped():
                 raise
@@ -330,8 +331,8 @@ class Loop(_Calls):
 
     def _done(self, context: CallContext, task: asyncio.Task[Outcome]) -> None:
         del self._tasks[context.slot]
-        outcome, answer = ({"stopped": True}, None) if task.cancelled() else task.result()
-        self._send_outcome(context, outcome, answer)
+        outcome, result_body = ({"stopped": True}, None) if task.cancelled() else task.result()
+        self._send_outcome(context, outcome, result_body)
 
 
 def _is_stopped() -> bool:

@@ -58,20 +58,20 @@ class ContainerIsolation:
         return self._output_by
 
     def events(self, ready: dict[Any, int]) -> list[Event]:
-        happened: list[Event] = []
+        events: list[Event] = []
         # Deliver the worker's last message before reporting its exit.
         if self._link.fileno() in ready:
-            happened += self._receive()
+            events += self._receive()
         if self._death_watch in ready:
-            happened += self._bury()
+            events += self._bury()
         if self._log.ended in ready and self._log.endings():
             self._output_by = min(self._output_by, time.monotonic())
         if time.monotonic() >= self._output_by:
             self._output_by = float("inf")
             how = self._how or "died"
             tail = self._output.tail()
-            happened.append(Died(how, tail, killed=self._killed, process=self._process))
-        return happened
+            events.append(Died(how, tail, killed=self._killed, process=self._process))
+        return events
 
     def start(self, call: Call, _: int, body: bytes | socket.socket) -> None:
         self._output.begin(call.id)
@@ -120,18 +120,18 @@ class ContainerIsolation:
     def _bury(self) -> list[Event]:
         assert self._poller is not None
         self._poller.unregister(self._death_watch)
-        happened: list[Event] = []
+        events: list[Event] = []
         while self._link.fileno() in dict(self._poller.poll(0)):
-            happened += self._receive()
+            events += self._receive()
         self.kill()  # any processes that the worker left behind
-        _, status, used = os.wait4(self._pid, 0)
+        _, status, usage = os.wait4(self._pid, 0)
         self._how = how_it_died(status)
         self._killed = was_killed(status)
         self._process = {
-            "cpu_us": max(0, int((used.ru_utime + used.ru_stime - self._begun) * 1e6)),
-            "memory": used.ru_maxrss * worker.MAXRSS,
+            "cpu_us": max(0, int((usage.ru_utime + usage.ru_stime - self._begun) * 1e6)),
+            "memory": usage.ru_maxrss * worker.MAXRSS,
             "exit": exit_status(status),
         }
         self._output.finish()
         self._output_by = time.monotonic() + OUTPUT_S
-        return happened
+        return events

@@ -65,12 +65,14 @@ class CrashAttribution:
         """Return how many crashes count: 0 if ambiguous, else this one plus those it confirms."""
         self.pause_from = self.pause_until = _NEVER
         uptime_s = now - self._loaded_at
-        alike = [other for other in self._ambiguous if abs(other - uptime_s) <= TOLERANCE_S]
+        similar_uptimes = [
+            other for other in self._ambiguous if abs(other - uptime_s) <= TOLERANCE_S
+        ]
         is_ambiguous = has_calls or now < self._call_ended_at + AFTER_CALL_S
         if is_ambiguous and abs(uptime_s - self._confirmed_s) > TOLERANCE_S:
-            self._ambiguous = [*alike[-1:], uptime_s]
+            self._ambiguous = [*similar_uptimes[-1:], uptime_s]
             self._confirmed_s = _NEVER
             return 0
         self._ambiguous = []
         self._confirmed_s = uptime_s
-        return 1 + len(alike)
+        return 1 + len(similar_uptimes)

@@ -96,8 +96,8 @@ class SlotSupervisor:
         os.close(out)
         os.close(err)
         self._pipes = tuple(
-            (number, pipe, f"/proc/self/fd/{pipe}")
-            for number, pipe in ((1, self._out), (2, self._err))
+            (std_fd, pipe, f"/proc/self/fd/{pipe}")
+            for std_fd, pipe in ((1, self._out), (2, self._err))
         )
 
     def run(self) -> NoReturn:
@@ -114,9 +114,9 @@ class SlotSupervisor:
         except BaseException:  # noqa: BLE001 - logged
             sys.excepthook(*sys.exc_info())
         finally:
-            until = time.monotonic() + CLEAN_S
-            cleanup.end((), until)
-            self._setup.close(until)
+            deadline = time.monotonic() + CLEAN_S
+            cleanup.end((), deadline)
+            self._setup.close(deadline)
             os._exit(0)
 
     def _supply_workers(self) -> NoReturn:
@@ -130,9 +130,9 @@ class SlotSupervisor:
                 cpu_us = int(linux.computed(current.pid) * 1e6)
                 self._report(f'{news[1:]},"cpu_us":{cpu_us}')
                 news = ""
-            until = time.monotonic() + CLEAN_S
+            deadline = time.monotonic() + CLEAN_S
             keep = {following.pid: following.directory}
-            left = cleanup.clean(self._setup, current.pid, current.directory, keep, until)
+            left = cleanup.clean(self._setup, current.pid, current.directory, keep, deadline)
             os.waitpid(current.pid, 0)
             if left:
                 self._report(f'"left":{json.dumps(left)}')
@@ -142,34 +142,34 @@ class SlotSupervisor:
 
     def _wait(self, current: Worker) -> int:
         """Wait for a worker to exit, without reaping it. Return a `waitpid` status."""
-        how = os.waitid(os.P_PID, current.pid, os.WEXITED | os.WNOWAIT)
-        assert how is not None
-        return how.si_status << 8 if how.si_code == os.CLD_EXITED else how.si_status
+        info = os.waitid(os.P_PID, current.pid, os.WEXITED | os.WNOWAIT)
+        assert info is not None
+        return info.si_status << 8 if info.si_code == os.CLD_EXITED else info.si_status
 
-    def _living_worker(self, following: Worker) -> Worker:
+    def _living_worker(self, next_worker: Worker) -> Worker:
         """Return the preforked worker, or a new one if that worker has died."""
         for _ in range(STILLBORN):
-            if os.waitpid(following.pid, os.WNOHANG) == (0, 0):
-                return following
-            self._setup.give_back(following.directory, time.monotonic() + CLEAN_S)
-            following.link.close()
-            os.close(following.pidfd)
-            following = self._fork_worker()
+            if os.waitpid(next_worker.pid, os.WNOHANG) == (0, 0):
+                return next_worker
+            self._setup.give_back(next_worker.directory, time.monotonic() + CLEAN_S)
+            next_worker.link.close()
+            os.close(next_worker.pidfd)
+            next_worker = self._fork_worker()
         print("funker: processes die before they are given a call", file=sys.stderr)
         sys.exit(1)
 
-    def _hand_over(self, current: Worker, news: str) -> None:
+    def _hand_over(self, current: Worker, fields: str) -> None:
         # This can't happen at fork time, when the previous call could still modify the pipes.
         for pipe in (self._out, self._err):
             _reset_pipe(pipe)
-        self._report(f'"next":true{news}', current.link.fileno(), current.pidfd)
+        self._report(f'"next":true{fields}', current.link.fileno(), current.pidfd)
         os.close(current.link.detach())
         os.close(current.pidfd)
 
-    def _report(self, news: str, *fds: int) -> None:
+    def _report(self, fields: str, *fds: int) -> None:
         # Avoids json and socket.send_fds, each of which touches a hundred pages of memory.
         rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack(f"{len(fds)}i", *fds))
-        text = f'{{"slot":{self._number},{news}}}'
+        text = f'{{"slot":{self._number},{fields}}}'
         self._tree.sendmsg([text.encode()], [rights] if fds else ())
 
     def _fork_worker(self) -> Worker:
@@ -183,24 +183,24 @@ class SlotSupervisor:
         directory = self._setup.take()
         try:
             # Reopen for each worker: duplicates of a descriptor share flags such as O_NONBLOCK.
-            for number, pipe, path in self._pipes:
+            for std_fd, pipe, path in self._pipes:
                 try:
                     fd = os.open(path, os.O_WRONLY)
                 except PermissionError:  # the running call changed the pipe's mode
                     _reset_pipe(pipe)
                     fd = os.open(path, os.O_WRONLY)
-                os.dup2(fd, number)
+                os.dup2(fd, std_fd)
                 os.close(fd)
-            link, workers_link = linux.message_pair()
+            link, worker_end = linux.message_pair()
             if (pid := os.fork()) == 0:
-                self._run_worker(link, workers_link)
-            os.close(workers_link.detach())
+                self._run_worker(link, worker_end)
+            os.close(worker_end.detach())
             return Worker(pid, directory, link, os.pidfd_open(pid))
         except BaseException:
             self._setup.give_back(directory, time.monotonic() + CLEAN_S)
             raise
 
-    def _run_worker(self, link: socket.socket, workers_link: socket.socket) -> NoReturn:
+    def _run_worker(self, link: socket.socket, worker_end: socket.socket) -> NoReturn:
         try:
             # `_signal`, because the enums of the `signal` module would touch many pages.
             _signal.signal(_signal.SIGTERM, _signal.SIG_DFL)
@@ -221,7 +221,7 @@ class SlotSupervisor:
             sys.excepthook(*sys.exc_info())
             os._exit(1)
         worker.run(
-            lambda: worker.serve(workers_link, self._function, max_body=self._max_body, waits=False)
+            lambda: worker.serve(worker_end, self._function, max_body=self._max_body, waits=False)
         )
 
 

@@ -29,21 +29,21 @@ def join_pages() -> None:
     """Collapse this process's densely used mappings. Does nothing before Linux 6.1."""
     try:
         with open("/proc/self/smaps") as file:
-            found = joinable(file.read())
+            ranges = joinable(file.read())
     except OSError:
         return
-    for start, length in found:
+    for start, length in ranges:
         linux.prepared("madvise", start, length, _MADV_COLLAPSE)()
 
 
 def joinable(smaps: str) -> list[tuple[int, int]]:
     """Return the start and length of each range worth collapsing, given /proc/PID/smaps."""
-    found = []
+    ranges = []
     for first, last, used in _range.findall(smaps):
         start = int(first, 16)
         end = int(last, 16)
         inner = -(-start // HUGE) * HUGE
         length = end // HUGE * HUGE - inner
         if length > 0 and int(used) * 1024 >= FULL * (end - start):
-            found.append((inner, length))
-    return found
+            ranges.append((inner, length))
+    return ranges

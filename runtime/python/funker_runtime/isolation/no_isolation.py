@@ -83,10 +83,10 @@ class NoIsolation:
     """
 
     def __init__(
-        self, pid: int, tree: socket.socket, out: int, err: int, log: Log, settings: Settings
+        self, pid: int, control: socket.socket, out: int, err: int, log: Log, settings: Settings
     ) -> None:
         self.leader = pid
-        self._tree = tree
+        self._tree = control
         self._log = log
         self._own_output = Output(out, err, log)
         self._settings = settings
@@ -112,7 +112,7 @@ class NoIsolation:
         self._replacement = self._new_replacement()
         self._due = NEVER
         self._epoll = select.epoll()
-        for fd in (tree.fileno(), log.ended):
+        for fd in (control.fileno(), log.ended):
             self._epoll.register(fd, select.EPOLLIN)
 
     def _new_replacement(self) -> Replacement:
@@ -130,21 +130,21 @@ class NoIsolation:
         return self._due
 
     def events(self, ready: dict[Any, int]) -> list[Event]:
-        happened: list[Event] = []
+        events: list[Event] = []
         if self._epoll.fileno() in ready:
-            for fd, news in self._epoll.poll(0):
+            for fd, event_mask in self._epoll.poll(0):
                 if (process := self._processes.get(fd)) is not None:
-                    self._receive(process, happened)
-                    if news & select.EPOLLOUT:
+                    self._receive(process, events)
+                    if event_mask & select.EPOLLOUT:
                         process.flush()
                 elif fd == self._tree.fileno():
-                    self._receive_from_starter(happened)
+                    self._receive_from_starter(events)
                 elif fd == self._log.ended:
                     for output in self._log.endings():
-                        self._on_output(output, happened)
+                        self._on_output(output, events)
         if time.monotonic() >= self._due:
-            self._on_time(happened)
-        return happened
+            self._on_time(events)
+        return events
 
     def start(self, call: Call, slot: int, body: bytes | socket.socket) -> None:
         process = self._current
@@ -182,12 +182,12 @@ class NoIsolation:
         for process in self._processes.values():
             process.send({"end": True})
         self._tree.shutdown(socket.SHUT_WR)
-        until = time.monotonic() + 2 * END_S
-        while (left := until - time.monotonic()) > 0:
+        deadline = time.monotonic() + 2 * END_S
+        while (left := deadline - time.monotonic()) > 0:
             if select.select([self._tree], [], [], left)[0] and not self._tree.recv(4096):
                 return
 
-    def _receive(self, process: SharedProcess, happened: list[Event]) -> bool:
+    def _receive(self, process: SharedProcess, events: list[Event]) -> bool:
         """Process a batch of messages. Return whether more may be pending."""
         limit = self._settings.max_body + 1
         try:
@@ -197,9 +197,9 @@ class NoIsolation:
                     with contextlib.suppress(FileNotFoundError):  # unregistered already
                         self._epoll.unregister(process.link)
                     process.signal(signal.SIGKILL)  # it may have closed the link without exiting
-                    self._lose(process, happened)
+                    self._lose(process, events)
                     return False
-                self._on_message(process, *received, happened)
+                self._on_message(process, *received, events)
         except BlockingIOError:
             return False
         except (ValueError, RecursionError, TypeError, KeyError) as error:
@@ -210,18 +210,18 @@ class NoIsolation:
         return True
 
     def _on_message(
-        self, process: SharedProcess, message: Any, body: bytes | None, happened: list[Event]
+        self, process: SharedProcess, message: Any, body: bytes | None, events: list[Event]
     ) -> None:
         if "loaded" in message:
-            self._on_loaded(process, happened, **message["loaded"])
+            self._on_loaded(process, events, **message["loaded"])
             return
         if "failed" in message:
-            self._on_failed(process, message["failed"], happened)
+            self._on_failed(process, message["failed"], events)
             return
         slot = message["slot"]
         if process.is_hung:
             process.is_hung = False
-            self._fill_all(happened)
+            self._fill_all(events)
         if "heard" in message:
             if (stopped := process.calls.get(slot)) is not None and stopped.id == message["heard"]:
                 stopped.is_heard = True
@@ -231,18 +231,18 @@ class NoIsolation:
             return
         running = process.calls[slot]
         if "begun" in message:
-            begun = event_from(message, body, slot, self._log.note)
-            assert type(begun) is AnswerBegun
+            started = event_from(message, body, slot, self._log.note)
+            assert type(started) is AnswerBegun
             if running.is_given_up:
-                os.close(begun.source)
+                os.close(started.source)
             else:
-                happened.append(begun)
+                events.append(started)
             return
         if not running.is_given_up and "stopped" not in message:
             after = process.output if self._slots == 1 else None
-            note = functools.partial(self._log.note, call=running.id, after=after)
-            event = event_from(message, body, slot, note)
-            happened.append(event)
+            log_message = functools.partial(self._log.note, call=running.id, after=after)
+            event = event_from(message, body, slot, log_message)
+            events.append(event)
             running.is_answered = isinstance(event, Answered)
         if running.output is not None:
             self._log.run_in_thread(running.output.end)
@@ -251,7 +251,7 @@ class NoIsolation:
             process.output_by = time.monotonic() + OUTPUT_S
             self._due = min(self._due, process.output_by)
             return
-        self._on_end(process, slot, happened)
+        self._on_end(process, slot, events)
 
     def _on_print(self, running: RunningCall | None, message: Any, data: bytes) -> None:
         if running is None or running.id != message["id"]:
@@ -263,17 +263,17 @@ class NoIsolation:
         stream = 2 if message["printed"] == 2 else 1
         self._log.run_in_thread(functools.partial(running.output.add, data, stream))
 
-    def _on_output(self, output: Source, happened: list[Event]) -> None:
+    def _on_output(self, output: Source, events: list[Event]) -> None:
         """Handle a drained output: that of a dead process, or of the call in the only slot."""
         for process in list(self._processes.values()):
             if process.output is output and process.output_by < NEVER:
                 process.output_by = NEVER
                 if process.status is not None:
-                    self._bury(process, process.status, happened)
+                    self._bury(process, process.status, events)
                 elif process.calls:
-                    self._on_end(process, 0, happened)
+                    self._on_end(process, 0, events)
 
-    def _on_end(self, process: SharedProcess, slot: int, happened: list[Event]) -> None:
+    def _on_end(self, process: SharedProcess, slot: int, events: list[Event]) -> None:
         running = process.calls.pop(slot)
         self._crashes.on_call_ended(running.started_at, time.monotonic())
         tail = self._tail(process, running)
@@ -281,10 +281,10 @@ class NoIsolation:
             process.output.clear()
         if not running.is_given_up:
             if tail or not running.is_answered or running.stopped_at < NEVER:
-                happened.append(Died("was stopped", tail, slot))
-            self._fill(slot, happened)
+                events.append(Died("was stopped", tail, slot))
+            self._fill(slot, events)
         else:
-            self._fill_all(happened)
+            self._fill_all(events)
         if self._is_leaving(process):
             self._end(process)
 
@@ -293,7 +293,7 @@ class NoIsolation:
             return process.output.tail()
         return text_of_end(running.tail)
 
-    def _fill(self, slot: int, happened: list[Event]) -> None:
+    def _fill(self, slot: int, events: list[Event]) -> None:
         """Report the slot's worker as idle if the current process accepts calls."""
         current = self._current
         is_held_back = self._is_draining or self._is_paused
@@ -302,31 +302,29 @@ class NoIsolation:
             return
         self._empty.discard(slot)
         self._waiting.add(slot)
-        happened.append(Loaded(slot, "", self._slots))
+        events.append(Loaded(slot, "", self._slots))
 
-    def _fill_all(self, happened: list[Event]) -> None:
+    def _fill_all(self, events: list[Event]) -> None:
         for slot in sorted(self._empty):
-            self._fill(slot, happened)
+            self._fill(slot, events)
 
-    def _leave_slots(self, how: str, happened: list[Event]) -> None:
+    def _leave_slots(self, how: str, events: list[Event]) -> None:
         """Report all idle workers as dead, so that their slots get no calls."""
         # Withdraw `Loaded` events from this batch, or the replica would dispatch calls to them.
-        happened[:] = [
-            event
-            for event in happened
-            if not (type(event) is Loaded and event.slot in self._waiting)
+        events[:] = [
+            event for event in events if not (type(event) is Loaded and event.slot in self._waiting)
         ]
-        happened += [Died(how, "", slot) for slot in sorted(self._waiting)]
+        events += [Died(how, "", slot) for slot in sorted(self._waiting)]
         self._empty |= self._waiting
         self._waiting.clear()
 
-    def _lose(self, process: SharedProcess, happened: list[Event]) -> None:
+    def _lose(self, process: SharedProcess, events: list[Event]) -> None:
         """Stop using a process that is dead or dying."""
         process.is_gone = True
         if process is self._current:
-            self._leave_slots("has ended", happened)
+            self._leave_slots("has ended", events)
 
-    def _receive_from_starter(self, happened: list[Event]) -> None:
+    def _receive_from_starter(self, events: list[Event]) -> None:
         data, fds = linux.receive(self._tree, worker_link.MAX_CONTROL, fds=4)
         if not data:
             self._epoll.unregister(self._tree)
@@ -334,10 +332,10 @@ class NoIsolation:
                 process.signal(signal.SIGKILL)
                 for slot, running in process.calls.items():
                     if not running.is_given_up:
-                        happened.append(Died("was killed", self._tail(process, running), slot))
+                        events.append(Died("was killed", self._tail(process, running), slot))
             is_idle = not any(process.calls for process in self._processes.values())
             tail = self._own_output.tail()
-            happened.append(PoolDied("can't be started any more", tail, is_crash=is_idle))
+            events.append(PoolDied("can't be started any more", tail, is_crash=is_idle))
             return
         match json.loads(data):
             case {"started": int(pid)}:
@@ -347,10 +345,12 @@ class NoIsolation:
                     process.end_by = time.monotonic() + self._settings.load_timeout
                     self._due = min(self._due, process.end_by)
             case {"died": int(pid), "status": int(status)}:
-                (process,) = (one for one in self._processes.values() if one.pid == pid)
-                while self._receive(process, happened):
+                (process,) = (
+                    candidate for candidate in self._processes.values() if candidate.pid == pid
+                )
+                while self._receive(process, events):
                     pass
-                self._lose(process, happened)
+                self._lose(process, events)
                 process.status = status
                 process.end_by = NEVER
                 process.output.finish()
@@ -367,7 +367,7 @@ class NoIsolation:
     def _on_loaded(
         self,
         process: SharedProcess,
-        happened: list[Event],
+        events: list[Event],
         *,
         slots: int,
         signal: bool,
@@ -377,7 +377,7 @@ class NoIsolation:
         process.is_alone = alone
         process.loaded_at = time.monotonic()
         process.end_by = NEVER
-        before = self._current
+        previous = self._current
         self._current = process
         self._is_starting = False
         self._replacement = self._new_replacement()
@@ -386,42 +386,42 @@ class NoIsolation:
             self._empty = {*range(slots)}
         self._crashes.on_loaded(process.loaded_at)
         self._is_paused = False
-        self._follow_pause(process.loaded_at, happened)
-        self._fill_all(happened)
-        if before is not None and (before.is_done or before.is_hung):
-            self._end(before)
+        self._follow_pause(process.loaded_at, events)
+        self._fill_all(events)
+        if previous is not None and (previous.is_done or previous.is_hung):
+            self._end(previous)
         if self._replacement.looks_at_memory:
             self._due = min(self._due, process.loaded_at + LOOK_S)
 
-    def _follow_pause(self, now: float, happened: list[Event]) -> None:
+    def _follow_pause(self, now: float, events: list[Event]) -> None:
         """Begin or end the dispatch pause that `crash_attribution` has planned."""
         crashes = self._crashes
         if now >= crashes.pause_until:
             crashes.on_survived(now)
             self._is_paused = False
-            self._fill_all(happened)
+            self._fill_all(events)
         elif now >= crashes.pause_from and not self._is_paused:
             self._is_paused = True
             self._log.note(
                 f"funker: calls wait for {crashes.pause_until - now:.1f} s, to find out whether "
                 "they cause the crashes\n"
             )
-            self._leave_slots("is paused", happened)
+            self._leave_slots("is paused", events)
         self._due = min(self._due, crashes.pause_until if self._is_paused else crashes.pause_from)
 
     def _on_failed(
-        self, process: SharedProcess, failure: dict[str, str], happened: list[Event]
+        self, process: SharedProcess, failure: dict[str, str], events: list[Event]
     ) -> None:
         failed = load_failure(failure, process.output.note)
         self._is_starting = False
         if self._current is None:
-            happened.append(failed)
+            events.append(failed)
         else:
             self._replacement.failed(time.monotonic())
 
     def _is_leaving(self, process: SharedProcess) -> bool:
-        has_left = process.loaded_at < NEVER and process is not self._current
-        return (has_left or self._is_draining) and process.is_done
+        is_replaced = process.loaded_at < NEVER and process is not self._current
+        return (is_replaced or self._is_draining) and process.is_done
 
     def _end(self, process: SharedProcess) -> None:
         """Shut a process down gracefully, or kill it at once if abandoned calls still run."""
@@ -431,7 +431,7 @@ class NoIsolation:
             process.end_by = time.monotonic() + (0 if process.calls else END_S)
             self._due = min(self._due, process.end_by)
 
-    def _bury(self, process: SharedProcess, status: int, happened: list[Event]) -> None:
+    def _bury(self, process: SharedProcess, status: int, events: list[Event]) -> None:
         how = "hung and was killed" if process.is_hung else how_it_died(status)
         tail = process.output.tail()
         now = time.monotonic()
@@ -440,31 +440,31 @@ class NoIsolation:
         os.close(process.pidfd)
         if was_current := process is self._current:
             self._current = None
-            self._leave_slots(how, happened)
+            self._leave_slots(how, events)
             if not (process.is_dismissed or process.is_hung):
                 # Some servers exit normally after a number of requests.
                 is_finished = status == 0 and process.count > 0 and not self._is_paused
                 count = self._crashes.on_crash(now, has_calls=bool(process.calls) or is_finished)
-                happened.append(SharedProcessCrashed(how, now - process.loaded_at, count))
+                events.append(SharedProcessCrashed(how, now - process.loaded_at, count))
         for slot, running in process.calls.items():
             if not running.is_given_up:
-                last = text_of_end(running.tail) + tail
+                output_tail = text_of_end(running.tail) + tail
                 exit = {"exit": exit_status(status)}
-                happened.append(Died(how, last, slot, was_killed(status), exit))
-                self._fill(slot, happened)
+                events.append(Died(how, output_tail, slot, was_killed(status), exit))
+                self._fill(slot, events)
         if process.loaded_at == NEVER and self._is_starting:  # died without reporting a failure
             self._is_starting = False
             if self._current is None:
-                happened.append(PoolDied(how, tail, was_killed(status)))
+                events.append(PoolDied(how, tail, was_killed(status)))
             else:
                 self._replacement.failed(now)
         elif was_current and not self._is_starting:
             if process.count or now >= process.loaded_at + STEADY_S:
                 self._start_next()
             else:  # a successor would exit just as quickly
-                happened.append(PoolDied(how, tail, was_killed(status)))
+                events.append(PoolDied(how, tail, was_killed(status)))
 
-    def _on_time(self, happened: list[Event]) -> None:
+    def _on_time(self, events: list[Event]) -> None:
         now = time.monotonic()
         for process in list(self._processes.values()):
             for slot, running in process.calls.items():
@@ -474,9 +474,9 @@ class NoIsolation:
                     if not running.is_heard:
                         process.is_hung = True
                     if process is self._current and not process.takes_calls:
-                        self._leave_slots("hangs", happened)
-                    happened.append(Died("goes on", self._tail(process, running), slot))
-                    self._fill(slot, happened)
+                        self._leave_slots("hangs", events)
+                    events.append(Died("goes on", self._tail(process, running), slot))
+                    self._fill(slot, events)
             if self._is_leaving(process):
                 self._end(process)
             if now >= process.end_by:
@@ -486,32 +486,32 @@ class NoIsolation:
                 process.end_by = NEVER
                 process.signal(signal.SIGKILL)
             if now >= process.output_by:
-                self._on_output(process.output, happened)
+                self._on_output(process.output, events)
         if now >= self._drain_by and (old := self._current) is not None:
             self._drain_by = NEVER
             if old.takes_calls and not old.is_done:
                 self._is_draining = False
                 self._replacement.failed(now)
-                self._fill_all(happened)
-        dues = (one.due() for one in self._processes.values())
-        self._due = min(self._drain_by, *dues, NEVER)
+                self._fill_all(events)
+        due_times = (process.due() for process in self._processes.values())
+        self._due = min(self._drain_by, *due_times, NEVER)
         if self._current is not None and not self._current.is_gone:
-            self._follow_pause(now, happened)
+            self._follow_pause(now, events)
         if (current := self._current) is not None and not (self._is_starting or self._is_draining):
-            self._replace(current, now, happened)
+            self._replace(current, now, events)
 
-    def _replace(self, current: SharedProcess, now: float, happened: list[Event]) -> None:
-        looks = self._replacement.looks_at_memory
+    def _replace(self, current: SharedProcess, now: float, events: list[Event]) -> None:
+        checks_memory = self._replacement.looks_at_memory
         why = self._replacement.why(
             calls=current.count,
-            memory=linux.memory(current.pid) if looks else 0,
+            memory=linux.memory(current.pid) if checks_memory else 0,
             stopped_at=current.stopped_at,
             now=now,
             is_server=current.is_alone,
         )
         if not why:
             if (
-                looks
+                checks_memory
                 or current.stopped_at < NEVER
                 or current.count >= self._replacement.max_calls > 0
             ):
@@ -525,6 +525,6 @@ class NoIsolation:
         self._is_draining = True
         self._drain_by = now + DRAIN_S
         self._due = min(self._due, self._drain_by)
-        self._leave_slots("is replaced", happened)
+        self._leave_slots("is replaced", events)
         if current.is_done:
             self._end(current)

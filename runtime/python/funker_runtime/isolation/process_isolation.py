@@ -79,26 +79,28 @@ class ProcessIsolation:
     def __init__(
         self,
         pid: int,
-        tree: socket.socket,
+        control: socket.socket,
         out: int,
         err: int,
         log: Log,
-        begun: Beginnings,
+        start_times: Beginnings,
         *,
         slots: int,
         max_body: int,
     ) -> None:
         self.leader = pid
         self._pid = pid
-        self._tree = tree
+        self._tree = control
         self._log = log
-        self._begun = begun
+        self._begun = start_times
         self._max_body = max_body
         self._output = Output(out, err, log)
         self._residue = ""
-        #: Whether each worker loads the handler again, and whether a worker failed to.
-        self._anew = self._pool_died = False
-        # The kernel asks here whether a call may change a process's scheduling.
+        #: Whether each worker has to load the handler itself.
+        self._anew = False
+        #: Whether a worker has failed to load the handler.
+        self._pool_died = False
+        # The seccomp notification descriptor, for calls that change a process's scheduling.
         self._listener = -1
         self._seats = [_Seat(number) for number in range(slots)]
         self._links: dict[int, _Seat] = {}
@@ -110,66 +112,68 @@ class ProcessIsolation:
         self._death_watch = linux.death_watch(pid)
         # Expose a single descriptor, because the cost of the main loop's poll grows with each one.
         self._epoll = select.epoll()
-        for fd in (tree.fileno(), self._death_watch, log.ended):
+        for fd in (control.fileno(), self._death_watch, log.ended):
             self._epoll.register(fd, select.EPOLLIN)
 
     def watch(self, poller: zmq.Poller) -> None:
         poller.register(self._epoll.fileno(), zmq.POLLIN)
 
     def wakeup(self) -> float:
-        return min(self._output_by, self._gone_by, *(seat.output_by for seat in self._seats))
+        return min(
+            self._output_by, self._gone_by, *(slot_worker.output_by for slot_worker in self._seats)
+        )
 
     def events(self, ready: dict[Any, int]) -> list[Event]:
-        happened: list[Event] = []
+        events: list[Event] = []
         if self._epoll.fileno() in ready:
             fds = [fd for fd, _ in self._epoll.poll(0)]
             for fd in fds:
-                if (seat := self._links.get(fd)) is not None:
-                    self._receive_from_worker(seat, happened)
+                if (slot_worker := self._links.get(fd)) is not None:
+                    self._receive_from_worker(slot_worker, events)
             if self._listener in fds:
                 process_priorities.judge(self._listener)
             if self._tree.fileno() in fds:
-                self._receive_news(happened)
+                self._receive_news(events)
             if self._death_watch in fds:
                 self._bury_zygote()
             if self._log.ended in fds:
-                self._note_endings(self._log.endings(), happened)
+                self._note_endings(self._log.endings(), events)
         now = time.monotonic()
-        for seat in self._seats:
-            if now >= seat.output_by:
-                self._settle(seat, happened)
+        for slot_worker in self._seats:
+            if now >= slot_worker.output_by:
+                self._settle(slot_worker, events)
         if now >= self._output_by:
             self._output_by = _NEVER
-            self._end_of_all(self._ended or "died", happened)
+            self._end_of_all(self._ended or "died", events)
         if now >= self._gone_by:
             self._gone_by = _NEVER
-            for seat in self._seats:
-                self._on_death(seat, signal.SIGKILL, happened, last=True)
-        return happened
+            for slot_worker in self._seats:
+                self._on_death(slot_worker, signal.SIGKILL, events, last=True)
+        return events
 
     def start(self, call: Call, slot: int, body: bytes | socket.socket) -> None:
-        seat = self._seats[slot]
-        assert seat.output is not None
-        seat.output.begin(call.id)
+        slot_worker = self._seats[slot]
+        assert slot_worker.output is not None
+        slot_worker.output.begin(call.id)
         self._begun.note(slot)
-        self._send(seat, {"call": worker_link.call_header(call)}, body)
+        self._send(slot_worker, {"call": worker_link.call_header(call)}, body)
 
     def release(self, slot: int) -> None:
         """Do nothing: these workers exit on their own."""
 
     def kill(self, slot: int = 0) -> None:
         """Kill a worker, whose supervisor then kills its children. While loading, kill the zygote."""
-        seat = self._seats[slot]
-        if seat.pidfd >= 0:
+        slot_worker = self._seats[slot]
+        if slot_worker.pidfd >= 0:
             with contextlib.suppress(ProcessLookupError):
-                signal.pidfd_send_signal(seat.pidfd, signal.SIGKILL)
+                signal.pidfd_send_signal(slot_worker.pidfd, signal.SIGKILL)
         elif not self._residue:
             self._kill_zygote()
 
     def close(self) -> None:
         self._kill_zygote()
-        until = time.monotonic() + _END_S
-        while (left := until - time.monotonic()) > 0:
+        deadline = time.monotonic() + _END_S
+        while (left := deadline - time.monotonic()) > 0:
             if select.select([self._tree], [], [], left)[0] and not self._tree.recv(1):
                 return
 
@@ -177,62 +181,64 @@ class ProcessIsolation:
         if self._ended is None:
             os.kill(self._pid, signal.SIGKILL)
 
-    def _send(self, seat: _Seat, message: dict[str, Any], body: bytes | socket.socket) -> None:
+    def _send(
+        self, slot_worker: _Seat, message: dict[str, Any], body: bytes | socket.socket
+    ) -> None:
         # If the worker has died, its exit event fails the call.
-        if seat.link is not None:
+        if slot_worker.link is not None:
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-                worker_link.send(seat.link, message, body)
+                worker_link.send(slot_worker.link, message, body)
 
-    def _receive_from_worker(self, seat: _Seat, happened: list[Event]) -> bool:
+    def _receive_from_worker(self, slot_worker: _Seat, events: list[Event]) -> bool:
         """Process one message. Return whether more may be pending."""
-        if seat.link is None:
+        if slot_worker.link is None:
             return False
         try:
             received = worker_link.receive(
-                seat.link, flags=socket.MSG_DONTWAIT, limit=self._max_body + 1
+                slot_worker.link, flags=socket.MSG_DONTWAIT, limit=self._max_body + 1
             )
             if received is None:
-                self._unlink(seat)
+                self._unlink(slot_worker)
                 return False
             message, body = received
             if "warm" in message:
-                self._warm(seat, happened)
+                self._warm(slot_worker, events)
                 return True
-            if self._is_loading(seat) and "failed" in message:
+            if self._is_loading(slot_worker) and "failed" in message:
                 self._pool_died = True
-                happened.append(load_failure(message["failed"], self._output.note))
+                events.append(load_failure(message["failed"], self._output.note))
                 return False
-            assert seat.output is not None
-            happened.append(event_from(message, body, seat.number, seat.output.note))
-            if type(happened[-1]) is AnswerBegun:
+            assert slot_worker.output is not None
+            events.append(event_from(message, body, slot_worker.number, slot_worker.output.note))
+            if type(events[-1]) is AnswerBegun:
                 return True
         except BlockingIOError:
             return False
         except (ValueError, RecursionError, TypeError, KeyError) as error:
             self._log.note(f"funker: a worker was killed: {error}\n")
-            self.kill(seat.number)
-        self._unlink(seat)  # the worker sends nothing more
+            self.kill(slot_worker.number)
+        self._unlink(slot_worker)  # no further messages are expected
         return False
 
-    def _warm(self, seat: _Seat, happened: list[Event]) -> None:
-        seat.warm_rounds += 1
-        if seat.warm_rounds <= WARM_ROUNDS:
-            self._send(seat, {"warm": True}, b'{"x":1}')
-        elif seat.warm_rounds == WARM_ROUNDS + 1:
-            happened.append(Loaded(seat.number, self._residue))
+    def _warm(self, slot_worker: _Seat, events: list[Event]) -> None:
+        slot_worker.warm_rounds += 1
+        if slot_worker.warm_rounds <= WARM_ROUNDS:
+            self._send(slot_worker, {"warm": True}, b'{"x":1}')
+        elif slot_worker.warm_rounds == WARM_ROUNDS + 1:
+            events.append(Loaded(slot_worker.number, self._residue))
 
-    def _is_loading(self, seat: _Seat) -> bool:
+    def _is_loading(self, slot_worker: _Seat) -> bool:
         """Return whether the slot's worker is still loading the handler."""
-        return self._anew and seat.warm_rounds <= WARM_ROUNDS
+        return self._anew and slot_worker.warm_rounds <= WARM_ROUNDS
 
-    def _unlink(self, seat: _Seat) -> None:
-        if seat.link is not None:
-            del self._links[seat.link.fileno()]
-            self._epoll.unregister(seat.link)
-            seat.link.close()
-            seat.link = None
+    def _unlink(self, slot_worker: _Seat) -> None:
+        if slot_worker.link is not None:
+            del self._links[slot_worker.link.fileno()]
+            self._epoll.unregister(slot_worker.link)
+            slot_worker.link.close()
+            slot_worker.link = None
 
-    def _receive_news(self, happened: list[Event]) -> None:
+    def _receive_news(self, events: list[Event]) -> None:
         for _ in range(_BATCH):
             try:
                 data, fds = linux.receive(
@@ -245,109 +251,112 @@ class ProcessIsolation:
                 self._gone_by = min(self._gone_by, time.monotonic())
                 return
             match json.loads(data):
-                case {"slot": int(number)} as news:
-                    self._on_news(self._seats[number], news, fds, happened)
-                case {"loaded": str(residue), "anew": bool(anew)}:
-                    self._residue = residue
-                    self._anew = anew
+                case {"slot": int(number)} as message:
+                    self._on_news(self._seats[number], message, fds, events)
+                case {"loaded": str(sandbox_status), "anew": bool(loads_per_worker)}:
+                    self._residue = sandbox_status
+                    self._anew = loads_per_worker
                     for fd in fds:
                         self._listener = fd
                         self._epoll.register(fd, select.EPOLLIN)
                 case {"failed": failure}:
-                    happened.append(load_failure(failure, self._output.note))
+                    events.append(load_failure(failure, self._output.note))
 
     def _on_news(
-        self, seat: _Seat, news: dict[str, Any], fds: list[int], happened: list[Event]
+        self, slot_worker: _Seat, message: dict[str, Any], fds: list[int], events: list[Event]
     ) -> None:
-        if "pipes" in news:
-            seat.pipes = fds[0], fds[1]
-        if "left" in news:
-            self._end_of_all(f"can't get rid of {news['left']}", happened)
-        if "supervisor" in news:
+        if "pipes" in message:
+            slot_worker.pipes = fds[0], fds[1]
+        if "left" in message:
+            self._end_of_all(f"can't get rid of {message['left']}", events)
+        if "supervisor" in message:
             # Its workers died with it. The next supervisor creates new pipes.
-            self._on_death(seat, news["supervisor"], happened, last=True)
-        if "died" in news:
-            if "cpu_us" in news:
-                seat.process["cpu_us"] = news["cpu_us"]
-            self._on_death(seat, news["died"], happened, last=False)
-        if "next" in news:
+            self._on_death(slot_worker, message["supervisor"], events, last=True)
+        if "died" in message:
+            if "cpu_us" in message:
+                slot_worker.process["cpu_us"] = message["cpu_us"]
+            self._on_death(slot_worker, message["died"], events, last=False)
+        if "next" in message:
             link = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET, 0, fileno=fds[0])
-            seat.following = link, fds[1]
-        if seat.how is None:
-            self._refill(seat, happened)
+            slot_worker.following = link, fds[1]
+        if slot_worker.how is None:
+            self._refill(slot_worker, events)
 
-    def _on_death(self, seat: _Seat, status: int, happened: list[Event], *, last: bool) -> None:
-        while self._receive_from_worker(seat, happened):
+    def _on_death(
+        self, slot_worker: _Seat, status: int, events: list[Event], *, last: bool
+    ) -> None:
+        while self._receive_from_worker(slot_worker, events):
             pass
-        self._unlink(seat)
-        if seat.pidfd >= 0:
-            os.close(seat.pidfd)
-            seat.pidfd = -1
-        if last and seat.following is not None:  # handed over, but dead by now
-            link, pidfd = seat.following
+        self._unlink(slot_worker)
+        if slot_worker.pidfd >= 0:
+            os.close(slot_worker.pidfd)
+            slot_worker.pidfd = -1
+        if last and slot_worker.following is not None:  # handed over, but dead by now
+            link, pidfd = slot_worker.following
             link.close()
             os.close(pidfd)
-            seat.following = None
-        if seat.output is None:
+            slot_worker.following = None
+        if slot_worker.output is None:
             return
-        seat.how = seat.how or how_it_died(status)
-        seat.killed = was_killed(status)
-        seat.process["exit"] = exit_status(status)
+        slot_worker.how = slot_worker.how or how_it_died(status)
+        slot_worker.killed = was_killed(status)
+        slot_worker.process["exit"] = exit_status(status)
         if last:
-            seat.is_closing = True
-            seat.output.finish()
-        elif seat.output.is_quiet():
-            self._settle(seat, happened)
+            slot_worker.is_closing = True
+            slot_worker.output.finish()
+        elif slot_worker.output.is_quiet():
+            self._settle(slot_worker, events)
             return
         else:
-            seat.output.end_call()
-        seat.output_by = time.monotonic() + OUTPUT_S
+            slot_worker.output.end_call()
+        slot_worker.output_by = time.monotonic() + OUTPUT_S
 
-    def _settle(self, seat: _Seat, happened: list[Event]) -> None:
-        assert seat.output is not None
-        seat.output_by = _NEVER
-        how = seat.how or "died"
-        tail = seat.output.tail()
-        happened.append(Died(how, tail, seat.number, seat.killed, seat.process))
-        seat.process = {}
-        if self._is_loading(seat) and not self._pool_died:
+    def _settle(self, slot_worker: _Seat, events: list[Event]) -> None:
+        assert slot_worker.output is not None
+        slot_worker.output_by = _NEVER
+        how = slot_worker.how or "died"
+        tail = slot_worker.output.tail()
+        events.append(Died(how, tail, slot_worker.number, slot_worker.killed, slot_worker.process))
+        slot_worker.process = {}
+        if self._is_loading(slot_worker) and not self._pool_died:
             self._pool_died = True  # the next workers would fail, too
-            happened.append(PoolDied(how, tail, seat.killed))
-        seat.how = None
-        if seat.is_closing:
-            seat.output = None
-            seat.is_closing = False
+            events.append(PoolDied(how, tail, slot_worker.killed))
+        slot_worker.how = None
+        if slot_worker.is_closing:
+            slot_worker.output = None
+            slot_worker.is_closing = False
         else:
-            seat.output.clear()
-        self._refill(seat, happened)
+            slot_worker.output.clear()
+        self._refill(slot_worker, events)
 
-    def _refill(self, seat: _Seat, happened: list[Event]) -> None:
-        if seat.output is None and seat.pipes is not None:
-            seat.output = Output(*seat.pipes, self._log)
-            seat.pipes = None
-        if seat.following is None or seat.output is None or self._pool_died:
+    def _refill(self, slot_worker: _Seat, events: list[Event]) -> None:
+        if slot_worker.output is None and slot_worker.pipes is not None:
+            slot_worker.output = Output(*slot_worker.pipes, self._log)
+            slot_worker.pipes = None
+        if slot_worker.following is None or slot_worker.output is None or self._pool_died:
             return
-        (seat.link, seat.pidfd), seat.following = seat.following, None
-        self._links[seat.link.fileno()] = seat
-        self._epoll.register(seat.link, select.EPOLLIN)
+        slot_worker.link, slot_worker.pidfd = slot_worker.following
+        slot_worker.following = None
+        self._links[slot_worker.link.fileno()] = slot_worker
+        self._epoll.register(slot_worker.link, select.EPOLLIN)
         # Load during a warm-up round, not at the fork, so that its output is attributed to no call.
         if self._anew:
-            seat.warm_rounds = min(seat.warm_rounds, WARM_ROUNDS)
-        if seat.warm_rounds <= WARM_ROUNDS:
-            self._send(seat, {"warm": True}, b'{"x":1}')
+            slot_worker.warm_rounds = min(slot_worker.warm_rounds, WARM_ROUNDS)
+        if slot_worker.warm_rounds <= WARM_ROUNDS:
+            self._send(slot_worker, {"warm": True}, b'{"x":1}')
         else:
-            happened.append(Loaded(seat.number, self._residue))
+            events.append(Loaded(slot_worker.number, self._residue))
 
-    def _end_of_all(self, why: str, happened: list[Event]) -> None:
-        happened.append(PoolDied(why, self._output.tail(), self._killed, self._ended is not None))
-        self._log.note(f"funker: the process that starts workers {why}\n")
+    def _end_of_all(self, reason: str, events: list[Event]) -> None:
+        events.append(PoolDied(reason, self._output.tail(), self._killed, self._ended is not None))
+        self._log.note(f"funker: the process that starts workers {reason}\n")
 
-    def _note_endings(self, ended: list[Source], happened: list[Event]) -> None:
-        if self._output in ended:
+    def _note_endings(self, drained: list[Source], events: list[Event]) -> None:
+        if self._output in drained:
             self._output_by = min(self._output_by, time.monotonic())
-        for seat in self._seats:
-            if seat.output in ended and seat.how is not None:
-                self._settle(seat, happened)
+        for slot_worker in self._seats:
+            if slot_worker.output in drained and slot_worker.how is not None:
+                self._settle(slot_worker, events)
 
     def _bury_zygote(self) -> None:
         """Reap the zygote. The supervisors and workers exit with it, closing the control socket."""
@@ -360,6 +369,7 @@ class ProcessIsolation:
         self._killed = was_killed(status)
         self._output.finish()
         now = time.monotonic()
-        # The last output says why a handler can't be loaded. With a loaded handler, no more calls
-        # may come.
-        self._output_by, self._gone_by = now + (0 if self._residue else OUTPUT_S), now + _END_S
+        # If the handler hasn't loaded, wait for the last output, which explains why. Otherwise
+        # report at once, so that the replica stops accepting calls.
+        self._output_by = now + (0 if self._residue else OUTPUT_S)
+        self._gone_by = now + _END_S

@@ -34,10 +34,10 @@ class Replacement:
     def __init__(
         self, *, max_calls: int, max_memory: int, chance: float, since: float = -AGAIN_S
     ) -> None:
-        share = 1 - JITTER * chance
+        factor = 1 - JITTER * chance
         #: The limit with jitter applied, or 0 for none.
-        self.max_calls = max(1, round(max_calls * share)) if max_calls else 0
-        self._max_memory = max_memory * share
+        self.max_calls = max(1, round(max_calls * factor)) if max_calls else 0
+        self._max_memory = max_memory * factor
         self._measured_from = since + AGAIN_S
         self._not_before = 0.0
 

@@ -27,11 +27,13 @@ class RunningCall:
     def __init__(self, id: str, started_at: float) -> None:
         self.id = id
         self.started_at = started_at
-        #: The output, if the process reports output by call, and the end of the output.
+        #: The call's output, if the process reports output per call.
         self.output: CallOutput | None = None
         self.tail = b""
-        #: When the front stopped the call, and until when to wait for the end.
-        self.stopped_at = self.stop_by = NEVER
+        #: When the main process stopped the call.
+        self.stopped_at = NEVER
+        #: When to abandon the call if it still hasn't stopped.
+        self.stop_by = NEVER
         self.is_heard = False
         #: Whether the call has ended for its caller, although the handler may still be running.
         self.is_given_up = False
@@ -51,16 +53,21 @@ class SharedProcess:
         self._watched = select.EPOLLIN
         epoll.register(self.link, self._watched)
         self.output = Output(out, err, log)
-        #: Reported by the process with the loaded handler; and when.
-        self.has_signal = self.is_alone = False
+        #: Whether stopping a call requires a signal.
+        self.has_signal = False
+        #: Whether the process holds a port, so that its successor can't run alongside it.
+        self.is_alone = False
         self.loaded_at = NEVER
-        #: The running calls by slot, and the number of calls so far.
+        #: The running calls, by slot.
         self.calls: dict[int, RunningCall] = {}
+        #: The number of calls dispatched so far.
         self.count = 0
-        #: The `waitpid` status of a dead process.
+        #: The `waitpid` status, once the process has exited.
         self.status: int | None = None
-        #: `is_hung`: a stop is unconfirmed. `is_gone`: the process is dead, or can't send any more.
-        self.is_hung = self.is_gone = False
+        #: Whether the process has failed to acknowledge a stop.
+        self.is_hung = False
+        #: Whether the process has died or closed its link.
+        self.is_gone = False
         #: Whether the main process has requested a shutdown.
         self.is_dismissed = False
         #: The deadline for loading the handler or for a graceful shutdown. SIGKILL follows.
@@ -84,9 +91,9 @@ class SharedProcess:
             with contextlib.suppress(FileNotFoundError):  # closed by the process
                 self._epoll.modify(self.link, watched)
 
-    def signal(self, number: int) -> None:
+    def signal(self, signum: int) -> None:
         with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self.pidfd, number)
+            signal.pidfd_send_signal(self.pidfd, signum)
 
     @property
     def takes_calls(self) -> bool:

@@ -33,7 +33,7 @@ END_S = 5.0
 CLEAN_S = 10.0
 
 
-def main(front: socket.socket, life: Callable[[socket.socket], NoReturn]) -> NoReturn:
+def main(main_link: socket.socket, target: Callable[[socket.socket], NoReturn]) -> NoReturn:
     # EOF on the socket signals shutdown. A signal handler could interrupt the cleanup.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     linux.hear_of_death(os.getppid(), signal.SIGTERM)  # instead of SIGKILL, which workers get
@@ -45,7 +45,7 @@ def main(front: socket.socket, life: Callable[[socket.socket], NoReturn]) -> NoR
             private_mounts.read_only(os.getcwd())  # noqa: PTH109 - pathlib costs 5 ms of the start
         with contextlib.suppress(ValueError, OSError):
             os.close(int(os.environ.pop("FUNKER_LIFELINE")))  # belongs to the main process
-    starter = _Starter(front, life)
+    starter = _Starter(main_link, target)
     try:
         starter.run()
     except (BrokenPipeError, ConnectionResetError):
@@ -58,7 +58,9 @@ def main(front: socket.socket, life: Callable[[socket.socket], NoReturn]) -> NoR
 
 
 class _Starter:
-    def __init__(self, front: socket.socket, life: Callable[[socket.socket], NoReturn]) -> None:
+    def __init__(
+        self, main_link: socket.socket, target: Callable[[socket.socket], NoReturn]
+    ) -> None:
         self._front = front
         self._life = life
         # The pids of running processes, by pidfd.
@@ -79,9 +81,9 @@ class _Starter:
                     return
 
     def end(self) -> None:
-        until = time.monotonic() + END_S
+        deadline = time.monotonic() + END_S
         self._poller.unregister(self._front)
-        while self._living and (left := until - time.monotonic()) > 0:
+        while self._living and (left := deadline - time.monotonic()) > 0:
             for fd, _ in self._poller.poll(left * 1000):
                 self._poller.unregister(fd)
                 del self._living[fd]
@@ -89,11 +91,11 @@ class _Starter:
 
     def _start(self) -> None:
         pid, link, out, err = worker.fork(self._live)
-        death_watch = linux.death_watch(pid)
-        self._living[death_watch] = pid
-        self._poller.register(death_watch, select.POLLIN)
+        pidfd = linux.death_watch(pid)
+        self._living[pidfd] = pid
+        self._poller.register(pidfd, select.POLLIN)
         news = json.dumps({"started": pid}).encode()
-        socket.send_fds(self._front, [news], [link.fileno(), out, err, death_watch])
+        socket.send_fds(self._front, [news], [link.fileno(), out, err, pidfd])
         link.close()
         os.close(out)
         os.close(err)
@@ -104,10 +106,10 @@ class _Starter:
             os.close(fd)
         self._life(link)
 
-    def _bury(self, death_watch: int) -> None:
-        pid = self._living.pop(death_watch)
-        self._poller.unregister(death_watch)
-        os.close(death_watch)
+    def _bury(self, pidfd: int) -> None:
+        pid = self._living.pop(pidfd)
+        self._poller.unregister(pidfd)
+        os.close(pidfd)
         with contextlib.suppress(ProcessLookupError):
             os.killpg(pid, signal.SIGKILL)  # the group id can't be reused before the `waitpid`
         _, status = os.waitpid(pid, 0)

@@ -49,22 +49,22 @@ Finder = Callable[["Settings"], Handler]
 MAXRSS = 1 if sys.platform == "darwin" else 1024
 
 
-def main(link: socket.socket, find: Finder, settings: Settings) -> NoReturn:
+def main(link: socket.socket, loader: Finder, settings: Settings) -> NoReturn:
     """Load the handler and serve one call."""
     prepare_streams()
     if "FUNKER_LIFELINE" in os.environ and os.geteuid() == 0 and not os.getenv("FUNKER_COPY_OF"):
         from funker_runtime.sandbox import private_mounts
 
         private_mounts.read_only(os.getcwd())  # noqa: PTH109 - pathlib costs 5 ms of the start
-    function = load(link, find, settings)
+    function = load(link, loader, settings)
     send(link, {"loaded": True})
     serve(link, function, max_body=settings.max_body, waits=True)
 
 
-def load(link: socket.socket, find: Finder, settings: Settings) -> Handler:
+def load(link: socket.socket, loader: Finder, settings: Settings) -> Handler:
     """Load and return the handler. On an error, report it to the main process and exit."""
     try:
-        function = find(settings)
+        function = loader(settings)
         if settings.ulimits:
             from funker_runtime import rlimits
 
@@ -83,20 +83,20 @@ def load(link: socket.socket, find: Finder, settings: Settings) -> Handler:
 
 def serve(link: socket.socket, function: Handler, *, max_body: int, waits: bool) -> NoReturn:
     """Wait for a call, run it, and exit. With `wait_for_release`, exit only when released."""
-    foreign = function if isinstance(function, RawHandler) else None
+    raw_handler = function if isinstance(function, RawHandler) else None
     while True:
-        if foreign is not None:
-            foreign.wait(link)
-        begun = computed(foreign)  # the call doesn't pay for loading and rehearsing
+        if raw_handler is not None:
+            raw_handler.wait(link)
+        cpu_start = computed(raw_handler)  # don't charge loading and warm-up to the call
         if (received := receive(link)) is None:
             os._exit(0)  # the main process exited without sending a call
         message, body = received
         if "warm" in message:
-            if foreign is not None:
-                _load(link, foreign)
+            if raw_handler is not None:
+                _load(link, raw_handler)
             send(link, message, invoke(dict, {"content_type": JSON}, body or b"")[1])
             continue
-        if run_call(link, function, message, body, max_body=max_body, begun=begun) and waits:
+        if run_call(link, function, message, body, max_body=max_body, begun=cpu_start) and waits:
             receive(link)  # process teardown takes CPU time, so let the result go out first
         leave(0)
 
@@ -132,29 +132,29 @@ def run_call(
     try:
         if not rehearsal and "funker_runtime.sdk.hooks" in sys.modules:
             sys.modules["funker_runtime.sdk.hooks"].run()
-        outcome, answer = answer_message(
+        outcome, result_body = answer_message(
             invoke(function, message["call"], require_body(body)), max_body
         )
     except Exception as error:  # noqa: BLE001 - a handler can raise anything
         outcome = {"error": error_report.describe(error)}
-        answer = None
-    send_outcome(link, {**outcome, "process": _used(function, begun)}, answer)
+        result_body = None
+    send_outcome(link, {**outcome, "process": _used(function, begun)}, result_body)
     return "error" not in outcome
 
 
-def computed(foreign: RawHandler | None = None) -> float:
+def computed(raw_handler: RawHandler | None = None) -> float:
     """Return the CPU seconds of this process, its reaped children and the handler's subprocess."""
     own = getrusage(RUSAGE_SELF)
     others = getrusage(RUSAGE_CHILDREN)
     # ru_utime and ru_stime by index, because attribute lookups touch more pages of memory.
     seconds = own[0] + own[1] + others[0] + others[1]
-    return seconds if foreign is None else seconds + foreign.computed()
+    return seconds if raw_handler is None else seconds + raw_handler.computed()
 
 
-def _used(function: Handler, begun: float) -> dict[str, int]:
+def _used(function: Handler, cpu_start: float) -> dict[str, int]:
     own = getrusage(RUSAGE_SELF)
     others = getrusage(RUSAGE_CHILDREN)
-    seconds = own[0] + own[1] + others[0] + others[1] - begun
+    seconds = own[0] + own[1] + others[0] + others[1] - cpu_start
     memory = (own[2] if own[2] > others[2] else others[2]) * MAXRSS
     if isinstance(function, RawHandler):
         seconds = seconds + function.computed()
@@ -164,13 +164,13 @@ def _used(function: Handler, begun: float) -> dict[str, int]:
 
 def rehearse(rounds: int) -> None:
     """Run dummy calls, so that processes forked later inherit warm code and memory."""
-    front, link = linux.message_pair()
-    with front, link:
+    main_link, link = linux.message_pair()
+    with main_link, link:
         for _ in range(rounds):
-            send(front, {"call": {"content_type": JSON}}, b'{"x":1}')
+            send(main_link, {"call": {"content_type": JSON}}, b'{"x":1}')
             message, body = receive(link) or ({}, b"")
             run_call(link, dict, message, body, max_body=len(body or b"") + 1, rehearsal=True)
-            receive(front)
+            receive(main_link)
 
 
 def prepare_streams() -> None:
@@ -190,15 +190,15 @@ def leave(status: int) -> NoReturn:
     os._exit(status)
 
 
-def run(life: Callable[[], NoReturn]) -> NoReturn:
+def run(target: Callable[[], NoReturn]) -> NoReturn:
     """Run `target` and exit this process, whatever the handler raises."""
     try:
-        life()
-    except SystemExit as leaving:
+        target()
+    except SystemExit as system_exit:
         # sys.exit() in a handler: the caller gets the status and the printed message.
-        if isinstance(leaving.code, int | None):
-            leave(leaving.code or 0)
-        print(leaving.code, file=sys.stderr)
+        if isinstance(system_exit.code, int | None):
+            leave(system_exit.code or 0)
+        print(system_exit.code, file=sys.stderr)
         leave(1)
     except BaseException:  # noqa: BLE001 - such as KeyboardInterrupt
         import traceback
@@ -209,7 +209,7 @@ def run(life: Callable[[], NoReturn]) -> NoReturn:
         os._exit(1)
 
 
-def fork(life: Callable[[socket.socket], NoReturn]) -> tuple[int, socket.socket, int, int]:
+def fork(target: Callable[[socket.socket], NoReturn]) -> tuple[int, socket.socket, int, int]:
     """Fork a process that runs `target(link)`.
 
     Return its pid, the other end of the link, and the read ends of its stdout and stderr. Call this
@@ -219,7 +219,7 @@ def fork(life: Callable[[socket.socket], NoReturn]) -> tuple[int, socket.socket,
     for stream in (sys.stdout, sys.stderr):
         if stream is not None:
             stream.flush()
-    front = os.getpid()
+    parent = os.getpid()
     grandparent = os.getppid()
     link, workers_link = linux.message_pair()
     out, workers_out = os.pipe()
@@ -231,7 +231,7 @@ def fork(life: Callable[[socket.socket], NoReturn]) -> tuple[int, socket.socket,
         workers_link.close()
         return pid, link, out, err
     try:
-        linux.die_with_parent(front, grandparent)
+        linux.die_with_parent(parent, grandparent)
         os.setsid()  # Ctrl-C reaches only the main process, which can kill the whole group
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, signal.SIG_DFL)
@@ -240,7 +240,7 @@ def fork(life: Callable[[socket.socket], NoReturn]) -> tuple[int, socket.socket,
         for fd in (out, err, workers_out, workers_err):
             os.close(fd)
         link.close()
-        run(lambda: life(workers_link))
+        run(lambda: target(workers_link))
     finally:
         os._exit(1)
 

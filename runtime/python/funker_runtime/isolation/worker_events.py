@@ -54,12 +54,12 @@ def event_from(
     elif type(size := message.get("oversized")) is int:
         return Answered("", b"", slot, size, process=process)
     elif type(error := message.get("error")) is dict:
-        text, kind, traceback = map(error.get, ("message", "exception_type", "traceback"))
-        if type(text) is str and type(kind) is str and type(traceback) is str:
+        text, exception_type, traceback = map(error.get, ("message", "exception_type", "traceback"))
+        if type(text) is str and type(exception_type) is str and type(traceback) is str:
             log(traceback)
             code = error["code"] if error.get("code") in OTHER_CODES else "function_error"
             return Raised(
-                text, kind, traceback, slot, process, code, error.get("permanent") is True
+                text, exception_type, traceback, slot, process, code, error.get("permanent") is True
             )
     raise ValueError(f"a worker said {message!r:.200}")
 
@@ -76,8 +76,12 @@ def _figures(process: Any) -> dict[str, int]:
     """Return the resource usage in a worker's report, without implausible values."""
     if type(process) is not dict:
         return {}
-    found = {name: process.get(name) for name in ("cpu_us", "memory")}
-    return {name: n for name, n in found.items() if type(n) is int and 0 <= n < _MAX_FIGURE}
+    usage = {name: process.get(name) for name in ("cpu_us", "memory")}
+    return {
+        name: value
+        for name, value in usage.items()
+        if type(value) is int and 0 <= value < _MAX_FIGURE
+    }
 
 
 def exit_status(status: int) -> int:

@@ -41,23 +41,29 @@ if TYPE_CHECKING:
 
 #: Dummy calls to run before forking, so that every worker inherits warm code and memory.
 WARM_ROUNDS = 20
-#: Deaths of supervisors within so many seconds. After more, nothing can run on this machine.
-DEATHS, WITHIN_S = 10, 10.0
+#: The zygote exits if more supervisors than this die within `DEATH_WINDOW_S`, since no call can
+#: run on this machine then.
+DEATHS = 10
+#: The sliding window in which supervisor deaths are counted.
+WITHIN_S = 10.0
 
 
 def main(
-    tree: socket.socket, find: worker.Finder, settings: Settings, begun: shared_memory.Beginnings
+    control: socket.socket,
+    loader: worker.Finder,
+    settings: Settings,
+    start_times: shared_memory.Beginnings,
 ) -> NoReturn:
     worker.prepare_streams()
     with contextlib.suppress(KeyError, ValueError, OSError):
         os.close(int(os.environ.pop("FUNKER_LIFELINE")))  # belongs to the main process
     has_memory = shared_memory.separate()
     try:
-        function = find(settings)
-        memory = shared_memory.SharedMemory(begun) if has_memory else None
+        function = loader(settings)
+        memory = shared_memory.SharedMemory(start_times) if has_memory else None
         setup = residue.restrict(settings.ulimits, settings.writable, memory)
     except Exception as error:  # noqa: BLE001 - an import can raise anything
-        worker_link.send(tree, {"failed": error_report.describe(error)})
+        worker_link.send(control, {"failed": error_report.describe(error)})
         sys.exit(1)
     if (threads := len(os.listdir("/proc/self/task"))) > 1:  # noqa: PTH208
         print(
@@ -73,23 +79,23 @@ def main(
     anew = isinstance(function, RawHandler) and function.loads_anew
     loaded = json.dumps({"loaded": setup.residue, "anew": anew}).encode()
     if (listener := setup.listener) >= 0:
-        socket.send_fds(tree, [loaded], [listener])
+        socket.send_fds(control, [loaded], [listener])
         os.close(listener)  # otherwise calls could approve their own system calls
     else:
-        tree.send(loaded)
-    Zygote(tree, function, setup, settings).run()
+        control.send(loaded)
+    Zygote(control, function, setup, settings).run()
 
 
 class Zygote:
     def __init__(
         self,
-        tree: socket.socket,
+        control: socket.socket,
         function: Handler,
         setup: CallSetup,
         settings: Settings,
     ) -> None:
         self._pid = os.getpid()
-        self._tree = tree
+        self._tree = control
         self._function = function
         self._setup = setup
         self._settings = settings
@@ -105,13 +111,13 @@ class Zygote:
                 continue  # an orphan of a dead supervisor
             number = self._slots.pop(pid)
             now = time.monotonic()
-            self._deaths = [at for at in self._deaths if now - at < WITHIN_S] + [now]
+            self._deaths = [died_at for died_at in self._deaths if now - died_at < WITHIN_S] + [now]
             if len(self._deaths) > DEATHS:
                 print("funker: the processes that start workers keep dying", file=sys.stderr)
                 sys.exit(1)
             cleanup.end(self._slots, now + CLEAN_S)
-            news = {"slot": number, "supervisor": status}
-            self._tree.send(json.dumps(news).encode())
+            message = {"slot": number, "supervisor": status}
+            self._tree.send(json.dumps(message).encode())
             self._fork(number)
 
     def _fork(self, number: int) -> None:
