@@ -162,7 +162,7 @@ class ProcessIsolation:
         """Do nothing: these workers exit on their own."""
 
     def kill(self, slot: int = 0) -> None:
-        """Kill a worker, whose supervisor then kills its children. While loading, kill the zygote."""
+        """Kill a worker (its supervisor kills the rest of the call), or a loading zygote."""
         slot_worker = self._seats[slot]
         if slot_worker.pidfd >= 0:
             with contextlib.suppress(ProcessLookupError):

@@ -61,12 +61,12 @@ class _Starter:
     def __init__(
         self, main_link: socket.socket, target: Callable[[socket.socket], NoReturn]
     ) -> None:
-        self._front = front
-        self._life = life
+        self._front = main_link
+        self._life = target
         # The pids of running processes, by pidfd.
         self._living: dict[int, int] = {}
         self._poller = select.poll()
-        self._poller.register(front, select.POLLIN)
+        self._poller.register(main_link, select.POLLIN)
 
     def run(self) -> None:
         """Start processes on request until the main process closes the socket or dies."""
