@@ -49,9 +49,9 @@ def read_file(fd: int, limit: int | None = None) -> bytes:
             size = min(size, limit)
         chunks = []
         offset = 0
-        while offset < size and (part := os.pread(fd, size - offset, offset)):
-            chunks.append(part)
-            offset += len(part)
+        while offset < size and (chunk := os.pread(fd, size - offset, offset)):
+            chunks.append(chunk)
+            offset += len(chunk)
         return chunks[0] if len(chunks) == 1 else b"".join(chunks)
     finally:
         os.close(fd)

@@ -45,11 +45,11 @@ def impose(limits: Mapping[str, int]) -> None:
         if resource_id is None:
             continue
         _, hard = resource.getrlimit(resource_id)
-        most = value if hard == resource.RLIM_INFINITY else min(value, hard)
+        soft = value if hard == resource.RLIM_INFINITY else min(value, hard)
         # A process can ignore SIGXCPU, so SIGKILL follows a second later.
-        ceiling = most + 1 if name == "cpu" and (hard < 0 or most < hard) else most
+        new_hard = soft + 1 if name == "cpu" and (hard < 0 or soft < hard) else soft
         try:
-            resource.setrlimit(resource_id, (most, ceiling))
+            resource.setrlimit(resource_id, (soft, new_hard))
         except ValueError:
             if name != "as":
                 raise

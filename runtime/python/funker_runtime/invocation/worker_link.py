@@ -79,8 +79,8 @@ def send_outcome(link: socket.socket, outcome: dict[str, Any], body: bytes | Non
     except OSError as error:
         if body is None:
             raise
-        others = {key: value for key, value in outcome.items() if key != "answer"}
-        send(link, {**others, "error": error_report.describe(error)})
+        fields = {key: value for key, value in outcome.items() if key != "answer"}
+        send(link, {**fields, "error": error_report.describe(error)})
 
 
 def require_body(body: bytes | None) -> bytes:

@@ -54,15 +54,15 @@ def main(link: socket.socket, loader: worker.Finder, settings: Settings) -> NoRe
     original_streams = sys.stdout, sys.stderr
     streams = None if settings.slots == 1 else Streams(link)
     function = worker.load(link, loader, settings)
-    for_many = is_async(function) or is_server(function)
-    slots = settings.slots or (SHARED_SLOTS if for_many else 1)
+    is_concurrent = is_async(function) or is_server(function)
+    slots = settings.slots or (SHARED_SLOTS if is_concurrent else 1)
     if slots == 1:
         sys.stdout, sys.stderr = original_streams
         streams = None
-    way: type[_Calls] = Loop if is_async(function) else Threads
-    if slots == 1 and not for_many:
-        way = OneByOne
-    way(link, function, slots=slots, max_body=settings.max_body, streams=streams).serve()
+    runner_class: type[_Calls] = Loop if is_async(function) else Threads
+    if slots == 1 and not is_concurrent:
+        runner_class = OneByOne
+    runner_class(link, function, slots=slots, max_body=settings.max_body, streams=streams).serve()
 
 
 def is_server(function: Handler) -> bool:
@@ -151,7 +151,7 @@ class OneByOne(_Calls):
         else:
             os.environ.pop("TRACEPARENT", None)
         os.environ["FUNKER_CALL_ID"] = call["id"]
-        begun = worker.computed()
+        cpu_start = worker.computed()
         try:
             self._running = call["id"]
             outcome, result_body = self._answered(call, body)
@@ -159,8 +159,8 @@ class OneByOne(_Calls):
         except Stopped:
             outcome = {"stopped": True}
             result_body = None
-        used = {"cpu_us": int((worker.computed() - begun) * 1e6)}
-        worker_link.send_outcome(self._link, {"slot": 0, **outcome, "process": used}, result_body)
+        usage = {"cpu_us": int((worker.computed() - cpu_start) * 1e6)}
+        worker_link.send_outcome(self._link, {"slot": 0, **outcome, "process": usage}, result_body)
 
     def _stop(self, *_: object) -> None:
         """Handle the signal that follows a "stop" message. The call may have finished by now."""
@@ -219,18 +219,18 @@ class Threads(_Calls):
 
     def _run(self, message: dict[str, Any], body: bytes | None) -> None:
         context = self._begin(message)
-        me = threading.get_ident()
+        thread_id = threading.get_ident()
         result_body: bytes | None = None
         try:
-            begun = time.thread_time()
+            cpu_start = time.thread_time()
             with self._changing:
                 if self._stopped.pop(context.slot, "") == context.id:
                     raise Stopped
-                self._running[context.slot] = context, me
+                self._running[context.slot] = context, thread_id
             outcome, result_body = self._outcome(message["call"], body)
             if not is_server(self._function):
-                outcome["process"] = {"cpu_us": int((time.thread_time() - begun) * 1e6)}
-            self._unregister(context, me)
+                outcome["process"] = {"cpu_us": int((time.thread_time() - cpu_start) * 1e6)}
+            self._unregister(context, thread_id)
         except Stopped:
             # `Stopped` is raised only once, so nothing can interrupt this block.
             self._running.pop(context.slot, None)

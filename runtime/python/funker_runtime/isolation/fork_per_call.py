@@ -123,22 +123,22 @@ class SlotSupervisor:
         current = self._fork_worker()
         self._hand_over(current, "")
         while True:
-            following = self._fork_worker()
+            next_worker = self._fork_worker()
             status = self._wait(current)
-            news = f',"died":{status}'
+            fields = f',"died":{status}'
             if status:  # report a failure without waiting for the cleanup
                 cpu_us = int(linux.computed(current.pid) * 1e6)
-                self._report(f'{news[1:]},"cpu_us":{cpu_us}')
-                news = ""
+                self._report(f'{fields[1:]},"cpu_us":{cpu_us}')
+                fields = ""
             deadline = time.monotonic() + CLEAN_S
-            keep = {following.pid: following.directory}
-            left = cleanup.clean(self._setup, current.pid, current.directory, keep, deadline)
+            keep = {next_worker.pid: next_worker.directory}
+            leftovers = cleanup.clean(self._setup, current.pid, current.directory, keep, deadline)
             os.waitpid(current.pid, 0)
-            if left:
-                self._report(f'"left":{json.dumps(left)}')
+            if leftovers:
+                self._report(f'"left":{json.dumps(leftovers)}')
                 signal.pause()
-            current = self._living_worker(following)
-            self._hand_over(current, news)
+            current = self._living_worker(next_worker)
+            self._hand_over(current, fields)
 
     def _wait(self, current: Worker) -> int:
         """Wait for a worker to exit, without reaping it. Return a `waitpid` status."""
@@ -168,9 +168,9 @@ class SlotSupervisor:
 
     def _report(self, fields: str, *fds: int) -> None:
         # Avoids json and socket.send_fds, each of which touches a hundred pages of memory.
-        rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack(f"{len(fds)}i", *fds))
+        ancillary = (socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack(f"{len(fds)}i", *fds))
         text = f'{{"slot":{self._number},{fields}}}'
-        self._tree.sendmsg([text.encode()], [rights] if fds else ())
+        self._tree.sendmsg([text.encode()], [ancillary] if fds else ())
 
     def _fork_worker(self) -> Worker:
         while True:

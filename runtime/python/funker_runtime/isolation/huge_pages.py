@@ -39,11 +39,11 @@ def join_pages() -> None:
 def joinable(smaps: str) -> list[tuple[int, int]]:
     """Return the start and length of each range worth collapsing, given /proc/PID/smaps."""
     ranges = []
-    for first, last, used in _range.findall(smaps):
-        start = int(first, 16)
-        end = int(last, 16)
-        inner = -(-start // HUGE) * HUGE
-        length = end // HUGE * HUGE - inner
-        if length > 0 and int(used) * 1024 >= FULL * (end - start):
-            ranges.append((inner, length))
+    for start_hex, end_hex, rss_kb in _range.findall(smaps):
+        start = int(start_hex, 16)
+        end = int(end_hex, 16)
+        aligned_start = -(-start // HUGE) * HUGE
+        length = end // HUGE * HUGE - aligned_start
+        if length > 0 and int(rss_kb) * 1024 >= FULL * (end - start):
+            ranges.append((aligned_start, length))
     return ranges

@@ -183,8 +183,8 @@ class NoIsolation:
             process.send({"end": True})
         self._tree.shutdown(socket.SHUT_WR)
         deadline = time.monotonic() + 2 * END_S
-        while (left := deadline - time.monotonic()) > 0:
-            if select.select([self._tree], [], [], left)[0] and not self._tree.recv(4096):
+        while (remaining_s := deadline - time.monotonic()) > 0:
+            if select.select([self._tree], [], [], remaining_s)[0] and not self._tree.recv(4096):
                 return
 
     def _receive(self, process: SharedProcess, events: list[Event]) -> bool:
@@ -449,8 +449,8 @@ class NoIsolation:
         for slot, running in process.calls.items():
             if not running.is_given_up:
                 output_tail = text_of_end(running.tail) + tail
-                exit = {"exit": exit_status(status)}
-                events.append(Died(how, output_tail, slot, was_killed(status), exit))
+                exit_fields = {"exit": exit_status(status)}
+                events.append(Died(how, output_tail, slot, was_killed(status), exit_fields))
                 self._fill(slot, events)
         if process.loaded_at == NEVER and self._is_starting:  # died without reporting a failure
             self._is_starting = False
@@ -502,14 +502,14 @@ class NoIsolation:
 
     def _replace(self, current: SharedProcess, now: float, events: list[Event]) -> None:
         checks_memory = self._replacement.looks_at_memory
-        why = self._replacement.why(
+        reason = self._replacement.why(
             calls=current.count,
             memory=linux.memory(current.pid) if checks_memory else 0,
             stopped_at=current.stopped_at,
             now=now,
             is_server=current.is_alone,
         )
-        if not why:
+        if not reason:
             if (
                 checks_memory
                 or current.stopped_at < NEVER
@@ -518,7 +518,7 @@ class NoIsolation:
                 self._due = min(self._due, now + LOOK_S)
             return
         self._replaced_at = now
-        self._log.note(f"funker: another process takes over: {why}\n")
+        self._log.note(f"funker: another process takes over: {reason}\n")
         if not current.is_alone:
             self._start_next()
             return

@@ -173,8 +173,8 @@ class ProcessIsolation:
     def close(self) -> None:
         self._kill_zygote()
         deadline = time.monotonic() + _END_S
-        while (left := deadline - time.monotonic()) > 0:
-            if select.select([self._tree], [], [], left)[0] and not self._tree.recv(1):
+        while (remaining_s := deadline - time.monotonic()) > 0:
+            if select.select([self._tree], [], [], remaining_s)[0] and not self._tree.recv(1):
                 return
 
     def _kill_zygote(self) -> None:

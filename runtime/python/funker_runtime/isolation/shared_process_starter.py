@@ -83,8 +83,8 @@ class _Starter:
     def end(self) -> None:
         deadline = time.monotonic() + END_S
         self._poller.unregister(self._front)
-        while self._living and (left := deadline - time.monotonic()) > 0:
-            for fd, _ in self._poller.poll(left * 1000):
+        while self._living and (remaining_s := deadline - time.monotonic()) > 0:
+            for fd, _ in self._poller.poll(remaining_s * 1000):
                 self._poller.unregister(fd)
                 del self._living[fd]
         cleanup.end((), time.monotonic() + CLEAN_S)
@@ -94,8 +94,8 @@ class _Starter:
         pidfd = linux.death_watch(pid)
         self._living[pidfd] = pid
         self._poller.register(pidfd, select.POLLIN)
-        news = json.dumps({"started": pid}).encode()
-        socket.send_fds(self._front, [news], [link.fileno(), out, err, pidfd])
+        message = json.dumps({"started": pid}).encode()
+        socket.send_fds(self._front, [message], [link.fileno(), out, err, pidfd])
         link.close()
         os.close(out)
         os.close(err)

@@ -144,18 +144,18 @@ def run_call(
 
 def computed(raw_handler: RawHandler | None = None) -> float:
     """Return the CPU seconds of this process, its reaped children and the handler's subprocess."""
-    own = getrusage(RUSAGE_SELF)
-    others = getrusage(RUSAGE_CHILDREN)
+    self_usage = getrusage(RUSAGE_SELF)
+    child_usage = getrusage(RUSAGE_CHILDREN)
     # ru_utime and ru_stime by index, because attribute lookups touch more pages of memory.
-    seconds = own[0] + own[1] + others[0] + others[1]
+    seconds = self_usage[0] + self_usage[1] + child_usage[0] + child_usage[1]
     return seconds if raw_handler is None else seconds + raw_handler.computed()
 
 
 def _used(function: Handler, cpu_start: float) -> dict[str, int]:
-    own = getrusage(RUSAGE_SELF)
-    others = getrusage(RUSAGE_CHILDREN)
-    seconds = own[0] + own[1] + others[0] + others[1] - cpu_start
-    memory = (own[2] if own[2] > others[2] else others[2]) * MAXRSS
+    self_usage = getrusage(RUSAGE_SELF)
+    child_usage = getrusage(RUSAGE_CHILDREN)
+    seconds = self_usage[0] + self_usage[1] + child_usage[0] + child_usage[1] - cpu_start
+    memory = (self_usage[2] if self_usage[2] > child_usage[2] else child_usage[2]) * MAXRSS
     if isinstance(function, RawHandler):
         seconds = seconds + function.computed()
         memory = max(memory, function.memory())
@@ -221,26 +221,26 @@ def fork(target: Callable[[socket.socket], NoReturn]) -> tuple[int, socket.socke
             stream.flush()
     parent = os.getpid()
     grandparent = os.getppid()
-    link, workers_link = linux.message_pair()
-    out, workers_out = os.pipe()
-    err, workers_err = os.pipe()
+    link, worker_end = linux.message_pair()
+    out, worker_stdout = os.pipe()
+    err, worker_stderr = os.pipe()
     pid = os.fork()
     if pid:
-        for fd in (workers_out, workers_err):
+        for fd in (worker_stdout, worker_stderr):
             os.close(fd)
-        workers_link.close()
+        worker_end.close()
         return pid, link, out, err
     try:
         linux.die_with_parent(parent, grandparent)
         os.setsid()  # Ctrl-C reaches only the main process, which can kill the whole group
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-            signal.signal(number, signal.SIG_DFL)
-        os.dup2(workers_out, 1)
-        os.dup2(workers_err, 2)
-        for fd in (out, err, workers_out, workers_err):
+        for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+            signal.signal(signum, signal.SIG_DFL)
+        os.dup2(worker_stdout, 1)
+        os.dup2(worker_stderr, 2)
+        for fd in (out, err, worker_stdout, worker_stderr):
             os.close(fd)
         link.close()
-        run(lambda: target(workers_link))
+        run(lambda: target(worker_end))
     finally:
         os._exit(1)
 

@@ -57,10 +57,10 @@ def main(
     worker.prepare_streams()
     with contextlib.suppress(KeyError, ValueError, OSError):
         os.close(int(os.environ.pop("FUNKER_LIFELINE")))  # belongs to the main process
-    has_memory = shared_memory.separate()
+    has_private_shm = shared_memory.separate()
     try:
         function = loader(settings)
-        memory = shared_memory.SharedMemory(start_times) if has_memory else None
+        memory = shared_memory.SharedMemory(start_times) if has_private_shm else None
         setup = residue.restrict(settings.ulimits, settings.writable, memory)
     except Exception as error:  # noqa: BLE001 - an import can raise anything
         worker_link.send(control, {"failed": error_report.describe(error)})
@@ -76,8 +76,8 @@ def main(
     gc.collect()
     join_pages()
     gc.freeze()  # loaded objects live as long as the process
-    anew = isinstance(function, RawHandler) and function.loads_anew
-    loaded = json.dumps({"loaded": setup.residue, "anew": anew}).encode()
+    loads_per_worker = isinstance(function, RawHandler) and function.loads_anew
+    loaded = json.dumps({"loaded": setup.residue, "anew": loads_per_worker}).encode()
     if (listener := setup.listener) >= 0:
         socket.send_fds(control, [loaded], [listener])
         os.close(listener)  # otherwise calls could approve their own system calls
