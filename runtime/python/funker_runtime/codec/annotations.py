@@ -1,4 +1,4 @@
-"""Reads parameter annotations: which parameters are files, and which are text."""
+"""Inspects type annotations to find the parameters that take files or text."""
 
 from __future__ import annotations
 
@@ -14,10 +14,12 @@ _UNIONS = (typing.Union, types.UnionType)
 
 
 def of(function: Any) -> dict[str, Any]:
-    """Return the types of the function's parameters, as far as the annotations resolve."""
+    """Return the types of the function's parameters. An annotation that can't resolve is None."""
     try:
         written = function.__annotations__
-    except NameError:  # Python 3.14 resolves names here; some exist only for type checkers
+    except (
+        NameError
+    ):  # Python 3.14 evaluates annotations here, and some names are type-only imports
         from annotationlib import Format, get_annotations  # type: ignore[import-not-found]
 
         written = get_annotations(function, format=Format.STRING)
@@ -36,7 +38,7 @@ def is_text(annotation: Any) -> bool:
 
 
 class _Names(dict[str, Any]):
-    """A module's names. Names for type checkers alone resolve to `typing`, or to the name there."""
+    """A module's globals. A type-only import resolves to that name in `typing`, or to `typing`."""
 
     def __missing__(self, name: str) -> Any:
         return getattr(builtins, name, None) or getattr(typing, name, typing)
@@ -46,12 +48,12 @@ def _evaluated(annotation: Any, names: _Names) -> Any:
     one = types.SimpleNamespace(__annotations__={"it": annotation})
     try:
         return typing.get_type_hints(one, {}, names)["it"]
-    except Exception:  # noqa: BLE001 - a text can raise anything
+    except Exception:  # noqa: BLE001 - evaluating a string annotation can raise anything
         return None
 
 
 def _is_each(annotation: Any, matches: Callable[[Any], bool]) -> bool:
-    """Return whether the type matches, or every member of a union except None."""
+    """Return whether the type matches or, for a union, whether every member except None does."""
     for alias in ("__value__", "__supertype__"):  # `type X = …`, NewType
         if hasattr(annotation, alias):
             return _is_each(getattr(annotation, alias), matches)

@@ -1,4 +1,4 @@
-"""From a call's body to the handler's arguments, by the handler's parameters."""
+"""Decodes a call's body into the handler's arguments, according to the handler's parameters."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ from funker_runtime.codec.errors import BadBody
 from funker_runtime.codec.json_body import from_json, is_json
 from funker_runtime.codec.parameters import Parameters
 
-#: The content type of forms, and of all data from `curl -d`.
+#: The content type of forms, which `curl -d` also sends for any data.
 FORM = "application/x-www-form-urlencoded"
-#: The content type of forms with files, and of all data from `curl -F`.
+#: The content type of forms with files, which `curl -F` sends.
 MULTIPART = "multipart/form-data"
 
 
 def argument(call: Mapping[str, Any], body: bytes, takes: Parameters) -> Any:
-    """Return the handler's arguments by name, as a dict, or a single argument.
+    """Return the handler's keyword arguments as a dict, or else its single positional argument.
 
-    Arguments by name are the fields of a JSON object, of a form, or of the query of an HTTP request
-    without a body. Any other body is a single argument, as text for a parameter annotated so. The
-    same goes for forms and JSON-based formats with fields unknown to the handler. A parameter for a
-    file gets the field of the same name, or else the whole body.
+    Keyword arguments come from the fields of a JSON object, of a form, or of the query string of an
+    HTTP request without a body. Any other body is one positional argument, decoded to text if the
+    parameter is annotated as `str`. So is a form or JSON-based format whose fields don't match the
+    handler's parameters. A file parameter gets the field of the same name, or else the whole body.
 
-    Raises `ValueError` if the body contradicts the content type, for HTTP a `BadBody`.
+    Raises `ValueError` if the body doesn't match its content type (`BadBody` for HTTP requests).
     """
     try:
         return _argument(call, body, takes)
@@ -102,5 +102,5 @@ def _as_file(call: Mapping[str, Any], body: bytes, kind: str, takes: Parameters)
 
 
 def is_form(content_type: str) -> bool:
-    """Return whether a body may contain files, which can't be read before the body is complete."""
+    """Return whether the body is a multipart form, which can't be parsed until it is complete."""
     return media_type(content_type) == MULTIPART

@@ -1,4 +1,4 @@
-"""Reads the headers at the beginning of a program's output, as in CGI (RFC 3875). Pure.
+"""Parses the CGI response headers (RFC 3875) at the start of a program's output. Pure.
 
 Status: 404 Not Found
 Content-Type: text/html
@@ -13,12 +13,12 @@ from typing import Any
 from funker_runtime.codec.errors import permanent
 from funker_runtime.codec.results import text_type
 
-#: Bytes within which the headers must end.
+#: Maximum size of the headers.
 LIMIT = 64 * 1024
 
 
 def split(output: bytes) -> tuple[dict[str, Any], bytes] | None:
-    """Return an answer's head and the beginning of the body; None until the headers have ended.
+    """Split output into the result's head and the start of its body. None if more is needed.
 
     Raises `ValueError` for invalid headers.
     """

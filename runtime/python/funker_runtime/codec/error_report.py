@@ -1,4 +1,4 @@
-"""Describes exceptions for callers: message, type and traceback."""
+"""Serializes exceptions for callers: message, type and traceback."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from funker.protocol.errors import CallError
 from funker.protocol.messages import clip
 from funker_runtime.codec.errors import BadBody, ForeignError, TooLarge, is_permanent
 
-#: Characters of an exception's text, which may be a whole document.
+#: Maximum length of an exception's text, which could otherwise be a whole document.
 MAX_TEXT = 2000
-#: Bytes of a traceback, as JSON.
+#: Maximum size of a traceback, encoded as JSON.
 MAX_TRACE = 24 * 1024
 
-#: How errors name a missing package, and the files for listing packages. The first file is for
-#: functions without any.
+#: For each language, the error for a missing package and the files that can declare dependencies.
+#: The first file is suggested if the function has none of them.
 _MISSING = (
     (r"No module named '([^']+)'", ("requirements.txt", "Pipfile", "pyproject.toml")),
     (r"Cannot find (?:package|module) '([^'./][^']*)'", ("package.json",)),
@@ -25,10 +25,10 @@ _MISSING = (
 
 
 def describe(error: BaseException) -> dict[str, Any]:
-    """Return the message, the type and the handler's part of the traceback.
+    """Return an exception's message and type, and the handler's part of its traceback.
 
-    `permanent` says that a retry would fail in the same way.
-    The runtime's own errors have clear messages, and get no traceback.
+    `permanent` means that a retry would fail in the same way. The runtime's own errors have
+    self-explanatory messages, and get no traceback.
     """
     if isinstance(error, ForeignError):
         report = error.description
@@ -41,11 +41,11 @@ def describe(error: BaseException) -> dict[str, Any]:
         text = "(its text raised an exception in turn)"
     if type(error).__module__.partition(".")[0] == "funker_runtime":
         report = {"message": text, "exception_type": name, "traceback": ""}
-        if isinstance(error, CallError):  # a step's failure
+        if isinstance(error, CallError):  # a failed step
             return {**report, "traceback": error.traceback, "permanent": True}
         return {**report, "code": error.code} if isinstance(error, TooLarge | BadBody) else report
     if isinstance(error, CallError) and not _names(text, error.function):
-        text = f"{error.function}: {text}"  # the called function
+        text = f"{error.function}: {text}"  # name the function that the handler called
     message = _beginning(f"{name}: {text}" if text else name)
     return {
         "message": _with_advice(message) if isinstance(error, ModuleNotFoundError) else message,
@@ -63,14 +63,14 @@ def _with_advice(message: str) -> str:
     try:
         advice = missing_package(message, os.getcwd())  # noqa: PTH109 - pathlib costs 5 ms
     except (OSError, MemoryError):
-        return message  # the handler has used up all descriptors or memory
+        return message  # the handler has exhausted descriptors or memory
     return f"{message}\n{advice}" if advice else message
 
 
 def missing_package(text: str, directory: str) -> str:
-    """Return in which file to list the package that the error `text` misses.
+    """Return a hint on where to declare the package that the error message `text` reports missing.
 
-    Empty if `text` names no package, or a module in the function's own `directory`.
+    Returns "" if `text` names no package, or names a module in the function's own `directory`.
     """
     for pattern, files in _MISSING:
         if match := re.search(pattern, text):
@@ -87,9 +87,9 @@ def _traceback(error: BaseException) -> str:
     try:
         import traceback  # takes 4 ms, and most replicas never need it
     except (OSError, MemoryError):
-        return ""  # the handler has used up all descriptors or memory
+        return ""  # the handler has exhausted descriptors or memory
     frames = traceback.extract_tb(error.__traceback__)
-    # Leave out frames of the runtime and of the import system. (pathlib would cost 5 ms.)
+    # Omit frames of the runtime and of the import system. (pathlib takes 5 ms to import.)
     runtime = os.path.dirname(os.path.dirname(__file__))  # noqa: PTH120
     machinery = os.path.dirname(importlib.__file__)  # noqa: PTH120
     library = os.path.join(os.path.dirname(runtime), "funker", "")  # noqa: PTH118, PTH120
@@ -98,7 +98,7 @@ def _traceback(error: BaseException) -> str:
     trace = traceback.TracebackException.from_exception(error)
     trace.stack = traceback.StackSummary.from_list(own)
     parts = trace.format() if own or trace.__cause__ else trace.format_exception_only()
-    # Cut each part separately: a long text would leave no room for the place.
+    # Truncate each entry separately, so that a long message can't crowd out the stack frames.
     return clip("".join(map(_beginning, parts)), MAX_TRACE)
 
 

@@ -1,4 +1,4 @@
-"""Errors of encoding and decoding, and the mark for errors that a retry can't fix."""
+"""Encoding and decoding errors, and the marker for errors that a retry can't fix."""
 
 from __future__ import annotations
 
@@ -11,30 +11,30 @@ _MARK = "_funker_permanent"
 
 
 def permanent(error: E) -> E:
-    """Mark an error about an answer that can't be sent: a retry would fail in the same way."""
+    """Mark an error as non-retryable, such as one for a result that can't be encoded."""
     error.__dict__[_MARK] = True
     return error
 
 
 def is_permanent(error: BaseException) -> bool:
-    """Whether the answer couldn't be sent, or that of a function that the handler called."""
+    """Return whether an error is non-retryable, including one from a call that the handler made."""
     return error.permanent if isinstance(error, CallError) else hasattr(error, _MARK)
 
 
 class TooLarge(Exception):
-    """Raised for a body, or a part of an answer, above the limit."""
+    """Raised if a request body, or a chunk of a result, exceeds the size limit."""
 
     code = "payload_too_large"
 
 
 class BadBody(ValueError):
-    """Raised for the body of an HTTP request that contradicts the content type."""
+    """Raised if the body of an HTTP request doesn't match its content type."""
 
     code = "bad_request"
 
 
 class ForeignError(Exception):
-    """Raised for an error in another language, with message, exception_type and traceback."""
+    """An error from another language. `description` has message, exception_type and traceback."""
 
     def __init__(self, description: dict[str, Any]) -> None:
         super().__init__(description["message"])

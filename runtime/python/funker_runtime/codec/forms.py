@@ -1,4 +1,4 @@
-"""Reads forms: from browsers, and everything that `curl -d` labels as a form."""
+"""Parses URL-encoded forms, and whatever else `curl -d` labels as a form."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from funker_runtime.codec.parameters import Parameters
 
 
 def read(body: bytes, takes: Parameters) -> Any:
-    """Return the arguments by name in a form, or the value of JSON labelled as a form.
+    """Return a form's fields as keyword arguments, or the value of JSON mislabelled as a form.
 
-    None: the body is neither, or lacks the only required parameter, and is a single argument.
-    Raises `ValueError` for a broken form or broken JSON.
+    Returns None if the body is neither or lacks the only required parameter, in which case the
+    whole body is one argument. Raises `ValueError` for a malformed form or malformed JSON.
     """
     only = takes.only
     try:
@@ -36,21 +36,21 @@ def read(body: bytes, takes: Parameters) -> Any:
         is_form = True
     elif "=" in text:
         is_form = bool(names) and (not only or only in names)
-    else:  # a single word may be a flag, or text
+    else:  # a single word may be a flag or plain text
         is_form = bool(names) and names <= {*takes.names}
     return from_form(text, takes.largest) if is_form else None
 
 
 def flags(body: bytes) -> dict[str, Any]:
-    """Return the arguments in text without values, such as `verbose`."""
+    """Return the arguments of a form that has names but no values, such as `verbose`."""
     text = body.decode("utf-8-sig", errors="replace")
     return from_form(text) if "=" not in text and _names(text) else {}
 
 
 def _names(text: str) -> set[str]:
-    """Return the names of a form's fields; none for other text.
+    """Return the names of a form's fields, or an empty set if the text isn't a form.
 
-    Programs encode white space in names. In values people often leave it.
+    Whitespace in a name rules out a form. Values aren't checked: users often leave them unescaped.
     """
     names = [field.partition("=")[0] for field in text.split("&") if field]
     if not all(names) or any(name.split() != [name] for name in names):

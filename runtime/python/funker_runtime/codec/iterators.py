@@ -9,12 +9,12 @@ import stat
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
-#: Bytes to read at once.
+#: Maximum bytes per read.
 CHUNK = 64 * 1024
 
 
 def iterated(answer: object) -> Iterator[Any] | AsyncIterator[Any] | None:
-    """Return the parts of an iterator or a file; None for other results."""
+    """Return an iterator over the chunks of an iterator or file, or None for any other result."""
     if hasattr(answer, "__anext__"):
         return answer  # type: ignore[return-value]
     if not hasattr(answer, "__next__"):
@@ -25,12 +25,12 @@ def iterated(answer: object) -> Iterator[Any] | AsyncIterator[Any] | None:
 
 
 class FileChunks(Iterator[Any]):
-    """The rest of an open file, which another program may still be writing."""
+    """Iterates over the rest of an open file, which another program may still be writing."""
 
     def __init__(self, file: Any) -> None:
-        #: Bytes; None: unknown.
+        #: The size in bytes, or None if unknown.
         self.length = self._left = _length(file)
-        # `read` would wait for all parts of a pipe.
+        # On a pipe, `read` would block until a full chunk has arrived.
         self._read = getattr(file, "read1", file.read)
         self._has_begun = False
 
@@ -38,9 +38,9 @@ class FileChunks(Iterator[Any]):
         part = self._read(CHUNK if self._left is None else min(CHUNK, self._left))
         if not part and self._has_begun:
             raise StopIteration
-        self._has_begun = (
-            True  # even if empty: an empty file is empty text or bytes, not an empty list
-        )
+        # Yield the first chunk even if it is empty, so that an empty file becomes empty text or
+        # bytes rather than an empty list.
+        self._has_begun = True
         if self._left is not None:
             self._left -= len(part)
         return part
@@ -50,7 +50,7 @@ def _length(file: Any) -> int | None:
     if isinstance(file, io.BytesIO):
         return file.getbuffer().nbytes - file.tell()
     raw = getattr(file, "raw", file)
-    if isinstance(raw, io.FileIO):  # text, or compressed
+    if isinstance(raw, io.FileIO):  # rules out text and compressed files
         with contextlib.suppress(OSError):
             about = os.fstat(raw.fileno())
             if stat.S_ISREG(about.st_mode) and about.st_size:  # files in /proc have size 0

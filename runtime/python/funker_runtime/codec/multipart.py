@@ -1,4 +1,4 @@
-"""Reads forms with files, from browsers and `curl -F`."""
+"""Parses multipart forms (file uploads), from browsers and `curl -F`."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from funker.protocol.messages import BYTES
 from funker.util import fast_json
 from funker_runtime.codec.parameters import Parameters
 
-#: The value of a file input without a chosen file.
+#: Stands for a file input in which the user selected no file.
 _NOT_CHOSEN = object()
 
 
 class File(bytes):
-    """The content of a file in a form, with the sender's name and type."""
+    """The content of an uploaded file, with the name and content type that the client sent."""
 
     name: str
     content_type: str
-    #: Where the file begins in the call's body.
+    #: The offset of the file in the call's body.
     start: int
 
 
 class OpenFile(io.BytesIO):
-    """A `File` for a parameter with an open file."""
+    """A `File` as a file object, for a parameter that is annotated as one."""
 
     def __init__(self, file: File) -> None:
         super().__init__(file)
@@ -35,7 +35,7 @@ class OpenFile(io.BytesIO):
 
 
 def opened(value: Any) -> io.BytesIO | None:
-    """Return an argument as an open file. Text is encoded, and any other value becomes JSON."""
+    """Return an argument as a file object. Text is encoded, and any other value becomes JSON."""
     if value is None:
         return None
     if isinstance(value, File):
@@ -44,7 +44,7 @@ def opened(value: Any) -> io.BytesIO | None:
 
 
 def read(content_type: str, body: bytes, takes: Parameters) -> dict[str, Any] | None:
-    """Return the arguments by name in a form; None if the handler takes the whole body.
+    """Return a form's fields as keyword arguments, or None if the handler takes the whole body.
 
     Raises `ValueError` for a truncated form, and for names or fields that aren't UTF-8.
     """
@@ -75,7 +75,9 @@ def _fields(body: bytes, delimiter: bytes, largest: int | None) -> Iterator[tupl
                 yield name, _NOT_CHOSEN
             else:
                 file = File(body[start:end])
-                file.name = file_name.replace("%22", '"')  # as browsers and curl escape quotes
+                file.name = file_name.replace(
+                    "%22", '"'
+                )  # browsers and curl escape quotes this way
                 file.content_type = head.get("content-type", BYTES)
                 file.start = start
                 yield name, file

@@ -10,25 +10,28 @@ VARARGS, VARKEYWORDS = 0x04, 0x08
 
 
 class Parameters:
-    """A handler's parameters, as far as the meaning of a body depends on them.
+    """The facts about a handler's signature that determine how a body is decoded.
 
-    The defaults are for other languages than Python. `given` names a parameter filled by the
-    runtime. (`inspect` would do this better, but takes longer to import than many calls.)
+    The class defaults describe handlers in other languages. `injected` names a parameter that the
+    runtime fills in. (`inspect` would be more thorough, but importing it takes longer than many
+    calls do.)
     """
 
-    #: The required parameters; None: unknown.
+    #: The required parameters, or None if the signature is unknown.
     required: list[str] | None = None
-    #: The parameters with names, and whether the handler takes `**kwargs`.
+    #: All named parameters.
     names: tuple[str, ...] = ()
+    #: Whether the handler takes `**kwargs`.
     takes_names = False
-    #: Whether one positional argument is enough, and for which parameter.
+    #: Whether the handler can be called with one positional argument.
     takes_value = True
+    #: The name of the first positional parameter, or "".
     first = ""
     #: Whether the first parameter is annotated as text.
     takes_text = False
-    #: The parameters annotated as files. The first gets any body.
+    #: The parameters that are annotated as files. The first one receives a raw body.
     files: tuple[str, ...] = ()
-    #: The largest whole number with exact neighbours in the handler's language.
+    #: The largest integer that the handler's language represents exactly, or None if unlimited.
     largest: int | None = None
 
     def __init__(self, function: Any, *, given: str = "") -> None:
@@ -55,16 +58,16 @@ class Parameters:
 
     @property
     def file(self) -> str:
-        """The parameter for any body as a file, or an empty string."""
+        """The parameter that receives a raw body as a file, or ""."""
         return self.files[0] if self.files else ""
 
     @property
     def only(self) -> str:
-        """The only required parameter, or an empty string."""
+        """The name of the required parameter if there is exactly one, or ""."""
         return self.required[0] if self.required and len(self.required) == 1 else ""
 
     def knows(self, fields: Collection[str]) -> bool:
-        """Return whether the fields of a body are arguments, and not the body as a whole."""
+        """Return whether a body's fields are keyword arguments, rather than one whole argument."""
         if self.required is None or not self.takes_value:
             return True
         if self.only:
@@ -84,12 +87,12 @@ def unwrapped(function: Any) -> tuple[Any, bool]:
     return function, is_bound
 
 
-#: By the id of a handler. The entry keeps the handler alive, so no other object gets the id.
+#: Keyed by `id(handler)`. Each entry keeps its handler alive, so that the id can't be reused.
 _found: dict[int, tuple[Any, Parameters]] = {}
 
 
 def parameters_of(handler: Any) -> Parameters:
-    """Return the handler's parameters, cached for processes forked later."""
+    """Return the handler's parameters. They are cached, so later forks inherit them."""
     if (found := _found.get(id(handler))) is None:
         found = _found[id(handler)] = handler, Parameters(handler)
     return found[1]

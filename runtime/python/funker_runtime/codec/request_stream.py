@@ -1,6 +1,6 @@
-"""Reads a body while the caller still sends it.
+"""Reads a request body while the caller is still sending it.
 
-The body arrives over a socket from the front (`front_streams.BodyStreams`).
+The body arrives over a socket from the main process (`streams.BodyStreams`).
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from typing import Any, BinaryIO
 from funker_runtime.codec.errors import TooLarge
 from funker_runtime.codec.stream_cancel import await_stop
 
-#: Bytes to read at once.
+#: The size of the read buffer.
 CHUNK = 64 * 1024
 
 
 class BrokenOff(Exception):
-    """Raised while reading an incomplete body after the end of the call."""
+    """Raised when a streamed body is aborted because its call has ended."""
 
 
 class _Source(io.RawIOBase):
@@ -43,9 +43,9 @@ class _Source(io.RawIOBase):
 
 
 def opened(call: Mapping[str, Any], body: bytes, *, for_handler: bool = False) -> BinaryIO:
-    """Return the body of a call as a file, complete or not.
+    """Return a call's body as a file object, whether it is streamed or already complete.
 
-    `for_handler`: the user's code reads the file.
+    `for_handler` means that the user's code will read the file.
     """
     if "source" not in call:
         return io.BytesIO(body)
@@ -53,7 +53,7 @@ def opened(call: Mapping[str, Any], body: bytes, *, for_handler: bool = False) -
 
 
 def read_whole(call: Mapping[str, Any]) -> tuple[dict[str, Any], bytes]:
-    """Read the whole body. Return the call without the socket, and the body.
+    """Buffer a streamed body. Return the call without its socket, and the body.
 
     Raises `TooLarge` or `BrokenOff`.
     """

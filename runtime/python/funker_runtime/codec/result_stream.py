@@ -1,9 +1,9 @@
-"""Streams answers: the caller gets each part as soon as the handler has made it.
+"""Streams results: the caller gets each chunk as soon as the handler produces it.
 
-Parts come from a generator, a file or a running program. They cross to the front over a separate
-socket. The front reads only as far as the caller has room (`front_streams.AnswerStreams`), so a
-slow caller slows down only one worker. If the caller wants the whole answer, this module joins text
-and bytes, and makes other values the items of a JSON array.
+Chunks come from a generator, a file or a running program, and pass to the main process over a
+dedicated socket. The main process reads only up to the caller's flow control window
+(`streams.ResultStreams`), so a slow caller applies backpressure to just one worker. If the caller
+didn't request a stream, text and bytes are concatenated, and other values form a JSON array.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ from funker_runtime.codec.json_body import is_json
 from funker_runtime.codec.results import BYTES_LIKE, Answer, check, text_type
 from funker_runtime.codec.stream_cancel import await_stop
 
-#: Content types with one JSON value in each line.
+#: Content types with one JSON value per line.
 LINES = ("application/x-ndjson", "application/jsonl", "application/jsonlines")
 _NO_LIMIT = float("inf")
 
 
 class Delivery:
-    """Sends one answer. `head` is for the whole answer: `content_type`, and `http` or `items`.
+    """Sends one result in chunks. `head` has its `content_type`, and maybe `http` or `items`.
 
-    If the caller didn't ask for a stream, `end` returns the joined parts.
+    If the caller didn't request a stream, the chunks are buffered and `end` returns them joined.
     """
 
     def __init__(self, call: Mapping[str, Any], head: dict[str, Any]) -> None:
@@ -44,16 +44,16 @@ class Delivery:
         self._size = 0
 
     def write(self, part: bytes) -> bool:
-        """Send a part to the caller. Return False if a whole answer gets too large."""
+        """Send a chunk to the caller. Return False once a buffered result is too large."""
         if not self._is_whole:
             for piece in self._pieces(part):
                 self._out().sendall(framed(piece))
         return self._keeps(part)
 
     async def send(self, part: bytes) -> bool:
-        """Like `write`, in an event loop."""
+        """Like `write`, but for an event loop."""
         if not self._is_whole:
-            import asyncio  # takes 25 ms, too long for plain generators
+            import asyncio  # takes 25 ms, which synchronous generators shouldn't pay
 
             for piece in self._pieces(part):
                 out = self._out()
@@ -62,7 +62,7 @@ class Delivery:
         return self._keeps(part)
 
     def end(self) -> Answer:
-        """Return the rest of the answer, once the front has read the sent parts."""
+        """Wait until the main process has read all chunks. Return the head and any buffered body."""
         if self._socket is not None:
             self._socket.setblocking(True)
             with contextlib.suppress(OSError), self._socket:
@@ -71,7 +71,7 @@ class Delivery:
         return self._remaining_answer()
 
     async def ended(self) -> Answer:
-        """Like `end`, in an event loop."""
+        """Like `end`, but for an event loop."""
         if self._socket is not None:
             import asyncio
 
@@ -81,7 +81,7 @@ class Delivery:
         return self._remaining_answer()
 
     def _pieces(self, part: bytes) -> list[bytes]:
-        """Cut text and bytes to the size that a caller can keep."""
+        """Split text or bytes to the maximum body size. Raises `TooLarge` for a large JSON item."""
         if len(part) <= self._max_body:
             return [part]
         if self._head.get("items"):
@@ -103,13 +103,12 @@ class Delivery:
 
     def _keeps(self, part: bytes) -> bool:
         if self._is_whole:
-            if self._head.get(
-                "items"
-            ):  # a bracket or a comma before each item, and a bracket at the end
+            # Count a bracket or comma before each item, and the closing bracket.
+            if self._head.get("items"):
                 self._size = (self._size or 1) + 1
             self._parts.append(part)
             self._size += len(part)
-        # A streamed answer has no limit as a whole.
+        # A streamed result has no limit on its total size.
         return self._size <= self._max_body
 
     def _remaining_answer(self) -> Answer:
@@ -119,7 +118,7 @@ class Delivery:
 
 
 class _PartEncoder:
-    """Encodes the handler's values. The first value decides the type of the answer."""
+    """Encodes the values that a handler yields. The first one determines the content type."""
 
     def __init__(self, call: Mapping[str, Any], head: dict[str, Any], values: Any) -> None:
         self._head = head
@@ -164,7 +163,7 @@ class _PartEncoder:
 
 
 def deliver(parts: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any]) -> Answer:
-    """Send an answer while the handler makes it. Raises the handler's exceptions."""
+    """Send a result's chunks as the handler produces them. Raises the handler's exceptions."""
     values = _PartEncoder(call, head, parts)
     delivery = values.delivery
     try:
@@ -185,7 +184,7 @@ def deliver(parts: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any])
 async def deliver_async(
     parts: Iterator[Any] | AsyncIterator[Any], head: dict[str, Any], call: Mapping[str, Any]
 ) -> Answer:
-    """Like `deliver`, in an event loop."""
+    """Like `stream`, but for an event loop."""
     values = _PartEncoder(call, head, parts)
     delivery = values.delivery
     try:

@@ -1,4 +1,4 @@
-"""From a handler's result to the answer: bytes, content type, status and headers."""
+"""Encodes a handler's return value as a body with a content type, status and headers."""
 
 from __future__ import annotations
 
@@ -12,31 +12,31 @@ from funker.protocol.messages import BYTES, JSON, TEXT, is_http_response
 from funker.util import fast_json
 from funker_runtime.codec.errors import permanent
 
-#: Bytes of an answer's status and headers, as JSON. The whole header of a message has 64 KiB.
+#: Maximum size of a result's status and headers, as JSON. A message's whole header may have 64 KiB.
 MAX_HTTP = 32 * 1024
-#: Characters of a content type.
+#: Maximum length of a content type.
 MAX_TYPE = 1000
 
 HTML = "text/html; charset=utf-8"
-#: How an HTML page begins. `node/handler.mjs` has the same list.
+#: Prefixes that identify text as HTML. `node/handler.mjs` has the same list.
 _PAGES = tuple(
     f"<{name}{end}"
     for name in ("!doctype html", "html", "head", "title", "body", "h1", "div", "table")
     for end in "> \t\r\n"
 )
-#: Characters to search for the beginning of a page.
+#: How many leading characters are examined to detect HTML.
 _BEGINNING = 256
 
 BYTES_LIKE = (bytes, bytearray, memoryview)
 
-#: The head of an answer (`content_type`, perhaps `http` with status and headers), and the body.
+#: A result's head (`content_type`, and optionally `http` with status and headers) and its body.
 Answer = tuple[dict[str, Any], bytes]
 
 
 def encode(answer: object) -> tuple[dict[str, Any], Any]:
-    """Return head and body of an answer. The body is bytes, or an iterator for a streamed answer.
+    """Return a result's head and body. The body is bytes, or an iterator for a streamed result.
 
-    Raises `TypeError` for values without an encoding.
+    Raises `TypeError` for a value that can't be encoded.
     """
     if isinstance(answer, BYTES_LIKE):
         return {"content_type": BYTES}, bytes(answer)
@@ -45,7 +45,8 @@ def encode(answer: object) -> tuple[dict[str, Any], Any]:
             return {"content_type": text_type(answer)}, answer.encode()
         return {"content_type": JSON}, fast_json.dumps(answer)
     except (TypeError, ValueError, RecursionError) as error:
-        # Checked last: other answers don't pay for it. Without the module no Response exists.
+        # Checked last, to keep other results fast. A `Response` exists only if its module is
+        # loaded.
         http = sys.modules.get("funker_runtime.sdk.http")
         if http is not None and isinstance(answer, http.Response):
             return answer.encoded()  # type: ignore[no-any-return]
@@ -60,14 +61,14 @@ def encode(answer: object) -> tuple[dict[str, Any], Any]:
 
 
 def text_type(text: str) -> str:
-    """Return the content type of a text: HTML for the beginning of a page."""
+    """Return the content type of a text: HTML if it starts like a web page, else plain text."""
     if "<" not in text[:_BEGINNING]:
         return TEXT
     return HTML if text[:_BEGINNING].lstrip("\ufeff \t\r\n").lower().startswith(_PAGES) else TEXT
 
 
 def type_of_beginning(answer: bytes) -> str:
-    """Return the content type for the beginning of an answer: text, if valid."""
+    """Guess the content type from the first chunk of a stream: text if it is valid UTF-8."""
     try:
         return text_type(codecs.getincrementaldecoder("utf-8")().decode(answer))
     except UnicodeDecodeError:
@@ -75,7 +76,7 @@ def type_of_beginning(answer: bytes) -> str:
 
 
 def guess_type(answer: bytes) -> str:
-    """Return the content type for the output of a program: JSON, text or bytes."""
+    """Guess the content type of a program's complete output: JSON, text or bytes."""
     if answer.lstrip()[:1] in b'{["-0123456789tfn':
         with contextlib.suppress(ValueError, RecursionError):
             fast_json.loads(answer)
@@ -87,7 +88,7 @@ def guess_type(answer: bytes) -> str:
 
 
 def check(head: Mapping[str, Any]) -> None:
-    """Raise `ValueError` if an answer's status, headers or content type can't be sent."""
+    """Raise `ValueError` if a result's status, headers or content type can't be sent."""
     if "http" not in head:
         return
     if problem := _http_problem(head["http"], head["content_type"]):

@@ -1,8 +1,8 @@
-"""Keeps the stop of a call from interrupting the handler's cleanup.
+"""Keeps the cancellation of a call from interrupting the handler's cleanup.
 
-To stop a call in a process that stays, the front breaks the call's streams, and has an exception
-raised in the call's thread. If the handler noticed the broken stream first, the exception would
-come in the middle of the handler's `finally`.
+To stop a call in a long-lived process, the main process closes the call's streams and has an
+exception raised in the call's thread. If the handler noticed the closed stream first, that
+exception would arrive in the middle of its `finally` block.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ import contextlib
 import sys
 import time
 
-#: Seconds at most from a broken stream to the stop of its call.
+#: The longest to wait for the stop after a stream has been closed.
 AWAIT_STOP_S = 1.0
 
 
 def await_stop() -> None:
-    """Wait for the exception that stops this call. Call this when a stream has broken."""
+    """Wait for the exception that stops this call. Call this when a stream has been closed."""
     with contextlib.suppress(KeyError, RuntimeError):
         sys.modules["asyncio"].get_running_loop()
-        return  # the loop cancels the task, at the next `await`
+        return  # the event loop cancels the task at its next `await`
     until = time.monotonic() + AWAIT_STOP_S
     while time.monotonic() < until:
-        time.sleep(0.005)  # another thread's exception doesn't end a sleep
+        time.sleep(0.005)  # an asynchronous exception doesn't interrupt a sleep

@@ -1,4 +1,4 @@
-"""Runs a handler in a process beside the worker: Node.js, or an HTTP server."""
+"""Runs a handler in a subprocess of the worker: Node.js, or an HTTP server."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from funker_runtime.invocation.handler import RawHandler
 
 
 class CompanionProcess(RawHandler):
-    """Starts the process before the call, and watches the process.
+    """Starts the subprocess ahead of the call, and monitors it.
 
-    If the process ends too early, the worker ends in the same way. So time-outs, cleanup, the
-    sandbox and logs work as with any worker.
+    If the subprocess exits early, the worker exits with the same status. Timeouts, cleanup, the
+    sandbox and logs therefore work as for any other worker.
     """
 
     loads_anew = True
@@ -27,9 +27,9 @@ class CompanionProcess(RawHandler):
     def launch(
         self, command: Sequence[str], directory: str, *, link: socket.socket | None = None
     ) -> None:
-        """Start a command. The first word is an absolute path, and the process inherits `link`."""
+        """Start a command, whose first word must be an absolute path. The child inherits `link`."""
         worker = os.getpid()
-        # If all processes end with the front, the companion needn't watch for the worker's death.
+        # If the PID namespace ends with the main process, the child needs no parent-death signal.
         listens = linux.LINUX and not linux.all_end_with(os.getppid())
         self._pid = os.fork()
         if self._pid == 0:
@@ -47,7 +47,7 @@ class CompanionProcess(RawHandler):
         return linux.peak_memory(self._pid)
 
     def wait_for(self, fd: int | None = None, *, seconds: float | None = None) -> set[int]:
-        """Wait for a descriptor or for the death of the process. Return the ready descriptors."""
+        """Wait until `fd` is readable or the subprocess exits. Return the ready descriptors."""
         poller = select.poll()
         for one in (fd, self._death_watch):
             if one is not None:
@@ -55,9 +55,9 @@ class CompanionProcess(RawHandler):
         return {one for one, _ in poller.poll(None if seconds is None else seconds * 1000)}
 
     def mirror_end(self) -> NoReturn:
-        """End this worker as the process has ended."""
-        # Threads with calls notice the end, too. But only the main thread, in `wait`, can set
-        # signal handlers.
+        """Exit this worker with the subprocess's exit status or signal."""
+        # Call threads notice the exit too, but only the main thread, in `wait`, may set signal
+        # handlers.
         while _thread.get_native_id() != os.getpid():
             signal.pause()
         _, status = os.waitpid(self._pid, 0)

@@ -1,4 +1,4 @@
-"""Parses commands, and finds their programs."""
+"""Parses commands and locates their executables."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from funker_runtime.handlers.loader import HandlerError
 
 
 def parse(text: str) -> list[str]:
-    """Return the words of a command: a JSON array, or words quoted as in a shell.
+    """Split a command, which is a JSON array or words with shell quoting.
 
     Raises `HandlerError`.
     """
@@ -18,7 +18,7 @@ def parse(text: str) -> list[str]:
         if text.lstrip().startswith("["):
             words = json.loads(text)
         else:
-            import shlex  # takes 2 ms, and most commands are words already
+            import shlex  # takes 2 ms, and most commands are already split
 
             words = shlex.split(text)
     except ValueError as error:
@@ -49,7 +49,7 @@ def executable(name: str) -> str:
 
 
 def _on_path(name: str, cwd: str) -> str:
-    """Return the program's path, or an empty string if no directory on PATH has the program."""
+    """Return the program's path, or "" if it isn't on PATH."""
     for directory in os.environ.get("PATH", os.defpath).split(os.pathsep):
         path = os.path.join(directory or cwd, name)  # noqa: PTH118
         if os.path.isfile(path) and os.access(path, os.X_OK):  # noqa: PTH113
@@ -58,9 +58,9 @@ def _on_path(name: str, cwd: str) -> str:
 
 
 def _check_interpreter(path: str) -> None:
-    """Raise `HandlerError` if a script's interpreter is missing.
+    """Raise `HandlerError` if a script has no shebang line, or its interpreter is missing.
 
-    The kernel would only report a missing file.
+    The kernel would report only a misleading "no such file".
     """
     try:
         with open(path, "rb") as file:
@@ -89,10 +89,10 @@ def _check_interpreter(path: str) -> None:
 
 
 def located(word: str) -> str:
-    """Return a word of a command, as an absolute path if a file of this name exists.
+    """Return a command's argument as an absolute path if it names an existing file.
 
-    Programs that start in another directory need this. A word without a dot or a slash is never a
-    path.
+    Needed for programs that start in another directory. A word without a dot or a slash is never
+    treated as a path.
     """
     is_path = word[:1] != "-" and ("/" in word or "." in word)
     path = os.path.join(os.getcwd(), word)  # noqa: PTH109, PTH118

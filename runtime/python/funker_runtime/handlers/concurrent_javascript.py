@@ -1,9 +1,9 @@
-"""Runs many JavaScript calls at once in one process of Node.js, for `isolation: none`.
+"""Runs concurrent JavaScript calls in one Node.js process, for `isolation: none`.
 
-The messages are those of `javascript_handler`, with the number of the call as `id`, and these:
+The messages are those of `javascript_handler`, with the call's number as `id`, plus these:
 
-    {"stop": id}         aborts the call's `signal` → {"stopped": true, "id"}
-    {"printed": 1 or 2, "id"} + text                  a call's output
+    {"stop": id}                       aborts the call's `signal` → {"stopped": true, "id"}
+    {"printed": 1 or 2, "id"} + text   a call's output
 """
 
 from __future__ import annotations
@@ -20,20 +20,20 @@ from funker_runtime.codec.results import Answer
 from funker_runtime.handlers.javascript_handler import JavaScript, answer_or_error
 from funker_runtime.invocation import output_by_call
 
-#: Bytes of a message without the body. The limit is high: a longer header or stack ends all calls.
+#: Maximum size of a message without its body. Generous, because exceeding it fails all calls.
 _LINE = 1 << 30
-#: Seconds for the last messages of a dead process, whose children may hold the socket open longer.
+#: How long to wait for a dead process's last messages. Its children may keep the socket open.
 _REST_S = 0.1
-#: Seconds to pass the last answers on.
+#: Time to forward the last results before this worker exits.
 _TOLD_S = 0.01
 
 
-#: Messages of Node.js about a call, with bodies.
+#: The messages from Node.js for one call, with their bodies.
 _Replies = asyncio.Queue[tuple[dict[str, Any], bytes]]
 
 
 class SharedJavaScript(JavaScript):
-    """Like `JavaScript`, in an event loop."""
+    """Like `JavaScript`, but for concurrent calls in an event loop."""
 
     is_async = is_server = True
 
@@ -82,7 +82,7 @@ class SharedJavaScript(JavaScript):
         return ended if "ended" in message else answer_or_error(message, answer)
 
     async def _next(self, number: int, replies: _Replies) -> tuple[dict[str, Any], bytes]:
-        """Return the next message about a call."""
+        """Return the next message for a call. If cancelled, stop the call first."""
         try:
             return await replies.get()
         except asyncio.CancelledError:
@@ -90,8 +90,7 @@ class SharedJavaScript(JavaScript):
             raise
 
     async def _stop(self, number: int, replies: _Replies) -> None:
-        """Stop a call, and wait for the confirmation. A hanging handler keeps Node.js from
-        confirming."""
+        """Stop a call and wait for the acknowledgement, which never comes if Node.js is blocked."""
         self._write({"stop": number})
         message: dict[str, Any] = {}
         while "stopped" not in message:
@@ -108,7 +107,7 @@ class SharedJavaScript(JavaScript):
             body = await reader.readexactly(message["size"])
             replies, context = self._waiting.get(message["id"], (None, None))
             if replies is None:
-                continue  # stopped, but the handler still runs
+                continue  # the call was stopped, but its handler is still running
             if "printed" not in message:
                 replies.put_nowait((message, body))
             elif context is not None and context.streams is not None:

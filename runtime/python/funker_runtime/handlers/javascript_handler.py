@@ -1,21 +1,23 @@
-"""Runs a JavaScript handler in a process of Node.js.
+"""Runs a JavaScript handler in a Node.js subprocess.
 
     worker ── node worker.mjs
 
-The worker starts Node.js before the call. Messages cross a stream socket, one at a time: a line of
-JSON, followed by `size` bytes of body.
+The worker starts Node.js ahead of the call. Messages pass over a stream socket, one at a time, each
+as a line of JSON followed by `size` bytes of body.
 
     {"load": name}                          → {"loaded": true} | {"failed": description}
     {"call": {directory, given, request}} + body → {"answer": {content_type, http}} + body
                                                  | {"error": description}
                                                  | {"part": {content_type, http, items}} + body
-    {"more": whether the caller wants more}      → the next part, or {"ended": true}
+    {"more": whether to continue}                → the next chunk, or {"ended": true}
 
-`given` turns the body into the handler's argument: {json, files, form}, or {refused} with the
-reason for an invalid body. `json` is true for a JSON body, null if the body itself is the argument,
-and otherwise the argument as JSON text. `files` gives the places of a form's files in the argument
-and in the body. `form` says which handlers get the form as sent: "multipart" those with a request,
-"flags" all. `isRequest` says that the call came over HTTP.
+"answer" carries a complete result, and "part" one chunk of a streamed result.
+
+`given` describes how to turn the body into the handler's argument. It is {json, files, form}, or
+{refused} with the reason why the body is invalid. `json` is true for a JSON body, null if the raw
+body is the argument, and otherwise the argument as JSON text. `files` locates a form's files in the
+argument and in the body. `form` selects the handlers that get the raw form: "multipart" for those
+that take a request, "flags" for all. `isRequest` is true if the call came over HTTP.
 """
 
 from __future__ import annotations
@@ -42,13 +44,13 @@ from funker_runtime.settings import time_limit_ms
 
 SCRIPT = os.path.join(os.path.dirname(os.path.dirname(__file__)), "node", "worker.mjs")  # noqa: PTH118, PTH120
 
-#: A JavaScript function has unknown parameters, and floating-point numbers.
+#: A JavaScript function's signature is unknown, and its numbers are doubles.
 _ANYTHING = Parameters(None)
 _ANYTHING.largest = 2**53 - 1
 
 
 class JavaScript(CompanionProcess):
-    """The function `name` (`module:export`) in this directory, run by the Node.js `program`.
+    """The handler `name` (`module:export`) in this directory, run by the executable `program`.
 
     Raises `HandlerError` for a missing program.
     """
@@ -123,14 +125,14 @@ class JavaScript(CompanionProcess):
         }
 
     def _send(self, message: dict[str, Any], body: bytes = b"") -> None:
-        # `_receive` notices the death of Node.js.
+        # If Node.js has died, `_receive` detects it.
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):
             self._link.sendall(fast_json.dumps({**message, "size": len(body)}) + b"\n")
             self._link.sendall(body)
 
     def _receive(self) -> tuple[dict[str, Any], bytes]:
-        """Return the next message and body. Ends this worker if Node.js has ended."""
-        # Children of Node.js may hold the socket open longer than Node.js lives.
+        """Return the next message and its body. Exits this worker if Node.js has exited."""
+        # EOF isn't enough: children of Node.js may keep the socket open after it has exited.
         if self._link.fileno() not in self.wait_for(self._link.fileno()):
             self.mirror_end()
         line = self._words.readline()
@@ -140,21 +142,21 @@ class JavaScript(CompanionProcess):
         return message, self._words.read(message["size"])
 
     def _end(self) -> None:
-        """End Node.js in order, with the handler's exit hooks."""
+        """Shut Node.js down gracefully, so that the handler's exit hooks run."""
         with contextlib.suppress(OSError):
             self._link.shutdown(socket.SHUT_RDWR)
             os.waitpid(self._pid, 0)
 
 
 def answer_or_error(message: dict[str, Any], body: bytes) -> Answer:
-    """Raises `ForeignError`."""
+    """Return the result in a final message. Raises `ForeignError` if it reports an error."""
     if "error" in message:
         raise ForeignError(message["error"])
     return message["answer"], body
 
 
 def _files(fields: dict[str, Any]) -> list[dict[str, Any]]:
-    """Take the files out of a form's fields. Return their places in the fields and in the body."""
+    """Remove the files from a form's fields. Return their positions in the fields and the body."""
     from funker_runtime.codec.multipart import File
 
     found = []

@@ -13,11 +13,11 @@ from funker_runtime.settings import DEFAULT_HANDLER
 
 
 class HandlerError(Exception):
-    """Raised for a name that leads to no callable. The message says which part is wrong."""
+    """Raised if a handler or command can't be resolved. The message explains what is wrong."""
 
 
 def load(name: str) -> Handler:
-    """Return the callable named `module:callable`, perhaps dotted (`app:api.handle`).
+    """Import and return the handler `module:callable`. The path may be dotted (`app:api.handle`).
 
     Raises `HandlerError`, and any exception from importing the module.
     """
@@ -36,7 +36,7 @@ def load(name: str) -> Handler:
         raise HandlerError(
             f"handler {name!r}: there is no module {error.name!r} in {cwd}"
         ) from None
-    # Only modules with subscribers import this.
+    # This module is loaded only if the handler's module uses `funker.subscriber`.
     events = sys.modules.get("funker_runtime.sdk.subscribers")
     has_subscribers = events is not None and bool(events.registered)
     for part in path.split("."):

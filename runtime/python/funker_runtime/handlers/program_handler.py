@@ -1,4 +1,4 @@
-"""Runs a program for each call: the body is its stdin, and its stdout the answer.
+"""Runs a program for each call, with the request body as its stdin and its stdout as the result.
 
 The program's environment describes the call:
 
@@ -7,28 +7,28 @@ FUNKER_CALL_FUNCTION      the name that the caller used
 FUNKER_CALL_CONTENT_TYPE  the body's content type
 FUNKER_CALL_TIMEOUT_MS    how long the call may run, if the caller set a limit
 FUNKER_CALL_DEADLINE_MS   how long the caller will wait from now on, if there is a limit
-FUNKER_CALL_ATTEMPT       1 for the first try, 2 for the first retry, and so on
+FUNKER_CALL_ATTEMPT       1 for the first attempt, 2 for the first retry, and so on
 FUNKER_CALL_CALLER        the name of the caller's key, if any
 FUNKER_CALL_JOB           the id of the call's job, if any
 FUNKER_CALL_TRACEPARENT   the trace that the call belongs to, if any
 FUNKER_SOURCE             the directory of the function's source
-FUNKER_URL                where functions are called over HTTP, if there is a gateway
+FUNKER_URL                the URL for calling functions over HTTP, if there is a gateway
 FUNKER_TOKEN              the token for calls to `FUNKER_URL`, with the function's permissions
 Http_Method, Http_Path, Http_Query, Http_*
                           the HTTP request and its headers, named as OpenFaaS names them
 
-The answer is complete when the program ends. A caller that asks for a stream gets the output at
-once; over HTTP only if FUNKER_STREAM is 1.
+The result is complete when the program exits. A caller that requests a stream gets the output as it
+is written, but over HTTP only if FUNKER_STREAM is 1.
 
 A function may set these variables:
 
-FUNKER_STDIN=json         forms and queries come as JSON, as handlers in other languages get them
+FUNKER_STDIN=json         convert forms and query strings to JSON, as for handlers in other languages
 FUNKER_STDOUT=cgi         the output begins with status and headers, as in CGI
-FUNKER_START=ahead        the program starts before the call, and gets nothing but the body
-FUNKER_WORKDIR            where the program runs, relative to the directory of its source
+FUNKER_START=ahead        the program starts before the call, and gets only the body
+FUNKER_WORKDIR            the program's working directory, relative to its source directory
 
-An exit status other than 0 is an error of the function, and an end by a signal a crash. Stderr goes
-to the function's log.
+A nonzero exit status is a function error, and death by a signal is a crash. Stderr goes to the
+function's log.
 """
 
 from __future__ import annotations
@@ -57,13 +57,13 @@ if TYPE_CHECKING:
     from funker_runtime.codec.result_stream import Delivery
     from funker_runtime.settings import Settings
 
-#: Set to 1, this streams the program's output over HTTP, too.
+#: If this variable is 1, the program's output is also streamed to HTTP clients.
 STREAM = "FUNKER_STREAM"
-#: Fields of a call without a variable FUNKER_CALL_*.
+#: Fields of a call that aren't exported as FUNKER_CALL_* variables.
 _HIDDEN = ("http", "outlet", "source", "stream", "upload")
-#: Bytes to read at once.
+#: Maximum bytes per read.
 CHUNK = 65536
-#: Bytes of a failed program's stdout to report with its error.
+#: How much of the end of a failed program's stdout is reported with its error.
 REPORTED = 8192
 
 
@@ -77,17 +77,17 @@ class NotStarted(Exception):
 
 class Running(NamedTuple):
     pid: int
-    #: The reading end of stdout.
+    #: The read end of stdout.
     out: int
-    #: The writing end of stdin; -1 if stdin is complete.
+    #: The write end of stdin, or -1 if stdin is a file that holds the whole body.
     stdin: int = -1
 
 
 class Program(RawHandler):
     """A command to run for each call. Raises `HandlerError` for an invalid command.
 
-    Relative paths start in the current directory, although the program may start elsewhere. Larger
-    answers than the limit aren't read to the end.
+    Relative paths are resolved against the current directory, even if the program starts in
+    another. Output beyond the size limit isn't read.
     """
 
     def __init__(self, command: Sequence[str], settings: Settings) -> None:
@@ -108,8 +108,7 @@ class Program(RawHandler):
             self._waiting = self._spawn(given, {}, stdin)
 
     def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
-        """Raises `ExitStatus` or `NotStarted`. If a signal ends the program, it ends this worker,
-        too."""
+        """Raises `ExitStatus` or `NotStarted`. A signal that kills the program kills this worker."""
         if self._takes_json and "source" not in call:
             call, body = _as_json(call, body)
         pid, out = self._begin(call, body)
@@ -136,7 +135,7 @@ class Program(RawHandler):
                     continue
                 parts.append(part)
                 size += len(part)
-                if size > self._max_body:  # the front reports the error
+                if size > self._max_body:  # the main process reports the error
                     with contextlib.suppress(ProcessLookupError):
                         os.kill(pid, signal.SIGKILL)
                     return {"content_type": BYTES}, b"".join(parts)
@@ -144,7 +143,7 @@ class Program(RawHandler):
             os.close(out)
         _, status = os.waitpid(pid, 0)
         answer = b"".join(parts) if head else beginning + b"".join(parts)
-        if status:  # stdout is a part of the error, too
+        if status:  # include stdout in the error's output
             os.write(2, answer[-REPORTED:])  # after the program's own stderr
         if os.WIFSIGNALED(status):
             end_like(status)
@@ -160,7 +159,7 @@ class Program(RawHandler):
         return True
 
     def _begin(self, call: Mapping[str, Any], body: bytes) -> tuple[int, int]:
-        """Give a program the call. Return the pid, and the reading end of stdout."""
+        """Pass the call to a new or prestarted program. Return its pid and the read end of stdout."""
         running = self._waiting
         self._waiting = None
         if running is None and "source" not in call:
@@ -181,9 +180,9 @@ class Program(RawHandler):
         return running[:2]
 
     def _spawn(self, given: int, variables: Mapping[str, str], stdin: int = -1) -> Running:
-        """Start the program, with `given` as stdin. `stdin` is the other end of `given`, if any."""
+        """Start the program, which reads `child_stdin`. `stdin` is that pipe's write end, if any."""
         out, theirs = os.pipe()
-        if self._directory:  # this process has no other call
+        if self._directory:  # safe, because this process runs no other call
             os.chdir(self._directory)
         try:
             pid = os.posix_spawn(
@@ -208,9 +207,9 @@ class Program(RawHandler):
 
 
 def _write_body(call: Mapping[str, Any], body: bytes, pipe: int, program: int) -> None:
-    """Write a streamed body to a running program. If the body breaks off, kill the program.
+    """Write a body to a running program's stdin. If the upload is aborted, kill the program.
 
-    `program` is a pidfd: by then another process may have the pid.
+    `pidfd` identifies the program, whose pid may have been reused by then.
     """
     from funker_runtime.codec import request_stream
 
@@ -221,9 +220,9 @@ def _write_body(call: Mapping[str, Any], body: bytes, pipe: int, program: int) -
                 while view:
                     view = view[os.write(pipe, view) :]
     except BrokenPipeError:
-        pass  # the program wants no more
-    except request_stream.BrokenOff:  # kill the program before it sees the end of the pipe
-        with contextlib.suppress(ProcessLookupError):  # answered without reading the whole body
+        pass  # the program has closed its stdin
+    except request_stream.BrokenOff:  # kill the program before it sees EOF
+        with contextlib.suppress(ProcessLookupError):  # it exited without reading the whole body
             signal.pidfd_send_signal(program, signal.SIGKILL)
             print("funker: the body broke off", file=sys.stderr)
     finally:
@@ -232,7 +231,7 @@ def _write_body(call: Mapping[str, Any], body: bytes, pipe: int, program: int) -
 
 
 def _output_of(out: int, pid: int) -> Iterator[bytes]:
-    """Yield a program's output until its death. Children may hold the pipe open longer."""
+    """Yield a program's output until it exits, even if its children keep the pipe open."""
     watch = linux.death_watch(pid)
     poller = select.poll()
     for fd in (out, watch):
@@ -257,14 +256,14 @@ def _output_of(out: int, pid: int) -> Iterator[bytes]:
 
 
 def _is_set_to(variable: str, other: str) -> bool:
-    """Return whether `variable` is set to `other`. Raises `HandlerError` for any third value."""
+    """Return whether `variable` is `expected`. Raises `HandlerError` for another nonempty value."""
     if (value := os.environ.get(variable, "")) not in ("", other):
         raise HandlerError(f"{variable}={value!r}: expected {other}, or nothing")
     return value == other
 
 
 def _directory(name: str) -> str:
-    """Return the program's working directory, or an empty string for the call's directory.
+    """Return the program's working directory, or "" to use the call's directory.
 
     Raises `HandlerError`.
     """
@@ -275,7 +274,7 @@ def _directory(name: str) -> str:
 
 
 def _as_json(call: Mapping[str, Any], body: bytes) -> tuple[Mapping[str, Any], bytes]:
-    """Turn a form or a query into JSON. Return other calls unchanged.
+    """Convert a form or a query string to JSON. Return other calls unchanged.
 
     A file in a form becomes an object with `name`, `contentType` and `base64`.
     """
@@ -304,7 +303,7 @@ def _variables(call: Mapping[str, Any]) -> dict[str, str]:
     http = request_of(call)
     for name, value in http["headers"]:
         variable = "_".join(["Http", *(part.capitalize() for part in name.split("-"))])
-        if variable != "Http_Proxy":  # libraries would take it for a proxy setting
+        if variable != "Http_Proxy":  # libraries would take it for a proxy setting (httpoxy)
             found.setdefault(variable, as_text(name, value))
     found |= {"Http_Method": http["method"], "Http_Path": _unquoted(http["path"])}
     if http["query"]:
@@ -321,11 +320,11 @@ def _unquoted(path: str) -> str:
 
 
 def end_like(status: int) -> NoReturn:
-    """End this worker like the program, given the program's `waitpid` status."""
+    """Exit this worker with the exit code or signal in a child's `waitpid` status."""
     if not os.WIFSIGNALED(status):
         os._exit(os.WEXITSTATUS(status))
     number = os.WTERMSIG(status)
-    import resource  # no core dump of this process
+    import resource  # to suppress a core dump of this process
 
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     with contextlib.suppress(OSError):  # SIGKILL has no handler to reset

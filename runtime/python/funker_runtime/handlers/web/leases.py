@@ -1,11 +1,11 @@
-"""Visits: calls during which a gateway itself talks to the web server in this replica.
+"""Leases: calls during which a gateway proxies requests directly to this replica's web server.
 
     gateway ──── CALL with `visit` ──── worker
        └──── requests, one at a time ──── the server
 
-The call takes a slot, as any other. Its answer begins with the server's address, and ends when the
-gateway ends the call's body. So the router knows how busy the server is, and the replica leaves
-only after all visits.
+A lease (`visit` on the wire) occupies a slot like any other call. Its streamed result starts with
+the server's address, and ends when the gateway ends the call's body. This keeps the router informed
+of the server's load, and makes a draining replica wait for all leases.
 """
 
 from __future__ import annotations
@@ -32,24 +32,24 @@ LOOKUP_TIMEOUT_S, LOOKUP_RETRY_S = 15.0, 0.1
 
 
 class ServerVisits:
-    """Receives visits to the server at `port` of 127.0.0.1."""
+    """Serves leases on the server that listens at 127.0.0.1:`port`."""
 
     def __init__(self, port: int, settings: Settings) -> None:
         self._port = port
         self._router = settings.router
         self._terms = {"timeout": settings.timeout, "max_stream": settings.max_stream}
         self._door = None
-        #: This container's address for gateways. It never changes, so the first visit looks it up.
+        #: This container's address for gateways. Looked up for the first lease, then cached.
         self._address = ""
         if settings.is_in_container:
             from funker_runtime.handlers.web.port_forwarder import ServerDoor
 
             self._door = ServerDoor((HOST, port))
-        #: By thread, the socket that ends with the visit.
+        #: By thread, the socket whose EOF ends the lease.
         self._sockets: dict[int, socket.socket] = {}
 
     def receive(self, call: Mapping[str, Any]) -> Answer:
-        """Return when the gateway ends the visit."""
+        """Grant a lease, and block until the gateway releases it."""
         from funker_runtime.codec.result_stream import Delivery
 
         delivery = Delivery(call, {"content_type": JSON})
@@ -83,7 +83,7 @@ class ServerVisits:
 
 
 def _address_for(router: str) -> str:
-    """Return this container's address on the network of the router, where the gateways are, too."""
+    """Return this container's address on the network that the router and the gateways share."""
     host, _, port = router.removeprefix("tcp://").rpartition(":")
     give_up = time.monotonic() + LOOKUP_TIMEOUT_S
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:

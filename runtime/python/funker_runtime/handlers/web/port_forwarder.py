@@ -1,8 +1,9 @@
-"""Lets gateways reach a web server in a container, which may listen on 127.0.0.1 alone.
+"""A TCP forwarder that lets gateways reach a containerized server that listens only on 127.0.0.1.
 
-A gateway's connection begins with the key of a visit (`server_visits`). The door then connects to
-the server, says so with one byte, and passes bytes both ways. So a gateway can tell a server that
-refused the connection from a server that may have read the request.
+A gateway authenticates a connection by first sending the key of a lease (see `leases`). The
+forwarder then connects to the server, confirms this with one byte, and relays bytes in both
+directions. The confirmation lets a gateway tell a refused connection from a request that the server
+may have read.
 """
 
 from __future__ import annotations
@@ -13,17 +14,18 @@ import struct
 import threading
 from typing import Any
 
-#: Bytes of a key, and what the door says once the server has accepted the connection.
+#: The length of a lease's key.
 KEY = 32
+#: Sent to the gateway once the server has accepted the connection.
 OPEN = b"\n"
-#: Connections that may wait for the door.
+#: The listen backlog.
 BACKLOG = 1024
-#: Makes `close` reset a connection.
+#: The SO_LINGER value that makes `close` send a TCP reset.
 _RESET = struct.pack("ii", 1, 0)
 
 
 class ServerDoor:
-    """Admits connections with a key in `keys`, in a thread of its own. `port` is the door's."""
+    """Listens on `port` in its own thread, and forwards connections that present one of `keys`."""
 
     def __init__(self, server: tuple[str, int]) -> None:
         self.server = server
@@ -33,7 +35,7 @@ class ServerDoor:
         threading.Thread(target=asyncio.run, args=[self._serve(listener)], daemon=True).start()
 
     async def _serve(self, listener: socket.socket) -> None:
-        # From a descriptor: only then does asyncio disable Nagle's algorithm for connections.
+        # asyncio sets TCP_NODELAY on connections only if the socket was made from a descriptor.
         listener = socket.socket(fileno=listener.detach())
         loop = asyncio.get_running_loop()
         async with await loop.create_server(lambda: _Visitor(self), sock=listener) as server:
@@ -41,7 +43,7 @@ class ServerDoor:
 
 
 class _Side(asyncio.Protocol):
-    """One side of a passage: passes bytes on to the other side."""
+    """One side of a forwarded connection. Relays bytes to the other side, with backpressure."""
 
     transport: Any
     other: Any = None
@@ -61,15 +63,15 @@ class _Side(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         if self.other is None or self.other.is_closing():
             return
-        if error is not None:  # pass the reset on, or half an answer could look complete
+        if error is not None:  # propagate the reset, or a truncated response could look complete
             self.other.get_extra_info("socket").setsockopt(
                 socket.SOL_SOCKET, socket.SO_LINGER, _RESET
             )
-        self.other.close()  # after the last bytes
+        self.other.close()  # flushes buffered bytes first
 
 
 class _Visitor(_Side):
-    """A gateway's side, which has to say a key first."""
+    """The gateway's side, which must send a key first."""
 
     def __init__(self, door: ServerDoor) -> None:
         self._door = door

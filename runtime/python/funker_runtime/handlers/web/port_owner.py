@@ -1,4 +1,4 @@
-"""Finds out where this worker's server listens, and whether a port belongs to another program."""
+"""Finds where this worker's server listens, and whether a port belongs to another program."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ import socket
 import struct
 from collections.abc import Iterator
 
-#: The state LISTEN in the kernel's tables.
+#: The TCP state LISTEN in /proc/net/tcp.
 _LISTENS = "0A"
 
 
 def may_be_ours(port: int) -> bool:
     """Return whether a process of this session listens on the port. True if unknown."""
     wanted = {name for name, _, at in _listening() if at == port}
-    # Without any, the tables can't be read, or belong to another network.
+    # If there are none, the tables are unreadable or belong to another network namespace.
     return not wanted or any(name is None or name in wanted for name in _open_files())
 
 
@@ -25,7 +25,7 @@ def our_addresses() -> list[tuple[str, int]]:
 
 
 def _open_files() -> Iterator[str | None]:
-    """Yield the names of the open files of this session. None: a process hides its files."""
+    """Yield the names of this session's open files, and None for each inaccessible process."""
     session = os.getsid(0)
     for entry in filter(str.isdecimal, os.listdir("/proc")):  # noqa: PTH208 - pathlib costs 5 ms
         try:
@@ -44,7 +44,7 @@ def _open_files() -> Iterator[str | None]:
 
 
 def _listening() -> Iterator[tuple[str, str, int]]:
-    """Yield each listening socket's name as an open file, with its host and port."""
+    """Yield each listening socket's name in /proc/PID/fd, with its host and port."""
     for table, family in (("/proc/net/tcp", socket.AF_INET), ("/proc/net/tcp6", socket.AF_INET6)):
         try:
             with open(table) as lines:
@@ -53,6 +53,6 @@ def _listening() -> Iterator[tuple[str, str, int]]:
             continue
         for row in (row for row in rows if row[3] == _LISTENS):
             host, _, port = row[1].partition(":")
-            # The kernel prints each four bytes as a number.
+            # The kernel prints each 32-bit word in host byte order.
             words = [struct.pack("I", int(host[at : at + 8], 16)) for at in range(0, len(host), 8)]
             yield f"socket:[{row[9]}]", socket.inet_ntop(family, b"".join(words)), int(port, 16)

@@ -1,12 +1,12 @@
-"""Runs an HTTP server as a handler: calls arrive as requests.
+"""Runs an HTTP server as the handler, and forwards each call to it as a request.
 
     worker ── the server, on 127.0.0.1
 
-With `isolation: none` the server stays and has many requests at once. Otherwise the worker starts a
-server for each call.
+With `isolation: none` the server is long-lived and handles concurrent requests. Otherwise the
+worker starts a server for each call.
 
-Images for OpenFaaS run like this, with `of-watchdog` as the server. A server is ready when
-`/_/health` answers with a status below 500.
+OpenFaaS images run this way, with `of-watchdog` as the server. The readiness probe is `/_/health`,
+which must respond with a status below 500.
 """
 
 from __future__ import annotations
@@ -41,45 +41,47 @@ if TYPE_CHECKING:
     from funker_runtime.settings import Settings
 
 HEALTH = "/_/health"
-#: Variables with the address of a watchdog's server, which starts later than the watchdog.
+#: Variables that hold the URL of an OpenFaaS watchdog's upstream, which starts after the watchdog.
 UPSTREAM = ("http_upstream_url", "upstream_url")
 
-#: Seconds between two health checks, and for a single check.
+#: Interval between readiness probes.
 PAUSE_S = 0.01
+#: Timeout of one readiness probe.
 LOOK_S = 5.0
-#: Seconds from a server's last connection to its death.
+#: After a connection error, how long to wait to see whether the server has died.
 DYING_S = 0.5
-#: Seconds until the log mentions a server that isn't ready.
+#: Interval between checks of why the server isn't ready. Each new reason is logged.
 SILENT_S = 5.0
-#: Seconds for a server's last log lines; with `isolation: none` also for closing connections.
+#: How long a per-call server has after its stop signal, to write its last log lines.
 END_S = 0.1
+#: How long a long-lived server (`isolation: none`) has after its stop signal, to close connections.
 STAYED_END_S = 4.0
-#: Seconds to keep an unused connection. Servers close theirs after 2 s or more, and lose a request
-#: at that moment.
+#: How long an idle keep-alive connection may be reused. Servers close theirs after 2 s or more, and
+#: a request sent at that moment would be lost.
 KEPT_S = 1.0
-#: Random ports to try if the wanted port is taken.
+#: How many ephemeral ports to try if the configured port is taken.
 _TRIES = 10
 
-#: Headers between this process and the server, both ways.
+#: Hop-by-hop and framing headers. Stripped in both directions.
 _HOP_BY_HOP = frozenset({"connection", "content-length", "keep-alive", "transfer-encoding"})
-#: Headers with another place in the message, or set by the gateway.
+#: Response headers to strip: the content type has its own field, and the gateway sets the date.
 _LEFT_OUT = _HOP_BY_HOP | {"content-type", "date"}
-#: Characters of an error page to report to callers without HTTP.
+#: How much of an error page is reported to callers that don't use HTTP.
 _REPORTED = 500
 
 
 class ErrorStatus(Exception):
-    """Raised for an error status if the caller doesn't use HTTP."""
+    """Raised for a status of 400 or above if the caller doesn't use HTTP."""
 
 
 class NoResponse(Exception):
-    """Raised if the server's answer isn't HTTP."""
+    """Raised if the server sends no valid HTTP response."""
 
 
 class Server(CompanionProcess):
     """A command that starts an HTTP server on `port`. Raises `HandlerError` for an invalid command.
 
-    Answers above `max_body` bytes aren't read to the end. Threads share unused connections.
+    Response bodies beyond `max_body` bytes aren't read. Threads share a keep-alive connection pool.
     """
 
     is_server = True
@@ -92,19 +94,20 @@ class Server(CompanionProcess):
         self._settings = settings
         self._visits: ServerVisits | None = None
         self._is_loaded = False
-        #: The connection of each thread; and unused connections, with the time of their last use.
+        #: The connection in use, by thread.
         self._connections: dict[int, HTTPConnection] = {}
+        #: The pool of idle connections, each with the time of its last use.
         self._unused: list[tuple[HTTPConnection, float]] = []
 
     def start(self) -> None:
         self._wanted = self._port
         port, self._claim = _claim_port(self._port)
-        # A watchdog's own server may listen on PORT.
+        # Leave PORT alone if a watchdog's upstream may listen on it.
         if os.environ.get("PORT", str(self._port)) == str(self._port) and not _upstream():
             os.environ["PORT"] = str(port)
         os.environ["FUNKER_SERVER_PORT"] = str(port)
         if os.environ.get("HOSTNAME") == socket.gethostname() and self._settings.is_in_container:
-            # Docker has set the variable, and Next.js would listen on this address alone.
+            # Docker sets this variable, and Next.js would then listen only on that address.
             os.environ["HOSTNAME"] = "0.0.0.0"  # noqa: S104
         self._port = port
         self.launch(self._command, self._directory)
@@ -164,20 +167,20 @@ class Server(CompanionProcess):
                 raise IncompleteRead(answer, response.length)
             if not response.isclosed() or response.status < 200:
                 connection.close()
-            if sender is not None and not sender.is_done:  # answered without reading the whole body
+            if sender is not None and not sender.is_done:  # it responded before the upload ended
                 connection.close()
         except (HTTPException, OSError) as error:
             connection.close()
             if self.wait_for(seconds=DYING_S):
                 self.mirror_end()
             raise NoResponse(f"the server gave no answer: {error!r}") from None
-        except BaseException:  # a stopped call's answer may still come
+        except BaseException:  # a stopped call's response may still arrive
             connection.close()
             raise
         finally:
             if sender is not None:
                 sender.end()
-        # Not in `finally`: a stopped call mustn't close a connection that another call has.
+        # Not in `finally`: stopping this call must not close a connection that another call reuses.
         if self._connections.pop(threading.get_ident(), None) and connection.sock is not None:
             self._unused.append((connection, time.monotonic()))
         if response.status >= 400 and "http" not in call:
@@ -186,9 +189,9 @@ class Server(CompanionProcess):
         return ended or (_head(response, guess_type(answer), has_length=not answer), answer)
 
     def _is_streamed(self, response: HTTPResponse, *, is_http: bool) -> bool:
-        """Return whether to stream the answer, for its unknown or excessive length.
+        """Return whether to stream the response, because its length is unknown or above the limit.
 
-        Without HTTP, an error page becomes part of the error.
+        For a caller that doesn't use HTTP, an error page is buffered and included in the error.
         """
         is_long = response.length is None or response.length > self._max_body
         return is_long and (is_http or response.status < 400)
@@ -200,22 +203,23 @@ class Server(CompanionProcess):
             self._connections.pop(thread).sock.shutdown(socket.SHUT_RDWR)
 
     def recover(self) -> None:
-        # The server may still work on the stopped request, but needn't block other requests.
+        # The server may still be working on the stopped request. It has recovered once it responds
+        # to another.
         self._close_unused()
         while not self._is_healthy():
             self._pause()
             self._close_unused()
 
     def _take_connection(self) -> HTTPConnection:
-        """Return a connection for this thread. `http.client` opens closed connections again."""
+        """Return a connection for this thread. `http.client` reopens a closed one on use."""
         try:
             connection, since = self._unused.pop()
         except IndexError:
             connection = _connection(self._port)
         else:
-            # Data before the request means a closed connection. After sending the request it would
-            # be too late to notice: the server may have read the request, which must not be sent
-            # twice.
+            # An idle connection that is readable has been closed by the server. This must be
+            # detected before sending: afterwards the server may have read the request, so a retry
+            # would break at-most-once delivery.
             if time.monotonic() >= since + KEPT_S:
                 connection.close()
                 self._close_unused()
@@ -225,6 +229,7 @@ class Server(CompanionProcess):
         return connection
 
     def _wait(self, connection: HTTPConnection) -> None:
+        """Wait for the response. Idle connections may block a single-threaded server: close them."""
         while connection.sock is not None and not _is_readable(connection.sock, HELD_UP_S):
             self._close_unused()
 
@@ -234,7 +239,7 @@ class Server(CompanionProcess):
                 self._unused.pop()[0].close()
 
     def _is_healthy(self) -> bool:
-        from http.client import HTTPConnection, HTTPException  # takes 20 ms, as the server starts
+        from http.client import HTTPConnection, HTTPException  # 20 ms, while the server starts
 
         try:
             connection = HTTPConnection(HOST, self._port, timeout=LOOK_S)
@@ -243,7 +248,7 @@ class Server(CompanionProcess):
                 is_well = connection.getresponse().status < 500
         except (HTTPException, OSError):
             return False
-        # Another replica's server may have a port hard-coded in this one.
+        # If the port is hard-coded in the app, the response may be from another replica's server.
         return is_well and (self._is_loaded or port_owner.may_be_ours(self._port))
 
     def _pause(self) -> None:
@@ -259,7 +264,7 @@ class Server(CompanionProcess):
             self.mirror_end()
 
     def _end(self) -> None:
-        self._close_unused()  # an ending server waits for open connections
+        self._close_unused()  # a graceful shutdown waits for open connections
         with contextlib.suppress(ProcessLookupError):
             os.kill(self._pid, _stop_signal(os.environ.get("FUNKER_STOP_SIGNAL", "")))
             stays = self._settings.isolation == "none"
@@ -267,7 +272,7 @@ class Server(CompanionProcess):
 
 
 def why_silent(port: int, addresses: Sequence[tuple[str, int]]) -> str:
-    """Say why no server answers on `port`, given the addresses on which the server listens."""
+    """Explain why the server isn't ready on `port`, given the addresses on which it listens."""
     hosts = {host for host, at in addresses if at == port}
     if hosts & {HOST, "0.0.0.0", "::"}:  # noqa: S104
         return f"the server listens on port {port}, but {HEALTH} has no status below 500 yet."
@@ -282,7 +287,7 @@ def why_silent(port: int, addresses: Sequence[tuple[str, int]]) -> str:
 
 
 def _stop_signal(text: str) -> int:
-    """Return the signal of an image's STOPSIGNAL: `SIGQUIT`, `QUIT` or `3`."""
+    """Parse an image's STOPSIGNAL, such as `SIGQUIT`, `QUIT` or `3`. Defaults to SIGTERM."""
     number = signal.Signals.__members__.get(f"SIG{text.upper().removeprefix('SIG')}")
     return int(text) if text.isdecimal() and int(text) < signal.NSIG else number or signal.SIGTERM
 
@@ -300,7 +305,7 @@ def _response_class() -> type[HTTPResponse]:
     from http.client import HTTPResponse, parse_headers  # takes 20 ms, while the server starts
 
     class Response(HTTPResponse):
-        """Skips `103 Early Hints`, which `http.client` takes for the answer."""
+        """Skips 1xx responses such as 103 Early Hints, which `http.client` treats as final."""
 
         def _read_status(self) -> tuple[str, int, str]:
             status = super()._read_status()  # type: ignore[misc]
@@ -319,12 +324,11 @@ def _is_readable(sock: socket.socket, seconds: float) -> bool:
 
 
 def _claim_port(wanted: int) -> tuple[int, socket.socket]:
-    """Return the wanted port, or a free port if the wanted one is taken, and a socket to claim the
-    port.
+    """Reserve the preferred port, or a free one if it is taken. Return the port and its lock.
 
-    Replicas on one machine share its ports, and a server may take long until it listens. So this
-    claims the port by an abstract socket, whose name is unique in this network. Closing the socket
-    ends the claim.
+    Replicas on one machine share its ports, and a server may take a long time to start listening.
+    The lock is an abstract Unix socket, whose name is unique in the network namespace. Closing the
+    socket releases the port.
     """
     claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     for wish in (wanted, *[0] * _TRIES):
@@ -336,14 +340,14 @@ def _claim_port(wanted: int) -> tuple[int, socket.socket]:
 
 
 class _BodySender:
-    """Sends a streamed body to the server, which may answer meanwhile.
+    """Sends a streamed request body in a thread, since the server may respond meanwhile.
 
     Sending everything before reading could deadlock.
     """
 
     def __init__(self, sock: socket.socket, call: Mapping[str, Any], *, is_chunked: bool) -> None:
         self.is_done = False
-        self._socket = sock.dup()  # `http.client` may close its own
+        self._socket = sock.dup()  # `http.client` may close the original
         self._is_chunked = is_chunked
         self._thread = threading.Thread(target=self._run, args=[call], daemon=True)
         self._thread.start()
@@ -363,15 +367,15 @@ class _BodySender:
                     self._socket.sendall(b"0\r\n\r\n")
                 self.is_done = True
             except request_stream.BrokenOff:
-                self.end()  # a part isn't the whole body
+                self.end()  # the server must not take a truncated body for a complete one
             except OSError:
-                pass  # answered without reading the whole body
+                pass  # the server responded without reading the whole body
 
 
 def _send(
     connection: HTTPConnection, method: str, target: str, headers: Any, body: bytes | None
 ) -> bool:
-    """Send a request; with `body=None` the body follows. Return whether to send chunks."""
+    """Send a request. With `body=None` the body follows later. Return whether it is chunked."""
     connection.putrequest(method, target, skip_host=True, skip_accept_encoding=True)
     sent = [(name, value) for name, value in headers if name not in _HOP_BY_HOP]
     if not any(name == "host" for name, _ in sent):
@@ -384,13 +388,13 @@ def _send(
     else:
         connection.putheader("content-length", str(length))
     with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-        # The server may answer without reading the whole body.
+        # The server may respond without reading the whole body.
         connection.endheaders(body or None)
     return length is None
 
 
 def _stream_answer(response: HTTPResponse, call: Mapping[str, Any]) -> Answer:
-    """Stream an answer while the server makes it. Raises like `HTTPResponse.read`."""
+    """Stream a response as the server produces it. Raises like `HTTPResponse.read`."""
     from funker_runtime.codec.result_stream import Delivery
 
     data = response.read1(CHUNK)
@@ -405,9 +409,9 @@ def _stream_answer(response: HTTPResponse, call: Mapping[str, Any]) -> Answer:
 
 
 def _head(response: HTTPResponse, kind: str, *, has_length: bool) -> dict[str, Any]:
-    """Return the head of an answer. `kind` is the default content type.
+    """Return a result's head for a response, with `default_type` if it has no content type.
 
-    `has_length`: keep `content-length`, for a streamed answer or for the answer to HEAD.
+    `has_length` keeps `content-length`, for a streamed response or the response to a HEAD request.
     """
     named = [(name.lower(), value) for name, value in response.getheaders()]
     answered = {"content-length"} if has_length else set()
