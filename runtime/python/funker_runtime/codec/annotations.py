@@ -16,15 +16,15 @@ _UNIONS = (typing.Union, types.UnionType)
 def of(function: Any) -> dict[str, Any]:
     """Return the types of the function's parameters. An annotation that can't resolve is None."""
     try:
-        written = function.__annotations__
+        raw_annotations = function.__annotations__
     except (
         NameError
     ):  # Python 3.14 evaluates annotations here, and some names are type-only imports
         from annotationlib import Format, get_annotations  # type: ignore[import-not-found]
 
-        written = get_annotations(function, format=Format.STRING)
+        raw_annotations = get_annotations(function, format=Format.STRING)
     names = _Names(function.__globals__)
-    return {name: _evaluated(annotation, names) for name, annotation in written.items()}
+    return {name: _evaluated(annotation, names) for name, annotation in raw_annotations.items()}
 
 
 def is_file(annotation: Any) -> bool:
@@ -34,7 +34,7 @@ def is_file(annotation: Any) -> bool:
 
 def is_text(annotation: Any) -> bool:
     """Return whether an annotation means `str`."""
-    return _is_each(annotation, lambda found: found is str)
+    return _is_each(annotation, lambda member: member is str)
 
 
 class _Names(dict[str, Any]):
@@ -45,9 +45,9 @@ class _Names(dict[str, Any]):
 
 
 def _evaluated(annotation: Any, names: _Names) -> Any:
-    one = types.SimpleNamespace(__annotations__={"it": annotation})
+    holder = types.SimpleNamespace(__annotations__={"it": annotation})
     try:
-        return typing.get_type_hints(one, {}, names)["it"]
+        return typing.get_type_hints(holder, {}, names)["it"]
     except Exception:  # noqa: BLE001 - evaluating a string annotation can raise anything
         return None
 
@@ -59,8 +59,8 @@ def _is_each(annotation: Any, matches: Callable[[Any], bool]) -> bool:
             return _is_each(getattr(annotation, alias), matches)
     if typing.get_origin(annotation) not in _UNIONS:
         return matches(annotation)
-    members = [each for each in typing.get_args(annotation) if each is not types.NoneType]
-    return all(_is_each(each, matches) for each in members)
+    members = [member for member in typing.get_args(annotation) if member is not types.NoneType]
+    return all(_is_each(member, matches) for member in members)
 
 
 def _is_file(annotation: Any) -> bool:

@@ -17,7 +17,7 @@ FORM = "application/x-www-form-urlencoded"
 MULTIPART = "multipart/form-data"
 
 
-def argument(call: Mapping[str, Any], body: bytes, takes: Parameters) -> Any:
+def argument(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> Any:
     """Return the handler's keyword arguments as a dict, or else its single positional argument.
 
     Keyword arguments come from the fields of a JSON object, of a form, or of the query string of an
@@ -28,40 +28,41 @@ def argument(call: Mapping[str, Any], body: bytes, takes: Parameters) -> Any:
     Raises `ValueError` if the body doesn't match its content type (`BadBody` for HTTP requests).
     """
     try:
-        return _argument(call, body, takes)
+        return _argument(call, body, parameters)
     except ValueError as error:
         if call.get("http"):
             raise BadBody(str(error)) from None
         raise
 
 
-def _argument(call: Mapping[str, Any], body: bytes, takes: Parameters) -> Any:
-    kind = media_type(call["content_type"])
-    if takes.files:
-        return _as_file(call, body, kind, takes)
+def _argument(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> Any:
+    body_type = media_type(call["content_type"])
+    if parameters.files:
+        return _as_file(call, body, body_type, parameters)
     http = call.get("http")
     if not body and http and http["query"]:
         from funker.protocol.arguments import from_form
 
-        return from_form(http["query"], takes.largest)
-    if not body and not _is_empty_argument(kind, http, takes):
+        return from_form(http["query"], parameters.largest)
+    if not body and not _is_empty_argument(body_type, http, parameters):
         return {}
-    found = None
-    if body and is_json(kind):
+    decoded = None
+    if body and is_json(body_type):
         value = from_json(body)
-        if kind == JSON or not isinstance(value, dict) or takes.knows(value):
+        if body_type == JSON or not isinstance(value, dict) or parameters.knows(value):
             return value
-    elif body and kind == FORM:
+    elif body and body_type == FORM:
         from funker_runtime.codec import forms
 
-        found = forms.read(body, takes)
-    elif kind == MULTIPART:
+        decoded = forms.read(body, parameters)
+    elif body_type == MULTIPART:
         from funker_runtime.codec import multipart
 
-        found = multipart.read(call["content_type"], body, takes)
-    if found is not None:
-        return found
-    if takes.takes_text and (http or kind != BYTES):  # programs mean bytes when they send bytes
+        decoded = multipart.read(call["content_type"], body, parameters)
+    if decoded is not None:
+        return decoded
+    # A caller that sends bytes without HTTP has chosen that type deliberately.
+    if parameters.takes_text and (http or body_type != BYTES):
         try:
             return body.decode("utf-8-sig")
         except UnicodeDecodeError:
@@ -69,36 +70,38 @@ def _argument(call: Mapping[str, Any], body: bytes, takes: Parameters) -> Any:
     return body
 
 
-def _is_empty_argument(kind: str, http: Mapping[str, Any] | None, takes: Parameters) -> bool:
+def _is_empty_argument(
+    body_type: str, http: Mapping[str, Any] | None, parameters: Parameters
+) -> bool:
     """Return whether an empty body is an argument, such as an empty file in a PUT."""
     is_put = http is not None and http["method"] == "PUT"
-    if not takes.takes_value:
+    if not parameters.takes_value:
         return False
-    if is_json(kind):
-        return is_put and bool(takes.only)
-    if kind == FORM:
-        return bool(takes.only)
-    return is_put or http is None or takes.required is None or bool(takes.only)
+    if is_json(body_type):
+        return is_put and bool(parameters.only)
+    if body_type == FORM:
+        return bool(parameters.only)
+    return is_put or http is None or parameters.required is None or bool(parameters.only)
 
 
-def _as_file(call: Mapping[str, Any], body: bytes, kind: str, takes: Parameters) -> Any:
+def _as_file(call: Mapping[str, Any], body: bytes, body_type: str, parameters: Parameters) -> Any:
     from funker_runtime.codec import multipart, request_stream
 
-    named: Any = None
-    if kind == MULTIPART:
-        named = multipart.read(call["content_type"], body, takes)
-        if named is None:
-            raise ValueError(f"the form has no field {takes.file!r}, which the handler takes")
-    elif is_json(kind) and f'"{takes.file}"'.encode() in body:
+    fields: Any = None
+    if body_type == MULTIPART:
+        fields = multipart.read(call["content_type"], body, parameters)
+        if fields is None:
+            raise ValueError(f"the form has no field {parameters.file!r}, which the handler takes")
+    elif is_json(body_type) and f'"{parameters.file}"'.encode() in body:
         with contextlib.suppress(ValueError):  # a file with a wrong content type is still a file
-            named = from_json(body)
-    if not isinstance(named, dict) or (takes.file not in named and kind != MULTIPART):
+            fields = from_json(body)
+    if not isinstance(fields, dict) or (parameters.file not in fields and body_type != MULTIPART):
         file = request_stream.opened(call, body, for_handler=True)
-        return file if takes.file == takes.first else {takes.file: file}
-    for name in takes.files:
-        if name in named:
-            named[name] = multipart.opened(named[name])
-    return named
+        return file if parameters.file == parameters.first else {parameters.file: file}
+    for name in parameters.files:
+        if name in fields:
+            fields[name] = multipart.opened(fields[name])
+    return fields
 
 
 def is_form(content_type: str) -> bool:

@@ -22,19 +22,19 @@ def split(output: bytes) -> tuple[dict[str, Any], bytes] | None:
 
     Raises `ValueError` for invalid headers.
     """
-    head: dict[str, list[str]] = {}
-    at = 0
-    while (end := output.find(b"\n", at)) >= 0:
-        line = output[at:end].rstrip(b"\r")
-        at = end + 1
+    fields: dict[str, list[str]] = {}
+    offset = 0
+    while (end := output.find(b"\n", offset)) >= 0:
+        line = output[offset:end].rstrip(b"\r")
+        offset = end + 1
         if not line:
-            return _told(head, output[at:]), output[at:]
+            return _told(fields, output[offset:]), output[offset:]
         name, colon, value = line.decode("latin-1").partition(":")
         if not colon or not name.isprintable() or " " in name:
             raise permanent(
                 ValueError(f"its output has to begin with headers, and {line[:100]!r} is none")
             )
-        head.setdefault(name.lower(), []).append(value.strip())
+        fields.setdefault(name.lower(), []).append(value.strip())
     if len(output) > LIMIT:
         raise permanent(
             ValueError(f"its output has to begin with headers, of at most {LIMIT} bytes")
@@ -42,12 +42,12 @@ def split(output: bytes) -> tuple[dict[str, Any], bytes] | None:
     return None
 
 
-def _told(head: dict[str, list[str]], body: bytes) -> dict[str, Any]:
-    kind = head.pop("content-type", [text_type(body.decode(errors="replace"))])[-1]
-    status = head.pop("status", ["302" if "location" in head else "200"])[-1].partition(" ")[0]
+def _told(fields: dict[str, list[str]], body: bytes) -> dict[str, Any]:
+    content_type = fields.pop("content-type", [text_type(body.decode(errors="replace"))])[-1]
+    status = fields.pop("status", ["302" if "location" in fields else "200"])[-1].partition(" ")[0]
     if not status.isdecimal():
         raise permanent(
             ValueError(f"its header Status has to begin with a number, and is {status!r}")
         )
-    headers = [(name, value) for name, values in head.items() for value in values]
-    return {"content_type": kind, "http": {"status": int(status), "headers": headers}}
+    headers = [(name, value) for name, values in fields.items() for value in values]
+    return {"content_type": content_type, "http": {"status": int(status), "headers": headers}}

@@ -61,10 +61,10 @@ def _names(text: str, function: str) -> bool:
 
 def _with_advice(message: str) -> str:
     try:
-        advice = missing_package(message, os.getcwd())  # noqa: PTH109 - pathlib costs 5 ms
+        hint = missing_package(message, os.getcwd())  # noqa: PTH109 - pathlib costs 5 ms
     except (OSError, MemoryError):
         return message  # the handler has exhausted descriptors or memory
-    return f"{message}\n{advice}" if advice else message
+    return f"{message}\n{hint}" if hint else message
 
 
 def missing_package(text: str, directory: str) -> str:
@@ -93,13 +93,13 @@ def _traceback(error: BaseException) -> str:
     runtime = os.path.dirname(os.path.dirname(__file__))  # noqa: PTH120
     machinery = os.path.dirname(importlib.__file__)  # noqa: PTH120
     library = os.path.join(os.path.dirname(runtime), "funker", "")  # noqa: PTH118, PTH120
-    others = (runtime, library, machinery, "<frozen importlib")
-    own = [frame for frame in frames if not frame.filename.startswith(others)]
+    internal_prefixes = (runtime, library, machinery, "<frozen importlib")
+    handler_frames = [frame for frame in frames if not frame.filename.startswith(internal_prefixes)]
     trace = traceback.TracebackException.from_exception(error)
-    trace.stack = traceback.StackSummary.from_list(own)
-    parts = trace.format() if own or trace.__cause__ else trace.format_exception_only()
+    trace.stack = traceback.StackSummary.from_list(handler_frames)
+    entries = trace.format() if handler_frames or trace.__cause__ else trace.format_exception_only()
     # Truncate each entry separately, so that a long message can't crowd out the stack frames.
-    return clip("".join(map(_beginning, parts)), MAX_TRACE)
+    return clip("".join(map(_beginning, entries)), MAX_TRACE)
 
 
 def _beginning(text: str) -> str:

@@ -10,35 +10,39 @@ from funker_runtime.codec.json_body import from_json
 from funker_runtime.codec.parameters import Parameters
 
 
-def read(body: bytes, takes: Parameters) -> Any:
+def read(body: bytes, parameters: Parameters) -> Any:
     """Return a form's fields as keyword arguments, or the value of JSON mislabelled as a form.
 
     Returns None if the body is neither or lacks the only required parameter, in which case the
     whole body is one argument. Raises `ValueError` for a malformed form or malformed JSON.
     """
-    only = takes.only
+    sole_required = parameters.only
     try:
         text = body.decode("utf-8-sig")
     except UnicodeDecodeError:
-        if takes.takes_value:
+        if parameters.takes_value:
             return None
         raise ValueError("the form isn't UTF-8") from None
     if text.lstrip()[:1] in ("{", "["):  # forms never begin like this
         try:
             value = from_json(body)
         except ValueError:
-            if only:
+            if sole_required:
                 return None
             raise
-        return None if only and isinstance(value, dict) and only not in value else value
+        return (
+            None
+            if sole_required and isinstance(value, dict) and sole_required not in value
+            else value
+        )
     names = _names(text)
-    if not takes.takes_value:
+    if not parameters.takes_value:
         is_form = True
     elif "=" in text:
-        is_form = bool(names) and (not only or only in names)
+        is_form = bool(names) and (not sole_required or sole_required in names)
     else:  # a single word may be a flag or plain text
-        is_form = bool(names) and names <= {*takes.names}
-    return from_form(text, takes.largest) if is_form else None
+        is_form = bool(names) and names <= {*parameters.names}
+    return from_form(text, parameters.largest) if is_form else None
 
 
 def flags(body: bytes) -> dict[str, Any]:

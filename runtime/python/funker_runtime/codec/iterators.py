@@ -13,15 +13,15 @@ from typing import Any
 CHUNK = 64 * 1024
 
 
-def iterated(answer: object) -> Iterator[Any] | AsyncIterator[Any] | None:
+def iterated(result: object) -> Iterator[Any] | AsyncIterator[Any] | None:
     """Return an iterator over the chunks of an iterator or file, or None for any other result."""
-    if hasattr(answer, "__anext__"):
-        return answer  # type: ignore[return-value]
-    if not hasattr(answer, "__next__"):
+    if hasattr(result, "__anext__"):
+        return result  # type: ignore[return-value]
+    if not hasattr(result, "__next__"):
         return None
-    if hasattr(answer, "read"):  # lines can have any length
-        return FileChunks(answer)
-    return answer  # type: ignore[return-value]
+    if hasattr(result, "read"):  # don't iterate over a file's lines, which can have any length
+        return FileChunks(result)
+    return result  # type: ignore[return-value]
 
 
 class FileChunks(Iterator[Any]):
@@ -35,15 +35,15 @@ class FileChunks(Iterator[Any]):
         self._has_begun = False
 
     def __next__(self) -> Any:
-        part = self._read(CHUNK if self._left is None else min(CHUNK, self._left))
-        if not part and self._has_begun:
+        chunk = self._read(CHUNK if self._left is None else min(CHUNK, self._left))
+        if not chunk and self._has_begun:
             raise StopIteration
         # Yield the first chunk even if it is empty, so that an empty file becomes empty text or
         # bytes rather than an empty list.
         self._has_begun = True
         if self._left is not None:
-            self._left -= len(part)
-        return part
+            self._left -= len(chunk)
+        return chunk
 
 
 def _length(file: Any) -> int | None:
@@ -52,7 +52,7 @@ def _length(file: Any) -> int | None:
     raw = getattr(file, "raw", file)
     if isinstance(raw, io.FileIO):  # rules out text and compressed files
         with contextlib.suppress(OSError):
-            about = os.fstat(raw.fileno())
-            if stat.S_ISREG(about.st_mode) and about.st_size:  # files in /proc have size 0
-                return max(about.st_size - int(file.tell()), 0)
+            file_stat = os.fstat(raw.fileno())
+            if stat.S_ISREG(file_stat.st_mode) and file_stat.st_size:  # files in /proc have size 0
+                return max(file_stat.st_size - int(file.tell()), 0)
     return None

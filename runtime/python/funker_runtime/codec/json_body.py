@@ -16,6 +16,8 @@ def from_json(body: bytes) -> Any:
         raise ValueError(f"the body isn't valid JSON: {error}") from None
 
 
-def is_json(kind: str) -> bool:
+def is_json(media_type: str) -> bool:
     """Return whether a media type is JSON or based on JSON."""
-    return kind == JSON or (kind.startswith("application/") and kind.endswith("+json"))
+    return media_type == JSON or (
+        media_type.startswith("application/") and media_type.endswith("+json")
+    )

@@ -43,7 +43,7 @@ def opened(value: Any) -> io.BytesIO | None:
     return io.BytesIO(value.encode() if isinstance(value, str) else fast_json.dumps(value))
 
 
-def read(content_type: str, body: bytes, takes: Parameters) -> dict[str, Any] | None:
+def read(content_type: str, body: bytes, parameters: Parameters) -> dict[str, Any] | None:
     """Return a form's fields as keyword arguments, or None if the handler takes the whole body.
 
     Raises `ValueError` for a truncated form, and for names or fields that aren't UTF-8.
@@ -52,25 +52,27 @@ def read(content_type: str, body: bytes, takes: Parameters) -> dict[str, Any] | 
     delimiter = f"--{boundary}".encode()
     if not boundary or delimiter not in body:
         return None
-    fields = [*_fields(body, delimiter, takes.largest)]
-    if not takes.knows({name for name, _ in fields}):
+    fields = [*_fields(body, delimiter, parameters.largest)]
+    if not parameters.knows({name for name, _ in fields}):
         return None
     return by_name((name, value) for name, value in fields if value is not _NOT_CHOSEN)
 
 
-def _fields(body: bytes, delimiter: bytes, largest: int | None) -> Iterator[tuple[str, Any]]:
-    at = body.index(delimiter) + len(delimiter)
-    while not body.startswith(b"--", at):
-        start = body.find(b"\r\n\r\n", at) + 4
+def _fields(
+    body: bytes, delimiter: bytes, max_safe_integer: int | None
+) -> Iterator[tuple[str, Any]]:
+    offset = body.index(delimiter) + len(delimiter)
+    while not body.startswith(b"--", offset):
+        start = body.find(b"\r\n\r\n", offset) + 4
         end = body.find(b"\r\n" + delimiter, start)
         if start < 4 or end < 0:
             raise ValueError("the form is cut off: it has no last line")
         try:
-            head = HeaderParser().parsestr(body[at:start].decode().lstrip())
-            name = str(head.get_param("name", "", "content-disposition"))
-            file_name = head.get_filename()
+            headers = HeaderParser().parsestr(body[offset:start].decode().lstrip())
+            name = str(headers.get_param("name", "", "content-disposition"))
+            file_name = headers.get_filename()
             if file_name is None:
-                yield name, value(body[start:end].decode(), largest)
+                yield name, value(body[start:end].decode(), max_safe_integer)
             elif not file_name and end == start:
                 yield name, _NOT_CHOSEN
             else:
@@ -78,9 +80,9 @@ def _fields(body: bytes, delimiter: bytes, largest: int | None) -> Iterator[tupl
                 file.name = file_name.replace(
                     "%22", '"'
                 )  # browsers and curl escape quotes this way
-                file.content_type = head.get("content-type", BYTES)
+                file.content_type = headers.get("content-type", BYTES)
                 file.start = start
                 yield name, file
         except UnicodeDecodeError:
             raise ValueError("a form's names and texts are UTF-8, these aren't") from None
-        at = end + 2 + len(delimiter)
+        offset = end + 2 + len(delimiter)

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-#: Code flags: the function takes `*args`; `**kwargs`.
-VARARGS, VARKEYWORDS = 0x04, 0x08
+#: `CO_VARARGS`: the function takes `*args`.
+VARARGS = 0x04
+#: `CO_VARKEYWORDS`: the function takes `**kwargs`.
+VARKEYWORDS = 0x08
 
 
 class Parameters:
@@ -42,19 +44,19 @@ class Parameters:
         defaults = len(function.__defaults__ or ())
         optional = {given, *names[code.co_argcount - defaults : code.co_argcount]}
         optional |= {*(function.__kwdefaults__ or ())}
-        self.names = own = tuple(name for name in names[is_bound:] if name != given)
-        self.required = [name for name in own if name not in optional]
+        self.names = body_names = tuple(name for name in names[is_bound:] if name != given)
+        self.required = [name for name in body_names if name not in optional]
         self.takes_names = bool(code.co_flags & VARKEYWORDS)
         positional = [name for name in names[is_bound : code.co_argcount] if name != given]
         self.first = positional[0] if positional else ""
-        has_place = bool(positional or code.co_flags & VARARGS)
-        self.takes_value = has_place and {*self.required} <= {self.first}
+        has_positional = bool(positional or code.co_flags & VARARGS)
+        self.takes_value = has_positional and {*self.required} <= {self.first}
         if getattr(function, "__annotate__", None) or function.__annotations__:
             from funker_runtime.codec import annotations
 
-            found = annotations.of(function)
-            self.takes_text = annotations.is_text(found.get(self.first))
-            self.files = tuple(name for name in own if annotations.is_file(found.get(name)))
+            types = annotations.of(function)
+            self.takes_text = annotations.is_text(types.get(self.first))
+            self.files = tuple(name for name in body_names if annotations.is_file(types.get(name)))
 
     @property
     def file(self) -> str:
@@ -93,6 +95,6 @@ _found: dict[int, tuple[Any, Parameters]] = {}
 
 def parameters_of(handler: Any) -> Parameters:
     """Return the handler's parameters. They are cached, so later forks inherit them."""
-    if (found := _found.get(id(handler))) is None:
-        found = _found[id(handler)] = handler, Parameters(handler)
-    return found[1]
+    if (entry := _found.get(id(handler))) is None:
+        entry = _found[id(handler)] = handler, Parameters(handler)
+    return entry[1]

@@ -43,23 +43,23 @@ class Delivery:
         self._parts: list[bytes] = []
         self._size = 0
 
-    def write(self, part: bytes) -> bool:
+    def write(self, chunk: bytes) -> bool:
         """Send a chunk to the caller. Return False once a buffered result is too large."""
         if not self._is_whole:
-            for piece in self._pieces(part):
+            for piece in self._pieces(chunk):
                 self._out().sendall(framed(piece))
-        return self._keeps(part)
+        return self._keeps(chunk)
 
-    async def send(self, part: bytes) -> bool:
+    async def send(self, chunk: bytes) -> bool:
         """Like `write`, but for an event loop."""
         if not self._is_whole:
             import asyncio  # takes 25 ms, which synchronous generators shouldn't pay
 
-            for piece in self._pieces(part):
+            for piece in self._pieces(chunk):
                 out = self._out()
                 out.setblocking(False)
                 await asyncio.get_running_loop().sock_sendall(out, framed(piece))
-        return self._keeps(part)
+        return self._keeps(chunk)
 
     def end(self) -> Answer:
         """Wait until the main process has read all chunks. Return the head and any buffered body."""
@@ -80,34 +80,34 @@ class Delivery:
                 await asyncio.get_running_loop().sock_recv(self._socket, 1)
         return self._remaining_answer()
 
-    def _pieces(self, part: bytes) -> list[bytes]:
+    def _pieces(self, chunk: bytes) -> list[bytes]:
         """Split text or bytes to the maximum body size. Raises `TooLarge` for a large JSON item."""
-        if len(part) <= self._max_body:
-            return [part]
+        if len(chunk) <= self._max_body:
+            return [chunk]
         if self._head.get("items"):
-            message = f"a part of the answer has {len(part)} bytes, the limit is {self._max_body}"
+            message = f"a part of the answer has {len(chunk)} bytes, the limit is {self._max_body}"
             raise TooLarge(message)
         limit = int(self._max_body)
-        return [part[start : start + limit] for start in range(0, len(part), limit)]
+        return [chunk[start : start + limit] for start in range(0, len(chunk), limit)]
 
     def _out(self) -> socket.socket:
         if self._socket is None:
             check(self._head)
-            fronts, self._socket = socket.socketpair()
-            with fronts:
-                begun: dict[str, Any] = {"begun": self._head}
+            main_end, self._socket = socket.socketpair()
+            with main_end:
+                message: dict[str, Any] = {"begun": self._head}
                 if self._slot is not None:
-                    begun["slot"] = self._slot
-                socket.send_fds(self._link, [fast_json.dumps(begun)], [fronts.fileno()])
+                    message["slot"] = self._slot
+                socket.send_fds(self._link, [fast_json.dumps(message)], [main_end.fileno()])
         return self._socket
 
-    def _keeps(self, part: bytes) -> bool:
+    def _keeps(self, chunk: bytes) -> bool:
         if self._is_whole:
             # Count a bracket or comma before each item, and the closing bracket.
             if self._head.get("items"):
                 self._size = (self._size or 1) + 1
-            self._parts.append(part)
-            self._size += len(part)
+            self._parts.append(chunk)
+            self._size += len(chunk)
         # A streamed result has no limit on its total size.
         return self._size <= self._max_body
 
@@ -137,19 +137,27 @@ class _PartEncoder:
             raise permanent(error)  # noqa: B904 - the same error
 
     def _encoded(self, value: object) -> bytes:
-        kind = TEXT if isinstance(value, str) else BYTES if isinstance(value, BYTES_LIKE) else JSON
+        if isinstance(value, str):
+            kind = TEXT
+        elif isinstance(value, BYTES_LIKE):
+            kind = BYTES
+        else:
+            kind = JSON
         if not self._kind:
             self._kind = kind
             guessed = text_type(value) if isinstance(value, str) else kind
-            given = media_type(self._head.setdefault("content_type", guessed))
+            declared_type = media_type(self._head.setdefault("content_type", guessed))
             if kind == JSON:
-                self._is_lined = given in LINES
+                self._is_lined = declared_type in LINES
                 if not self._is_lined:
                     self._head["items"] = True
-                    if not is_json(given):
-                        raise TypeError(f"the parts of an answer of type {given} are str or bytes")
+                    if not is_json(declared_type):
+                        raise TypeError(
+                            f"the parts of an answer of type {declared_type} are str or bytes"
+                        )
         if self._kind == JSON:
-            return fast_json.dumps(value) + b"\n" * self._is_lined
+            encoded = fast_json.dumps(value)
+            return encoded + b"\n" if self._is_lined else encoded
         if kind != self._kind:
             raise TypeError(
                 f"the answer began with {self._kind.partition(';')[0]}, and goes on with "
@@ -162,42 +170,42 @@ class _PartEncoder:
             self._head["items"] = True
 
 
-def deliver(parts: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any]) -> Answer:
+def deliver(chunks: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any]) -> Answer:
     """Send a result's chunks as the handler produces them. Raises the handler's exceptions."""
-    values = _PartEncoder(call, head, parts)
-    delivery = values.delivery
+    encoder = _PartEncoder(call, head, chunks)
+    writer = encoder.delivery
     try:
-        for part in parts:
+        for chunk in chunks:
             try:
-                if not delivery.write(values.encoded(part)):
+                if not writer.write(encoder.encoded(chunk)):
                     break
             except ConnectionError:
                 await_stop()
                 raise
     except Exception:
-        delivery.end()  # the caller gets the parts so far
+        writer.end()  # the caller still gets the chunks sent so far
         raise
-    values.end_empty()
-    return delivery.end()
+    encoder.end_empty()
+    return writer.end()
 
 
 async def deliver_async(
-    parts: Iterator[Any] | AsyncIterator[Any], head: dict[str, Any], call: Mapping[str, Any]
+    chunks: Iterator[Any] | AsyncIterator[Any], head: dict[str, Any], call: Mapping[str, Any]
 ) -> Answer:
     """Like `stream`, but for an event loop."""
-    values = _PartEncoder(call, head, parts)
-    delivery = values.delivery
+    encoder = _PartEncoder(call, head, chunks)
+    writer = encoder.delivery
     try:
-        async for part in parts if isinstance(parts, AsyncIterator) else _each(parts):
-            if not await delivery.send(values.encoded(part)):
+        async for chunk in chunks if isinstance(chunks, AsyncIterator) else _each(chunks):
+            if not await writer.send(encoder.encoded(chunk)):
                 break
     except Exception:
-        await delivery.ended()
+        await writer.ended()
         raise
-    values.end_empty()
-    return await delivery.ended()
+    encoder.end_empty()
+    return await writer.ended()
 
 
-async def _each(parts: Iterator[Any]) -> AsyncIterator[Any]:
-    for part in parts:
-        yield part
+async def _each(chunks: Iterator[Any]) -> AsyncIterator[Any]:
+    for chunk in chunks:
+        yield chunk

@@ -33,27 +33,27 @@ BYTES_LIKE = (bytes, bytearray, memoryview)
 Answer = tuple[dict[str, Any], bytes]
 
 
-def encode(answer: object) -> tuple[dict[str, Any], Any]:
+def encode(result: object) -> tuple[dict[str, Any], Any]:
     """Return a result's head and body. The body is bytes, or an iterator for a streamed result.
 
     Raises `TypeError` for a value that can't be encoded.
     """
-    if isinstance(answer, BYTES_LIKE):
-        return {"content_type": BYTES}, bytes(answer)
+    if isinstance(result, BYTES_LIKE):
+        return {"content_type": BYTES}, bytes(result)
     try:
-        if isinstance(answer, str):
-            return {"content_type": text_type(answer)}, answer.encode()
-        return {"content_type": JSON}, fast_json.dumps(answer)
+        if isinstance(result, str):
+            return {"content_type": text_type(result)}, result.encode()
+        return {"content_type": JSON}, fast_json.dumps(result)
     except (TypeError, ValueError, RecursionError) as error:
         # Checked last, to keep other results fast. A `Response` exists only if its module is
         # loaded.
         http = sys.modules.get("funker_runtime.sdk.http")
-        if http is not None and isinstance(answer, http.Response):
-            return answer.encoded()  # type: ignore[no-any-return]
+        if http is not None and isinstance(result, http.Response):
+            return result.encoded()  # type: ignore[no-any-return]
         from funker_runtime.codec import iterators
 
-        if (parts := iterators.iterated(answer)) is not None:
-            return {}, parts
+        if (chunks := iterators.iterated(result)) is not None:
+            return {}, chunks
         message = (
             f"the answer can't be sent ({error}): return JSON values, str or bytes, or yield them"
         )
@@ -67,22 +67,22 @@ def text_type(text: str) -> str:
     return HTML if text[:_BEGINNING].lstrip("\ufeff \t\r\n").lower().startswith(_PAGES) else TEXT
 
 
-def type_of_beginning(answer: bytes) -> str:
+def type_of_beginning(output: bytes) -> str:
     """Guess the content type from the first chunk of a stream: text if it is valid UTF-8."""
     try:
-        return text_type(codecs.getincrementaldecoder("utf-8")().decode(answer))
+        return text_type(codecs.getincrementaldecoder("utf-8")().decode(output))
     except UnicodeDecodeError:
         return BYTES
 
 
-def guess_type(answer: bytes) -> str:
+def guess_type(output: bytes) -> str:
     """Guess the content type of a program's complete output: JSON, text or bytes."""
-    if answer.lstrip()[:1] in b'{["-0123456789tfn':
+    if output.lstrip()[:1] in b'{["-0123456789tfn':
         with contextlib.suppress(ValueError, RecursionError):
-            fast_json.loads(answer)
+            fast_json.loads(output)
             return JSON
     try:
-        return text_type(answer.decode())
+        return text_type(output.decode())
     except UnicodeDecodeError:
         return BYTES
 

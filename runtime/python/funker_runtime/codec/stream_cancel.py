@@ -20,6 +20,6 @@ def await_stop() -> None:
     with contextlib.suppress(KeyError, RuntimeError):
         sys.modules["asyncio"].get_running_loop()
         return  # the event loop cancels the task at its next `await`
-    until = time.monotonic() + AWAIT_STOP_S
-    while time.monotonic() < until:
+    deadline = time.monotonic() + AWAIT_STOP_S
+    while time.monotonic() < deadline:
         time.sleep(0.005)  # an asynchronous exception doesn't interrupt a sleep

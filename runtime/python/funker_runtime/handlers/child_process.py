@@ -30,10 +30,10 @@ class CompanionProcess(RawHandler):
         """Start a command, whose first word must be an absolute path. The child inherits `link`."""
         worker = os.getpid()
         # If the PID namespace ends with the main process, the child needs no parent-death signal.
-        listens = linux.LINUX and not linux.all_end_with(os.getppid())
+        needs_death_signal = linux.LINUX and not linux.all_end_with(os.getppid())
         self._pid = os.fork()
         if self._pid == 0:
-            _become(command, directory, link, worker if listens else None)
+            _become(command, directory, link, worker if needs_death_signal else None)
         self._death_watch = linux.death_watch(self._pid)
 
     def wait(self, link: socket.socket) -> None:
@@ -49,10 +49,12 @@ class CompanionProcess(RawHandler):
     def wait_for(self, fd: int | None = None, *, seconds: float | None = None) -> set[int]:
         """Wait until `fd` is readable or the subprocess exits. Return the ready descriptors."""
         poller = select.poll()
-        for one in (fd, self._death_watch):
-            if one is not None:
-                poller.register(one, select.POLLIN)
-        return {one for one, _ in poller.poll(None if seconds is None else seconds * 1000)}
+        for watched_fd in (fd, self._death_watch):
+            if watched_fd is not None:
+                poller.register(watched_fd, select.POLLIN)
+        return {
+            ready_fd for ready_fd, _ in poller.poll(None if seconds is None else seconds * 1000)
+        }
 
     def mirror_end(self) -> NoReturn:
         """Exit this worker with the subprocess's exit status or signal."""
@@ -70,8 +72,8 @@ def _become(
     try:
         if parent is not None:
             linux.hear_of_death(parent, signal.SIGKILL)
-        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
-            signal.signal(number, signal.SIG_DFL)
+        for signum in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
+            signal.signal(signum, signal.SIG_DFL)
         os.chdir(directory)
         if link is not None:
             link.set_inheritable(True)

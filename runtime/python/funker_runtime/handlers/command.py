@@ -34,9 +34,9 @@ def executable(name: str) -> str:
     if "/" not in name:
         if path := _on_path(name, cwd):
             return path
-        beside = os.path.exists(os.path.join(cwd, name))  # noqa: PTH110, PTH118
-        beware = f" (the one in {cwd} is ./{name})" if beside else ""
-        raise HandlerError(f"command {name!r}: there is no such program on PATH{beware}")
+        is_in_cwd = os.path.exists(os.path.join(cwd, name))  # noqa: PTH110, PTH118
+        hint = f" (the one in {cwd} is ./{name})" if is_in_cwd else ""
+        raise HandlerError(f"command {name!r}: there is no such program on PATH{hint}")
     path = os.path.join(cwd, name)  # noqa: PTH118
     if not os.path.exists(path):  # noqa: PTH110
         raise HandlerError(f"command {name!r}: there is no file {os.path.normpath(path)}")
@@ -76,16 +76,16 @@ def _check_interpreter(path: str) -> None:
     words = [word for word in line[2:].replace(b"\t", b" ").split(b" ") if word]
     if b"\0" in head or not words:
         return
-    wanted = os.fsdecode(words[0])
-    is_there = os.path.exists(wanted)  # noqa: PTH110
-    if is_there and wanted.endswith("/env"):  # `env` looks for the next word
-        named = [word for word in words[1:] if word[:1] != b"-" and b"=" not in word]
-        wanted = os.fsdecode(named[0]) if named else wanted
-        is_there = "/" in wanted or bool(_on_path(wanted, ""))
-    if not is_there:
-        more = " (its lines end in \\r\\n)" if line.endswith(b"\r") else ""
+    interpreter = os.fsdecode(words[0])
+    exists = os.path.exists(interpreter)  # noqa: PTH110
+    if exists and interpreter.endswith("/env"):  # `env` looks up the next word on PATH
+        operands = [word for word in words[1:] if word[:1] != b"-" and b"=" not in word]
+        interpreter = os.fsdecode(operands[0]) if operands else interpreter
+        exists = "/" in interpreter or bool(_on_path(interpreter, ""))
+    if not exists:
+        hint = " (its lines end in \\r\\n)" if line.endswith(b"\r") else ""
         shown = os.path.normpath(path)
-        raise HandlerError(f"{shown} is for {wanted.strip()}, which isn't there{more}")
+        raise HandlerError(f"{shown} is for {interpreter.strip()}, which isn't there{hint}")
 
 
 def located(word: str) -> str:

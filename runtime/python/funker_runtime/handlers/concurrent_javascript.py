@@ -35,7 +35,8 @@ _Replies = asyncio.Queue[tuple[dict[str, Any], bytes]]
 class SharedJavaScript(JavaScript):
     """Like `JavaScript`, but for concurrent calls in an event loop."""
 
-    is_async = is_server = True
+    is_async = True
+    is_server = True
 
     async def join(self) -> None:
         loop = asyncio.get_running_loop()
@@ -53,45 +54,45 @@ class SharedJavaScript(JavaScript):
 
     async def respond(self, call: Mapping[str, Any], body: bytes) -> Answer:
         """Raises `ForeignError` for the handler's error."""
-        number = next(self._numbers)
+        call_number = next(self._numbers)
         replies = _Replies()
-        self._waiting[number] = replies, output_by_call.current.get()
+        self._waiting[call_number] = replies, output_by_call.current.get()
         try:
-            return await self._answer(call, body, number, replies)
+            return await self._answer(call, body, call_number, replies)
         finally:
-            del self._waiting[number]
+            del self._waiting[call_number]
 
     async def _answer(
-        self, call: Mapping[str, Any], body: bytes, number: int, replies: _Replies
+        self, call: Mapping[str, Any], body: bytes, call_number: int, replies: _Replies
     ) -> Answer:
-        self._write({"call": self.call_message(call, body), "id": number}, body)
-        message, answer = await self._next(number, replies)
+        self._write({"call": self.call_message(call, body), "id": call_number}, body)
+        message, data = await self._next(call_number, replies)
         if "part" not in message:
-            return answer_or_error(message, answer)
+            return answer_or_error(message, data)
         from funker_runtime.codec.result_stream import Delivery
 
-        delivery = Delivery(call, message["part"])
+        writer = Delivery(call, message["part"])
         while "part" in message:
             try:
-                self._write({"more": await delivery.send(answer), "id": number})
+                self._write({"more": await writer.send(data), "id": call_number})
             except BaseException:
-                await self._stop(number, replies)
+                await self._stop(call_number, replies)
                 raise
-            message, answer = await self._next(number, replies)
-        ended = await delivery.ended()
-        return ended if "ended" in message else answer_or_error(message, answer)
+            message, data = await self._next(call_number, replies)
+        result = await writer.ended()
+        return result if "ended" in message else answer_or_error(message, data)
 
-    async def _next(self, number: int, replies: _Replies) -> tuple[dict[str, Any], bytes]:
+    async def _next(self, call_number: int, replies: _Replies) -> tuple[dict[str, Any], bytes]:
         """Return the next message for a call. If cancelled, stop the call first."""
         try:
             return await replies.get()
         except asyncio.CancelledError:
-            await self._stop(number, replies)
+            await self._stop(call_number, replies)
             raise
 
-    async def _stop(self, number: int, replies: _Replies) -> None:
+    async def _stop(self, call_number: int, replies: _Replies) -> None:
         """Stop a call and wait for the acknowledgement, which never comes if Node.js is blocked."""
-        self._write({"stop": number})
+        self._write({"stop": call_number})
         message: dict[str, Any] = {}
         while "stopped" not in message:
             with contextlib.suppress(asyncio.CancelledError):  # cancelled a second time

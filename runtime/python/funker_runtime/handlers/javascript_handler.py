@@ -62,10 +62,10 @@ class JavaScript(CompanionProcess):
         self._is_loaded = False
 
     def start(self) -> None:
-        self._link, theirs = socket.socketpair()
-        command = [self._program, SCRIPT, str(theirs.fileno())]
-        self.launch(command, self._directory, link=theirs)
-        theirs.close()
+        self._link, child_end = socket.socketpair()
+        command = [self._program, SCRIPT, str(child_end.fileno())]
+        self.launch(command, self._directory, link=child_end)
+        child_end.close()
         self._words = self._link.makefile("rb")
         atexit.register(self._end)
 
@@ -82,38 +82,38 @@ class JavaScript(CompanionProcess):
     def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
         """Raises `ForeignError` for the handler's error."""
         self._send({"call": self.call_message(call, body)}, body)
-        message, answer = self._receive()
+        message, data = self._receive()
         if "part" not in message:
-            return answer_or_error(message, answer)
+            return answer_or_error(message, data)
         from funker_runtime.codec.result_stream import Delivery
 
-        delivery = Delivery(call, message["part"])
+        writer = Delivery(call, message["part"])
         while "part" in message:
-            self._send({"more": delivery.write(answer)})
-            message, answer = self._receive()
-        ended = delivery.end()
-        return ended if "ended" in message else answer_or_error(message, answer)
+            self._send({"more": writer.write(data)})
+            message, data = self._receive()
+        result = writer.end()
+        return result if "ended" in message else answer_or_error(message, data)
 
     def call_message(self, call: Mapping[str, Any], body: bytes) -> dict[str, Any]:
-        given: dict[str, Any] = {"json": True}
-        kind = media_type(call["content_type"])
-        if not (body and is_json(kind)):
+        argument_spec: dict[str, Any] = {"json": True}
+        body_type = media_type(call["content_type"])
+        if not (body and is_json(body_type)):
             try:
                 value = argument(call, body, _ANYTHING)
-                given = {"json": None, "files": []}
-                if kind == MULTIPART and isinstance(value, dict):
-                    given = {"files": _files(value), "form": "multipart"}
-                elif value is body and kind == FORM:
+                argument_spec = {"json": None, "files": []}
+                if body_type == MULTIPART and isinstance(value, dict):
+                    argument_spec = {"files": _files(value), "form": "multipart"}
+                elif value is body and body_type == FORM:
                     value = forms.flags(body) or body
-                    given["form"] = "flags"
+                    argument_spec["form"] = "flags"
                 if value is not body:
-                    given["json"] = fast_json.dumps(value).decode()
+                    argument_spec["json"] = fast_json.dumps(value).decode()
             except ValueError as error:
-                given = {"refused": str(error)}
+                argument_spec = {"refused": str(error)}
         http = request_of(call)
         return {
             "directory": os.getcwd(),  # noqa: PTH109 - pathlib costs 5 ms of the start
-            "given": {**given, "isRequest": bool(call.get("http"))},
+            "given": {**argument_spec, "isRequest": bool(call.get("http"))},
             "timeoutMs": time_limit_ms(call),
             "request": {
                 **http,
@@ -159,14 +159,16 @@ def _files(fields: dict[str, Any]) -> list[dict[str, Any]]:
     """Remove the files from a form's fields. Return their positions in the fields and the body."""
     from funker_runtime.codec.multipart import File
 
-    found = []
+    files = []
     for field, value in fields.items():
         values = value if isinstance(value, list) else [value]
         for index, file in enumerate(values):
             if isinstance(file, File):
-                place = {"field": field, "index": index if values is value else None}
+                position = {"field": field, "index": index if values is value else None}
                 span = {"start": file.start, "end": file.start + len(file)}
-                found.append({**place, **span, "name": file.name, "contentType": file.content_type})
+                files.append(
+                    {**position, **span, "name": file.name, "contentType": file.content_type}
+                )
                 values[index] = None
         fields[field] = value if values is value else values[0]
-    return found
+    return files

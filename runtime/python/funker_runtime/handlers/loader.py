@@ -29,7 +29,7 @@ def load(name: str) -> Handler:
     if os.path.isdir("src"):  # noqa: PTH112 - a project may have its package there
         sys.path.append(os.path.join(cwd, "src"))  # noqa: PTH118
     try:
-        found: Any = importlib.import_module(module_name)
+        target: Any = importlib.import_module(module_name)
     except ModuleNotFoundError as error:
         if error.name is None or not f"{module_name}.".startswith(f"{error.name}."):
             raise
@@ -37,15 +37,15 @@ def load(name: str) -> Handler:
             f"handler {name!r}: there is no module {error.name!r} in {cwd}"
         ) from None
     # This module is loaded only if the handler's module uses `funker.subscriber`.
-    events = sys.modules.get("funker_runtime.sdk.subscribers")
-    has_subscribers = events is not None and bool(events.registered)
-    for part in path.split("."):
-        if not hasattr(found, part):
+    subscribers = sys.modules.get("funker_runtime.sdk.subscribers")
+    has_subscribers = subscribers is not None and bool(subscribers.registered)
+    for attribute in path.split("."):
+        if not hasattr(target, attribute):
             if has_subscribers and name == DEFAULT_HANDLER:
-                return events.EventHandler(None)  # type: ignore[no-any-return, union-attr]
+                return subscribers.EventHandler(None)  # type: ignore[no-any-return, union-attr]
             raise HandlerError(f"handler {name!r}: {module_name} has no {path!r}")
-        found = getattr(found, part)
-    if not callable(found):
-        raise HandlerError(f"handler {name!r} is a {type(found).__name__}, not callable")
-    handler = prepared(found)
-    return events.EventHandler(handler) if has_subscribers else handler  # type: ignore[union-attr]
+        target = getattr(target, attribute)
+    if not callable(target):
+        raise HandlerError(f"handler {name!r} is a {type(target).__name__}, not callable")
+    handler = prepared(target)
+    return subscribers.EventHandler(handler) if has_subscribers else handler  # type: ignore[union-attr]

@@ -98,62 +98,68 @@ class Program(RawHandler):
         self._has_headers = _is_set_to("FUNKER_STDOUT", "cgi")
         self._is_ahead = _is_set_to("FUNKER_START", "ahead")
         self._directory = _directory(os.environ.get("FUNKER_WORKDIR", ""))
-        leaves = settings.isolation == "process" and not self._directory
-        self._command = [command[0], *(map(located, command[1:]) if leaves else command[1:])]
+        runs_elsewhere = settings.isolation == "process" and not self._directory
+        self._command = [
+            command[0],
+            *(map(located, command[1:]) if runs_elsewhere else command[1:]),
+        ]
         self._waiting: Running | None = None
 
     def start(self) -> None:
         if self._is_ahead:
-            given, stdin = os.pipe()
-            self._waiting = self._spawn(given, {}, stdin)
+            child_stdin, stdin = os.pipe()
+            self._waiting = self._spawn(child_stdin, {}, stdin)
 
     def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
         """Raises `ExitStatus` or `NotStarted`. A signal that kills the program kills this worker."""
         if self._takes_json and "source" not in call:
             call, body = _as_json(call, body)
         pid, out = self._begin(call, body)
-        delivery: Delivery | None = None
-        parts: list[bytes] = []
+        writer: Delivery | None = None
+        chunks: list[bytes] = []
         size = 0
         head: dict[str, Any] | None = None
-        beginning = b""
+        header_bytes = b""
         try:
             for written in _output_of(out, pid):
-                part = written
+                chunk = written
                 if self._has_headers and head is None:
-                    beginning += part
-                    if (found := cgi.split(beginning)) is None:
+                    header_bytes += chunk
+                    if (parsed := cgi.split(header_bytes)) is None:
                         continue
-                    head, part = found
+                    head, chunk = parsed
                 if call.get("stream") and ("http" not in call or os.environ.get(STREAM) == "1"):
-                    if delivery is None:
+                    if writer is None:
                         from funker_runtime.codec.result_stream import Delivery
 
-                        kind = self._content_type or type_of_beginning(part)
-                        delivery = Delivery(call, head or {"content_type": kind})
-                    delivery.write(part)
+                        content_type = self._content_type or type_of_beginning(chunk)
+                        writer = Delivery(call, head or {"content_type": content_type})
+                    writer.write(chunk)
                     continue
-                parts.append(part)
-                size += len(part)
+                chunks.append(chunk)
+                size += len(chunk)
                 if size > self._max_body:  # the main process reports the error
                     with contextlib.suppress(ProcessLookupError):
                         os.kill(pid, signal.SIGKILL)
-                    return {"content_type": BYTES}, b"".join(parts)
+                    return {"content_type": BYTES}, b"".join(chunks)
         finally:
             os.close(out)
         _, status = os.waitpid(pid, 0)
-        answer = b"".join(parts) if head else beginning + b"".join(parts)
+        output = b"".join(chunks) if head else header_bytes + b"".join(chunks)
         if status:  # include stdout in the error's output
-            os.write(2, answer[-REPORTED:])  # after the program's own stderr
+            os.write(2, output[-REPORTED:])  # after the program's own stderr
         if os.WIFSIGNALED(status):
             end_like(status)
-        ended = delivery.end() if delivery is not None else None
+        streamed_result = writer.end() if writer is not None else None
         if code := os.WEXITSTATUS(status):
             raise ExitStatus(f"{self._command[0]} exited with status {code}")
         if self._has_headers and head is None:
             message = "its output has to begin with headers, and an empty line after them"
             raise permanent(ValueError(message))
-        return ended or (head or {"content_type": self._content_type or guess_type(answer)}, answer)
+        return streamed_result or (
+            head or {"content_type": self._content_type or guess_type(output)},
+            output,
+        )
 
     def reads_stream(self, _content_type: str) -> bool:
         return True
@@ -163,13 +169,13 @@ class Program(RawHandler):
         running = self._waiting
         self._waiting = None
         if running is None and "source" not in call:
-            given = linux.anonymous_file(body)
-            os.lseek(given, 0, os.SEEK_SET)
-            return self._spawn(given, _variables(call))[:2]
+            child_stdin = linux.anonymous_file(body)
+            os.lseek(child_stdin, 0, os.SEEK_SET)
+            return self._spawn(child_stdin, _variables(call))[:2]
         if running is None:
-            given, stdin = os.pipe()
+            child_stdin, stdin = os.pipe()
             try:
-                running = self._spawn(given, _variables(call), stdin)
+                running = self._spawn(child_stdin, _variables(call), stdin)
             except NotStarted:
                 os.close(call["source"])
                 raise
@@ -179,9 +185,9 @@ class Program(RawHandler):
         threading.Thread(target=_write_body, args=arguments, daemon=True).start()
         return running[:2]
 
-    def _spawn(self, given: int, variables: Mapping[str, str], stdin: int = -1) -> Running:
+    def _spawn(self, child_stdin: int, variables: Mapping[str, str], stdin: int = -1) -> Running:
         """Start the program, which reads `child_stdin`. `stdin` is that pipe's write end, if any."""
-        out, theirs = os.pipe()
+        out, child_stdout = os.pipe()
         if self._directory:  # safe, because this process runs no other call
             os.chdir(self._directory)
         try:
@@ -189,24 +195,27 @@ class Program(RawHandler):
                 self._path,
                 self._command,
                 {**os.environ, **variables},
-                file_actions=[(os.POSIX_SPAWN_DUP2, given, 0), (os.POSIX_SPAWN_DUP2, theirs, 1)],
+                file_actions=[
+                    (os.POSIX_SPAWN_DUP2, child_stdin, 0),
+                    (os.POSIX_SPAWN_DUP2, child_stdout, 1),
+                ],
                 setsigdef=[signal.SIGPIPE, signal.SIGXFSZ],  # Python ignores them
             )
         except OSError as error:
             for fd in (out, stdin):
                 if fd >= 0:
                     os.close(fd)
-            why = error.strerror
+            reason = error.strerror
             if error.errno == errno.ENOEXEC:
-                why = "it is no program of this machine, nor does it begin with #!"
-            raise NotStarted(f"{self._path} can't be run: {why}") from None
+                reason = "it is no program of this machine, nor does it begin with #!"
+            raise NotStarted(f"{self._path} can't be run: {reason}") from None
         finally:
-            os.close(given)
-            os.close(theirs)
+            os.close(child_stdin)
+            os.close(child_stdout)
         return Running(pid, out, stdin)
 
 
-def _write_body(call: Mapping[str, Any], body: bytes, pipe: int, program: int) -> None:
+def _write_body(call: Mapping[str, Any], body: bytes, pipe: int, pidfd: int) -> None:
     """Write a body to a running program's stdin. If the upload is aborted, kill the program.
 
     `pidfd` identifies the program, whose pid may have been reused by then.
@@ -223,25 +232,26 @@ def _write_body(call: Mapping[str, Any], body: bytes, pipe: int, program: int) -
         pass  # the program has closed its stdin
     except request_stream.BrokenOff:  # kill the program before it sees EOF
         with contextlib.suppress(ProcessLookupError):  # it exited without reading the whole body
-            signal.pidfd_send_signal(program, signal.SIGKILL)
+            signal.pidfd_send_signal(pidfd, signal.SIGKILL)
             print("funker: the body broke off", file=sys.stderr)
     finally:
         os.close(pipe)
-        os.close(program)
+        os.close(pidfd)
 
 
 def _output_of(out: int, pid: int) -> Iterator[bytes]:
     """Yield a program's output until it exits, even if its children keep the pipe open."""
-    watch = linux.death_watch(pid)
+    exit_fd = linux.death_watch(pid)
     poller = select.poll()
-    for fd in (out, watch):
+    for fd in (out, exit_fd):
         poller.register(fd, select.POLLIN)
     os.set_blocking(out, False)
-    ended = dead = False
+    ended = False
+    dead = False
     try:
         while not (dead and ended):
             ready = {fd for fd, _ in poller.poll(None if not dead else 0)}
-            dead = dead or watch in ready
+            dead = dead or exit_fd in ready
             if out in ready and not ended:
                 with contextlib.suppress(BlockingIOError):
                     if data := os.read(out, CHUNK):
@@ -252,14 +262,14 @@ def _output_of(out: int, pid: int) -> Iterator[bytes]:
             elif dead:
                 ended = True
     finally:
-        os.close(watch)
+        os.close(exit_fd)
 
 
-def _is_set_to(variable: str, other: str) -> bool:
+def _is_set_to(variable: str, expected: str) -> bool:
     """Return whether `variable` is `expected`. Raises `HandlerError` for another nonempty value."""
-    if (value := os.environ.get(variable, "")) not in ("", other):
-        raise HandlerError(f"{variable}={value!r}: expected {other}, or nothing")
-    return value == other
+    if (value := os.environ.get(variable, "")) not in ("", expected):
+        raise HandlerError(f"{variable}={value!r}: expected {expected}, or nothing")
+    return value == expected
 
 
 def _directory(name: str) -> str:
@@ -290,25 +300,25 @@ def _as_json(call: Mapping[str, Any], body: bytes) -> tuple[Mapping[str, Any], b
 def _file(file: Any) -> dict[str, str]:
     from base64 import b64encode
 
-    described = {"name": file.name, "contentType": file.content_type}
-    return {**described, "base64": b64encode(file).decode()}
+    metadata = {"name": file.name, "contentType": file.content_type}
+    return {**metadata, "base64": b64encode(file).decode()}
 
 
 def _variables(call: Mapping[str, Any]) -> dict[str, str]:
-    found = {
+    variables = {
         f"FUNKER_CALL_{name.upper()}": value
         for name, value in call.items()
         if name not in _HIDDEN and value not in (None, "")
     }
     http = request_of(call)
     for name, value in http["headers"]:
-        variable = "_".join(["Http", *(part.capitalize() for part in name.split("-"))])
+        variable = "_".join(["Http", *(word.capitalize() for word in name.split("-"))])
         if variable != "Http_Proxy":  # libraries would take it for a proxy setting (httpoxy)
-            found.setdefault(variable, as_text(name, value))
-    found |= {"Http_Method": http["method"], "Http_Path": _unquoted(http["path"])}
+            variables.setdefault(variable, as_text(name, value))
+    variables |= {"Http_Method": http["method"], "Http_Path": _unquoted(http["path"])}
     if http["query"]:
-        found["Http_Query"] = http["query"]
-    return {name: str(value).replace("\0", "") for name, value in found.items()}
+        variables["Http_Query"] = http["query"]
+    return {name: str(value).replace("\0", "") for name, value in variables.items()}
 
 
 def _unquoted(path: str) -> str:
@@ -323,12 +333,12 @@ def end_like(status: int) -> NoReturn:
     """Exit this worker with the exit code or signal in a child's `waitpid` status."""
     if not os.WIFSIGNALED(status):
         os._exit(os.WEXITSTATUS(status))
-    number = os.WTERMSIG(status)
+    signum = os.WTERMSIG(status)
     import resource  # to suppress a core dump of this process
 
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     with contextlib.suppress(OSError):  # SIGKILL has no handler to reset
-        signal.signal(number, signal.SIG_DFL)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
-    os.kill(os.getpid(), number)
-    os._exit(128 + number)
+        signal.signal(signum, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signum})
+    os.kill(os.getpid(), signum)
+    os._exit(128 + signum)

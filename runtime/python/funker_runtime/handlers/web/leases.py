@@ -26,9 +26,11 @@ if TYPE_CHECKING:
     from funker_runtime.settings import Settings
 
 HOST = "127.0.0.1"
-#: Seconds to wait for the router's name, and between two lookups. The swarm removes the name from
-#: DNS 2 s before a router stops, and adds it again when the next router has started.
-LOOKUP_TIMEOUT_S, LOOKUP_RETRY_S = 15.0, 0.1
+#: How long to keep trying to resolve the router's name. Swarm removes the name from DNS 2 s before
+#: a router stops, and restores it once the next router has started.
+LOOKUP_TIMEOUT_S = 15.0
+#: Delay between two lookups.
+LOOKUP_RETRY_S = 0.1
 
 
 class ServerVisits:
@@ -52,8 +54,8 @@ class ServerVisits:
         """Grant a lease, and block until the gateway releases it."""
         from funker_runtime.codec.result_stream import Delivery
 
-        delivery = Delivery(call, {"content_type": JSON})
-        me = threading.get_ident()
+        writer = Delivery(call, {"content_type": JSON})
+        thread_id = threading.get_ident()
         host = HOST
         port = self._port
         key = ""
@@ -63,19 +65,19 @@ class ServerVisits:
             port = self._door.port
             key = os.urandom(16).hex()
             self._door.keys.add(key.encode())
-        with socket.socket(fileno=call["source"]) as until:
-            self._sockets[me] = until
+        with socket.socket(fileno=call["source"]) as body_socket:
+            self._sockets[thread_id] = body_socket
             try:
-                terms = {"host": host, "port": port, "key": key, **self._terms}
-                terms["caller"] = call.get("caller", "")
-                delivery.write(fast_json.dumps(terms))
+                grant = {"host": host, "port": port, "key": key, **self._terms}
+                grant["caller"] = call.get("caller", "")
+                writer.write(fast_json.dumps(grant))
                 with contextlib.suppress(ConnectionResetError):
-                    until.recv(1)
+                    body_socket.recv(1)
             finally:
-                self._sockets.pop(me, None)
+                self._sockets.pop(thread_id, None)
                 if self._door is not None:
                     self._door.keys.discard(key.encode())
-        return delivery.end()
+        return writer.end()
 
     def stop(self, thread: int) -> None:
         with contextlib.suppress(OSError, KeyError):
@@ -85,13 +87,13 @@ class ServerVisits:
 def _address_for(router: str) -> str:
     """Return this container's address on the network that the router and the gateways share."""
     host, _, port = router.removeprefix("tcp://").rpartition(":")
-    give_up = time.monotonic() + LOOKUP_TIMEOUT_S
+    deadline = time.monotonic() + LOOKUP_TIMEOUT_S
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         while True:
             try:
                 probe.connect((socket.gethostbyname(host), int(port)))  # sends nothing
                 return str(probe.getsockname()[0])
             except socket.gaierror as error:
-                if time.monotonic() > give_up:
+                if time.monotonic() > deadline:
                     raise OSError(f"can't resolve the router's name {host}: {error}") from None
             time.sleep(LOOKUP_RETRY_S)

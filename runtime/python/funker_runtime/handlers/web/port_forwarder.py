@@ -73,8 +73,8 @@ class _Side(asyncio.Protocol):
 class _Visitor(_Side):
     """The gateway's side, which must send a key first."""
 
-    def __init__(self, door: ServerDoor) -> None:
-        self._door = door
+    def __init__(self, forwarder: ServerDoor) -> None:
+        self._door = forwarder
         self._key = b""
         self._task: asyncio.Task[None] | None = None
 

@@ -13,15 +13,15 @@ _LISTENS = "0A"
 
 def may_be_ours(port: int) -> bool:
     """Return whether a process of this session listens on the port. True if unknown."""
-    wanted = {name for name, _, at in _listening() if at == port}
+    listeners = {name for name, _, listen_port in _listening() if listen_port == port}
     # If there are none, the tables are unreadable or belong to another network namespace.
-    return not wanted or any(name is None or name in wanted for name in _open_files())
+    return not listeners or any(name is None or name in listeners for name in _open_files())
 
 
 def our_addresses() -> list[tuple[str, int]]:
     """Return the hosts and ports on which processes of this session listen."""
-    ours = {*_open_files()}
-    return sorted({(host, port) for name, host, port in _listening() if name in ours})
+    open_files = {*_open_files()}
+    return sorted({(host, port) for name, host, port in _listening() if name in open_files})
 
 
 def _open_files() -> Iterator[str | None]:
@@ -54,5 +54,8 @@ def _listening() -> Iterator[tuple[str, str, int]]:
         for row in (row for row in rows if row[3] == _LISTENS):
             host, _, port = row[1].partition(":")
             # The kernel prints each 32-bit word in host byte order.
-            words = [struct.pack("I", int(host[at : at + 8], 16)) for at in range(0, len(host), 8)]
+            words = [
+                struct.pack("I", int(host[offset : offset + 8], 16))
+                for offset in range(0, len(host), 8)
+            ]
             yield f"socket:[{row[9]}]", socket.inet_ntop(family, b"".join(words)), int(port, 16)

@@ -119,16 +119,16 @@ class Server(CompanionProcess):
     def load(self) -> None:
         if self._is_loaded:
             return
-        look_at = time.monotonic() + SILENT_S
-        said = ""
+        diagnose_at = time.monotonic() + SILENT_S
+        diagnosis = ""
         while not self._is_healthy():
             self._pause()
-            if time.monotonic() >= look_at:
-                look_at += SILENT_S
-                before = said
-                said = why_silent(self._port, port_owner.our_addresses())
-                if said != before:
-                    print(f"funker: {said}", file=sys.stderr)
+            if time.monotonic() >= diagnose_at:
+                diagnose_at += SILENT_S
+                previous = diagnosis
+                diagnosis = why_silent(self._port, port_owner.our_addresses())
+                if diagnosis != previous:
+                    print(f"funker: {diagnosis}", file=sys.stderr)
         for url in _upstream():
             while not _listens(url):
                 self._pause()
@@ -145,12 +145,13 @@ class Server(CompanionProcess):
         http = request_of(call)
         target = f"{http['path']}?{http['query']}" if http["query"] else http["path"]
         headers = [pair for pair in http["headers"] if pair[0].lower() != "x-forwarded-user"]
-        headers += [["x-forwarded-user", call["caller"]]] if "caller" in call else []
+        if "caller" in call:
+            headers.append(["x-forwarded-user", call["caller"]])
         if trace := call.get("traceparent"):
-            others = [pair for pair in headers if pair[0] != "traceparent"]
-            headers = [*others, ["traceparent", trace]]
+            other_headers = [pair for pair in headers if pair[0] != "traceparent"]
+            headers = [*other_headers, ["traceparent", trace]]
         connection = self._take_connection()
-        ended = None
+        streamed_result = None
         sender = None
         try:
             if "source" in call:
@@ -161,10 +162,12 @@ class Server(CompanionProcess):
             self._wait(connection)
             response = connection.getresponse()
             if call.get("stream") and self._is_streamed(response, is_http="http" in call):
-                ended = _stream_answer(response, call)
-            answer = response.read(self._max_body + 1)
-            if response.length and len(answer) <= self._max_body:  # `read` ignores truncation
-                raise IncompleteRead(answer, response.length)
+                streamed_result = _stream_answer(response, call)
+            response_body = response.read(self._max_body + 1)
+            if (
+                response.length and len(response_body) <= self._max_body
+            ):  # `read` ignores truncation
+                raise IncompleteRead(response_body, response.length)
             if not response.isclosed() or response.status < 200:
                 connection.close()
             if sender is not None and not sender.is_done:  # it responded before the upload ended
@@ -184,9 +187,12 @@ class Server(CompanionProcess):
         if self._connections.pop(threading.get_ident(), None) and connection.sock is not None:
             self._unused.append((connection, time.monotonic()))
         if response.status >= 400 and "http" not in call:
-            page = whole_characters(answer[:_REPORTED]).decode(errors="replace").strip()
+            page = whole_characters(response_body[:_REPORTED]).decode(errors="replace").strip()
             raise ErrorStatus(f"the server answered with status {response.status}: {page}")
-        return ended or (_head(response, guess_type(answer), has_length=not answer), answer)
+        return streamed_result or (
+            _head(response, guess_type(response_body), has_length=not response_body),
+            response_body,
+        )
 
     def _is_streamed(self, response: HTTPResponse, *, is_http: bool) -> bool:
         """Return whether to stream the response, because its length is unknown or above the limit.
@@ -213,14 +219,14 @@ class Server(CompanionProcess):
     def _take_connection(self) -> HTTPConnection:
         """Return a connection for this thread. `http.client` reopens a closed one on use."""
         try:
-            connection, since = self._unused.pop()
+            connection, idle_since = self._unused.pop()
         except IndexError:
             connection = _connection(self._port)
         else:
             # An idle connection that is readable has been closed by the server. This must be
             # detected before sending: afterwards the server may have read the request, so a retry
             # would break at-most-once delivery.
-            if time.monotonic() >= since + KEPT_S:
+            if time.monotonic() >= idle_since + KEPT_S:
                 connection.close()
                 self._close_unused()
             elif connection.sock is None or _is_readable(connection.sock, 0):
@@ -245,11 +251,11 @@ class Server(CompanionProcess):
             connection = HTTPConnection(HOST, self._port, timeout=LOOK_S)
             with contextlib.closing(connection):
                 connection.request("GET", HEALTH)
-                is_well = connection.getresponse().status < 500
+                is_ok = connection.getresponse().status < 500
         except (HTTPException, OSError):
             return False
         # If the port is hard-coded in the app, the response may be from another replica's server.
-        return is_well and (self._is_loaded or port_owner.may_be_ours(self._port))
+        return is_ok and (self._is_loaded or port_owner.may_be_ours(self._port))
 
     def _pause(self) -> None:
         if self.wait_for(seconds=PAUSE_S):
@@ -267,23 +273,28 @@ class Server(CompanionProcess):
         self._close_unused()  # a graceful shutdown waits for open connections
         with contextlib.suppress(ProcessLookupError):
             os.kill(self._pid, _stop_signal(os.environ.get("FUNKER_STOP_SIGNAL", "")))
-            stays = self._settings.isolation == "none"
-            self.wait_for(seconds=STAYED_END_S if stays else END_S)
+            is_long_lived = self._settings.isolation == "none"
+            self.wait_for(seconds=STAYED_END_S if is_long_lived else END_S)
 
 
 def why_silent(port: int, addresses: Sequence[tuple[str, int]]) -> str:
     """Explain why the server isn't ready on `port`, given the addresses on which it listens."""
-    hosts = {host for host, at in addresses if at == port}
+    hosts = {host for host, listen_port in addresses if listen_port == port}
     if hosts & {HOST, "0.0.0.0", "::"}:  # noqa: S104
         return f"the server listens on port {port}, but {HEALTH} has no status below 500 yet."
-    silent = f"nothing answers on {HOST}:{port}"
+    message = f"nothing answers on {HOST}:{port}"
     if not addresses:
-        return f"{silent} yet. A server that is still starting has to listen on PORT when it is up."
-    found = (f"[{host}]:{at}" if ":" in host else f"{host}:{at}" for host, at in addresses)
-    silent += f", but the server listens on {', '.join(found)}"
+        return (
+            f"{message} yet. A server that is still starting has to listen on PORT when it is up."
+        )
+    listening = (
+        f"[{host}]:{listen_port}" if ":" in host else f"{host}:{listen_port}"
+        for host, listen_port in addresses
+    )
+    message += f", but the server listens on {', '.join(listening)}"
     if hosts:
-        return f"{silent}. The server has to listen on the address {HOST} or 0.0.0.0."
-    return f"{silent}. The server has to listen on the port that FUNKER_SERVER_PORT and PORT say."
+        return f"{message}. The server has to listen on the address {HOST} or 0.0.0.0."
+    return f"{message}. The server has to listen on the port that FUNKER_SERVER_PORT and PORT say."
 
 
 def _stop_signal(text: str) -> int:
@@ -318,12 +329,12 @@ def _response_class() -> type[HTTPResponse]:
 
 
 def _is_readable(sock: socket.socket, seconds: float) -> bool:
-    news = select.poll()
-    news.register(sock, select.POLLIN)
-    return bool(news.poll(seconds * 1000))
+    poller = select.poll()
+    poller.register(sock, select.POLLIN)
+    return bool(poller.poll(seconds * 1000))
 
 
-def _claim_port(wanted: int) -> tuple[int, socket.socket]:
+def _claim_port(preferred: int) -> tuple[int, socket.socket]:
     """Reserve the preferred port, or a free one if it is taken. Return the port and its lock.
 
     Replicas on one machine share its ports, and a server may take a long time to start listening.
@@ -331,12 +342,12 @@ def _claim_port(wanted: int) -> tuple[int, socket.socket]:
     socket releases the port.
     """
     claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-    for wish in (wanted, *[0] * _TRIES):
-        with contextlib.suppress(OSError), socket.create_server((HOST, wish)) as server:
+    for candidate in (preferred, *[0] * _TRIES):
+        with contextlib.suppress(OSError), socket.create_server((HOST, candidate)) as server:
             port = int(server.getsockname()[1])
             claim.bind(f"\0funker-port-{port}")
             return port, claim
-    return wanted, claim
+    return preferred, claim
 
 
 class _BodySender:
@@ -377,10 +388,10 @@ def _send(
 ) -> bool:
     """Send a request. With `body=None` the body follows later. Return whether it is chunked."""
     connection.putrequest(method, target, skip_host=True, skip_accept_encoding=True)
-    sent = [(name, value) for name, value in headers if name not in _HOP_BY_HOP]
-    if not any(name == "host" for name, _ in sent):
-        sent.append(("host", HOST))
-    for name, value in sent:
+    forwarded = [(name, value) for name, value in headers if name not in _HOP_BY_HOP]
+    if not any(name == "host" for name, _ in forwarded):
+        forwarded.append(("host", HOST))
+    for name, value in forwarded:
         connection.putheader(name, value)
     length = len(body) if body is not None else dict(headers).get("content-length")
     if length is None:
@@ -398,28 +409,30 @@ def _stream_answer(response: HTTPResponse, call: Mapping[str, Any]) -> Answer:
     from funker_runtime.codec.result_stream import Delivery
 
     data = response.read1(CHUNK)
-    delivery = Delivery(call, _head(response, type_of_beginning(data), has_length=True))
+    writer = Delivery(call, _head(response, type_of_beginning(data), has_length=True))
     try:
         while data:
-            delivery.write(data)
+            writer.write(data)
             data = response.read1(CHUNK)
     finally:
-        ended = delivery.end()
-    return ended
+        result = writer.end()
+    return result
 
 
-def _head(response: HTTPResponse, kind: str, *, has_length: bool) -> dict[str, Any]:
+def _head(response: HTTPResponse, default_type: str, *, has_length: bool) -> dict[str, Any]:
     """Return a result's head for a response, with `default_type` if it has no content type.
 
     `has_length` keeps `content-length`, for a streamed response or the response to a HEAD request.
     """
-    named = [(name.lower(), value) for name, value in response.getheaders()]
-    answered = {"content-length"} if has_length else set()
+    headers = [(name.lower(), value) for name, value in response.getheaders()]
+    preserved = {"content-length"} if has_length else set()
     return {
-        "content_type": response.getheader("content-type") or kind,
+        "content_type": response.getheader("content-type") or default_type,
         "http": {
             "status": response.status,
-            "headers": [(name, value) for name, value in named if name not in _LEFT_OUT - answered],
+            "headers": [
+                (name, value) for name, value in headers if name not in _LEFT_OUT - preserved
+            ],
         },
     }
 
