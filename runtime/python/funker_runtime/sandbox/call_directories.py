@@ -1,7 +1,7 @@
-"""Makes a directory for each call, and removes the directory with all contents afterwards.
+"""Creates a private directory for each call, and removes it recursively afterwards.
 
-An untouched directory is kept for another call: on a disk, making and removing a directory takes
-longer than everything else around a call.
+An untouched directory is reused for another call, because creating and removing a directory on disk
+takes longer than all other per-call overhead.
 """
 
 from __future__ import annotations
@@ -11,26 +11,27 @@ import os
 import time
 from collections.abc import Mapping
 
-# Runs in processes that should stay small: no pathlib, no shutil.
+# This runs in processes that should stay small, so it avoids pathlib and shutil.
 # ruff: noqa: PTH101, PTH102, PTH106, PTH112, PTH116, PTH117, PTH118
 
-#: The beginning of each directory's name; 16 hex digits follow.
+#: The prefix of each directory's name, which 16 hex digits follow.
 PREFIX = "funker-call-"
 _MODE = 0o700
+#: While removing a directory, the deadline is checked once per this many entries.
 _BATCH = 256
 
 
 def base(environ: Mapping[str, str]) -> str:
-    """Return the directory for temporary files: a valid TMPDIR, or /tmp."""
+    """Return the directory for temporary files: TMPDIR if it is valid, else /tmp."""
     chosen = environ.get("TMPDIR", "")
     return chosen if os.path.isabs(chosen) and os.path.isdir(chosen) else "/tmp"  # noqa: S108
 
 
 def make(base: str) -> str:
-    """Make an empty directory in `base`, closed to other users. Return the absolute path.
+    """Create an empty directory in `base` that other users can't access. Return its absolute path.
 
-    The directory lies directly in `base`. In a parent directory of the runtime's own, a call could
-    leave traces in the parent's mode, times and attributes. Raises `OSError`.
+    There is no intermediate directory owned by the runtime, because a call could leave traces in
+    its mode, timestamps and attributes. Raises `OSError`.
     """
     path = os.path.join(base, PREFIX + os.urandom(8).hex())
     os.mkdir(path, _MODE)
@@ -40,7 +41,7 @@ def make(base: str) -> str:
 class Directories:
     def __init__(self, base: str) -> None:
         self._base = base
-        #: The state of each new directory; None after a possible change by a call.
+        #: Each directory's state when it was created. None if a call may have changed it.
         self._new: dict[str, _State | None] = {}
         self._untouched: list[str] = []
 
@@ -53,7 +54,7 @@ class Directories:
         return path
 
     def give_back(self, path: str, until: float) -> bool:
-        """Keep or remove a directory after the call. Return False on failure. See `remove`."""
+        """Recycle or remove a directory after its call. Return False on failure. See `remove`."""
         if self._is_new(path):
             self._untouched.append(path)
             return True
@@ -63,9 +64,9 @@ class Directories:
         return True
 
     def renew(self, path: str) -> bool:
-        """Reset mode and times of the next call's directory. Return False on failure.
+        """Reset the mode and timestamps of the next call's directory. Return False on failure.
 
-        Another call may have changed them: Landlock doesn't cover modes and times.
+        Another call may have changed them, since Landlock doesn't cover modes and timestamps.
         """
         try:
             if self._new[path] == _state(path):
@@ -86,8 +87,8 @@ class Directories:
         return path in self._new
 
     def _is_new(self, path: str) -> bool:
-        # Programs can't set the time of the last change, so an old time proves that nothing
-        # changed. The time has steps of milliseconds: changes undone within the first step left no
+        # Programs can't set the ctime, so an unchanged ctime proves that nothing has changed. It
+        # advances in steps of milliseconds, and a change undone within the first step left no
         # trace.
         try:
             return self._new[path] == _state(path) and _is_empty(path)
@@ -95,8 +96,7 @@ class Directories:
             return False
 
 
-#: Mode, owner, group, links; times of the last access, the last change of contents, and the last
-#: change of anything, in nanoseconds.
+#: Mode, owner, group, link count, and atime, mtime and ctime in nanoseconds.
 _State = tuple[int, ...]
 
 
@@ -116,14 +116,14 @@ def _is_empty(path: str) -> bool:
 
 
 def remove(path: str, until: float) -> bool:
-    """Remove an unused directory and all contents. Return False on failure.
+    """Recursively remove a directory that is no longer in use. Return False on failure.
 
-    Never raises, and tries until `until` (time.monotonic()). Handles names of any bytes, files and
-    directories of any mode, and any depth: entries below the first level are moved up, so that no
-    path gets long and at most three descriptors are open.
+    Never raises, and stops at `deadline` (time.monotonic()). Handles any file names, any modes and
+    any depth: nested directories are moved to the top, so that paths stay short and at most three
+    descriptors are open.
     """
     try:
-        os.rmdir(path)  # most directories
+        os.rmdir(path)  # fast path: most directories are empty
         return True
     except FileNotFoundError:
         return True
@@ -144,9 +144,9 @@ def remove(path: str, until: float) -> bool:
 
 
 def _sweep(directory: int, top: int, until: float) -> bool:
-    """Remove the entries of a directory, or move them to the top. Return False for an empty one.
+    """Remove a directory's entries, or move them to `top`. Return False if it was already empty.
 
-    Raises `OSError` for an entry that stays, and `TimeoutError`.
+    Raises `OSError` if an entry can't be removed, and `TimeoutError` after the deadline.
     """
     found = 0
     with os.scandir(directory) as entries:

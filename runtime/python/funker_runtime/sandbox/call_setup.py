@@ -1,7 +1,6 @@
-"""Gives each call's process a directory, TMPDIR, HOME, stdin, limits and random numbers.
+"""Per-call setup: a directory, TMPDIR, HOME, stdin, resource limits and a fresh random seed.
 
-The supervisor calls `take` before each fork and `give_back` after the call. The worker calls
-`enter`.
+The supervisor calls `take` before each fork and `release` after the call. The worker calls `enter`.
 """
 
 from __future__ import annotations
@@ -14,12 +13,12 @@ from collections.abc import Mapping
 from funker_runtime import rlimits
 from funker_runtime.sandbox import call_directories, landlock, random_numbers, shared_memory
 
-#: Seconds to clean /dev/shm up after an earlier supervisor.
+#: Time limit for cleaning up what a previous supervisor left in /dev/shm.
 _CLEAR_S = 5.0
 
 
 class CallSetup:
-    """`residue` says what the sandbox enforces, and `listener` is for `process_priorities`."""
+    """`residue` is the sandbox status, and `listener` the descriptor for `process_priorities`."""
 
     def __init__(
         self,
@@ -34,10 +33,11 @@ class CallSetup:
         self._sandbox = sandbox
         self._limits = ulimits
         self._memory = memory
-        # Before `take` changes TMPDIR.
+        # Read TMPDIR before `take` changes it.
         self._directories = call_directories.Directories(call_directories.base(os.environ))
-        # The Landlock rules of each existing directory, and the last taken directory.
+        # The Landlock ruleset of each existing directory.
         self._rules: dict[str, int] = {}
+        # The directory that `take` returned last.
         self._directory = ""
         self._seeding = random_numbers.seeding()
 
@@ -49,7 +49,7 @@ class CallSetup:
     def take(self) -> str:
         """Return an empty directory, and prepare the next worker's environment.
 
-        Here and not in the worker: after a fork, each newly touched page of memory is copied.
+        This runs in the supervisor, because a forked worker would copy each page that it touches.
         Raises `OSError`.
         """
         self._directory = directory = self._directories.take()
@@ -58,7 +58,8 @@ class CallSetup:
             os.environ[name] = directory
         if "tempfile" in sys.modules:
             sys.modules["tempfile"].__dict__["tempdir"] = None  # forget the cached directory
-        # Open stdin anew for each worker: processes share the flags of an inherited descriptor.
+        # Reopen stdin for each worker, because processes share the flags of an inherited
+        # descriptor.
         stdin = os.open(os.devnull, os.O_RDONLY)
         os.dup2(stdin, 0)
         os.close(stdin)
@@ -67,9 +68,9 @@ class CallSetup:
         return directory
 
     def enter(self) -> None:
-        """Restrict this process for good: only the last taken directory stays writable.
+        """Irreversibly restrict this process, so that only the latest directory stays writable.
 
-        Call this with one thread. Raises `OSError`.
+        The process must be single-threaded. Raises `OSError`.
         """
         if self._limits:
             rlimits.impose(self._limits)
@@ -83,13 +84,13 @@ class CallSetup:
             seed()
 
     def clear_memory(self, until: float) -> bool:
-        """Remove files of the slot's last call from /dev/shm. Return False on failure."""
+        """Remove the last call's files from /dev/shm. Return False on failure."""
         return self._memory is None or self._memory.clear(until)
 
     def give_back(self, directory: str, until: float) -> bool:
-        """Empty a directory after the call. Return False on failure.
+        """Recycle or remove a directory after its call. Return False on failure.
 
-        Tries until `until` (time.monotonic()).
+        Stops at `deadline` (time.monotonic()).
         """
         gone = self._directories.give_back(directory, until)
         if directory not in self._directories and directory in self._rules:
@@ -97,7 +98,7 @@ class CallSetup:
         return gone
 
     def renew(self, directory: str) -> bool:
-        """Undo changes of the last call to the next call's directory. Return False on failure."""
+        """Undo the last call's changes to the next call's directory. Return False on failure."""
         return self._directories.renew(directory)
 
     def close(self, until: float) -> None:

@@ -1,8 +1,8 @@
-"""Gives up root's powers over the machine, if the runtime runs as root.
+"""Drops Linux capabilities if the runtime runs as root.
 
-Power over other users' files and processes stays: programs for root rely on this. All other powers
-with lasting effects go: over the clock, the host name, mounts, kernel modules, the network's setup,
-and limits of other processes.
+Capabilities over other users' files and processes are kept, because programs written for root rely
+on them. All others with lasting effects are dropped: those over the clock, the host name, mounts,
+kernel modules, the network configuration and other processes' limits.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ _VERSION_3 = 0x20080522
 
 
 def keep(numbers: Iterable[int]) -> None:
-    """Give up all capabilities except `numbers`. Raises `OSError`.
+    """Drop all capabilities except `numbers`. Raises `OSError`.
 
-    With no_new_privs, child processes can't regain any.
+    With no_new_privs, child processes can't regain them.
     """
     libc = ctypes.CDLL(None, use_errno=True)
     header = struct.pack("=Ii", _VERSION_3, 0)
-    # Twice effective, permitted, inheritable: the lower and the upper 32 bits.
+    # The effective, permitted and inheritable sets: first the lower 32 bits, then the upper.
     data = ctypes.create_string_buffer(24)
     if libc.capget(header, data) != 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

@@ -1,7 +1,7 @@
-"""Cleans up after a call: ends the call's processes, and removes the call's files.
+"""Cleans up after a call: kills its processes and removes its files.
 
-A slot's supervisor adopts orphans (`linux.adopt_orphans`), and runs one call at a time. So all
-unknown descendants belong to the last call.
+A slot's supervisor is a child subreaper (`linux.adopt_orphans`) and runs one call at a time, so all
+of its unknown descendants belong to the last call.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from funker_runtime import linux
 if TYPE_CHECKING:
     from funker_runtime.sandbox.call_setup import CallSetup
 
-#: Seconds until the next look at processes that don't die: they may have started others.
+#: Maximum time between scans while killed processes are still alive. They may have forked others.
 _ROUND_S = 0.02
 
 
 def clean(
     setup: CallSetup, worker: int, directory: str, keep: Mapping[int, str], until: float
 ) -> str:
-    """Clean up after a worker. Return the remains in words, or an empty string.
+    """Clean up after a worker. Return a description of what couldn't be removed, or "".
 
-    `worker` is dead but not reaped, neither before nor here, so that no other process gets the
-    number. `keep` maps other children to their directories: these children stay, and the
-    directories are reset. Never raises, and tries until `until` (time.monotonic()).
+    `worker` has exited but must not have been reaped, and isn't reaped here, so that its pid can't
+    be reused. `keep` maps other children to their directories. Those children are spared, and their
+    directories are reset. Never raises, and stops at `deadline` (time.monotonic()).
     """
-    # All at once: between two separate kills a process can start another.
+    # Kill the group atomically: between separate kills, a process could fork another.
     _kill_group(worker)
     left = []
     if alive := end({worker, *keep}, until):
@@ -46,17 +46,18 @@ def clean(
 
 
 def end(keep: Collection[int], until: float) -> int:
-    """Kill and reap all children except `keep`, with all descendants.
+    """Kill and reap all children except `keep`, along with their descendants.
 
-    Return the number of survivors after `until`.
+    Return the number of children that are still alive at `deadline`.
     """
     me = os.getpid()
     before: list[int] = []
     while strangers := [pid for pid in _own_children() if pid not in keep]:
         living = [pid for pid in strangers if not _is_dead(pid)]
         if not living and strangers == before:
-            # No process died between the two looks, so no orphan arrived. The dead are reaped only
-            # now: by counting for process limits, they kept the living from starting more.
+            # No process died between the two scans, so no orphan was adopted. Zombies are reaped
+            # only now, because they count against process limits and so keep the others from
+            # forking.
             for pid in strangers:
                 with contextlib.suppress(ChildProcessError):
                     os.waitpid(pid, os.WNOHANG)
@@ -76,13 +77,13 @@ def end(keep: Collection[int], until: float) -> int:
 
 
 def _kill_group(leader: int) -> None:
-    # No other group gets the number before the leader is reaped.
+    # The group id can't be reused until the leader is reaped.
     with contextlib.suppress(OSError):
         os.killpg(leader, signal.SIGKILL)
 
 
 def _kill(pid: int, parent: int) -> None:
-    """Kill a process if it is a child of `parent`. Otherwise another process has got the number."""
+    """Kill a process if it is still a child of `parent`. Otherwise its pid has been reused."""
     with contextlib.suppress(OSError):
         fd = os.pidfd_open(pid)
         try:
@@ -93,7 +94,7 @@ def _kill(pid: int, parent: int) -> None:
 
 
 def _is_dead(pid: int) -> bool:
-    """Return whether a child has ended, without reaping."""
+    """Return whether a child has exited, without reaping it."""
     try:
         return os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
     except ChildProcessError:
@@ -101,7 +102,7 @@ def _is_dead(pid: int) -> bool:
 
 
 def _await(pid: int) -> None:
-    """Wait briefly for a child's death."""
+    """Wait briefly for a child to exit."""
     fd = linux.death_watch(pid)
     try:
         select.select([fd], [], [], _ROUND_S)
@@ -110,7 +111,7 @@ def _await(pid: int) -> None:
 
 
 def _descendants(pid: int) -> Iterator[tuple[int, int]]:
-    """Yield all descendants of a process, each with the parent."""
+    """Yield (pid, parent's pid) for each descendant of a process."""
     parents = [pid]
     while parents:
         parent = parents.pop()
@@ -120,7 +121,7 @@ def _descendants(pid: int) -> Iterator[tuple[int, int]]:
 
 
 def _own_children() -> list[int]:
-    """Return the children of this process. It has one thread, and only this thread reaps them."""
+    """Return this process's children. Reliable because its only thread is the one reaping them."""
     try:
         fd = os.open("/proc/thread-self/children", os.O_RDONLY)
     except OSError:

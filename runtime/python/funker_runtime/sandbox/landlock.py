@@ -1,11 +1,11 @@
 """Landlock, the kernel's sandbox for unprivileged processes.
 
 https://docs.kernel.org/userspace-api/landlock.html. Landlock denies all handled operations, except
-where a rule allows them. Restrictions are final, and children inherit them. `Sandbox` handles
-writing, and `hiding` handles reading. Later ABI versions of the kernel handle more:
+where a rule allows them. Restrictions are irreversible, and children inherit them. `Sandbox`
+restricts writing, and `ruleset_hiding` restricts reading. Later ABI versions cover more:
 
     1   5.13   writing, creating and removing files
-    2   5.19   moving files between directories (in 1 always denied)
+    2   5.19   moving files between directories (always denied in version 1)
     3   6.2    truncating
     6   6.12   abstract Unix sockets and signals stay inside the sandbox
 
@@ -39,28 +39,28 @@ _TRUNCATE = 1 << 14
 _SCOPE_ABSTRACT_SOCKETS = 1 << 0
 _SCOPE_SIGNALS = 1 << 1
 
-#: The first ABI without the gaps in `lacking`.
+#: The first ABI version that has none of the gaps that `describe_gaps` reports.
 WHOLE = 6
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _syscall = _libc.syscall
 _syscall.restype = ctypes.c_long
-# The kernel takes numbers and pointers alike, so one signature is enough. Without any, each
-# argument would need a conversion.
+# The kernel takes integers and pointers alike, so one signature fits all calls. Without `argtypes`,
+# each argument would need an explicit conversion.
 _syscall.argtypes = (ctypes.c_long, *[ctypes.c_void_p] * 4)
 
 
 def abi() -> int:
     """Return the kernel's ABI version.
 
-    Raises `OSError`: ENOSYS (not built in), EOPNOTSUPP (not enabled), EPERM (a container's filter
-    denies the call).
+    Raises `OSError`: ENOSYS (not built in), EOPNOTSUPP (not enabled) or EPERM (denied by the
+    container's seccomp profile).
     """
     return _call(_CREATE_RULESET, 0, 0, _CREATE_RULESET_VERSION)
 
 
 def lacking(abi: int) -> str:
-    """Return the gaps of this ABI, compared to later ones, or ""."""
+    """Describe what this ABI version can't enforce, or return "" if it enforces everything."""
     gaps = []
     if abi < 3:
         gaps.append("files can be truncated")
@@ -70,7 +70,7 @@ def lacking(abi: int) -> str:
 
 
 class Sandbox:
-    """Rules for processes with one writable directory each, and the `shared` paths."""
+    """Builds rulesets that allow writing only to one directory and to the `shared` paths."""
 
     def __init__(self, abi: int, shared: Sequence[str] = ()) -> None:
         writes = _WRITE_FILE | _REMOVE_DIR | _REMOVE_FILE | _MAKE_ANYTHING
@@ -89,7 +89,7 @@ class Sandbox:
         self._shared = [(path, writes if os.path.isdir(path) else file_writes) for path in shared]
 
     def rules(self, directory: str) -> int:
-        """Return a descriptor with the rules for `restrict`. Raises `OSError`."""
+        """Return the descriptor of a ruleset for `restrict`. Raises `OSError`."""
         size = len(self._attributes)
         ruleset = _call(_CREATE_RULESET, self._attributes, size)
         try:
@@ -103,16 +103,17 @@ class Sandbox:
 
 
 def hiding(hidden: str) -> int:
-    """Return rules that allow to read any file but those at this path. Raises `OSError`.
+    """Return a ruleset that allows reading every file except those under `hidden`.
 
-    Rules can only allow. So everything beside the path and beside its parents gets a rule.
+    Landlock has only allow rules, so each sibling of the path and of its ancestors gets one. Raises
+    `OSError`.
     """
     handled = _READ_FILE | (_REFER if abi() >= 2 else 0)
     ruleset = _call(_CREATE_RULESET, struct.pack("=Q", handled), 8)
     while (parent := os.path.dirname(hidden)) != hidden:  # noqa: PTH120
         for entry in os.scandir(parent):
             if entry.path != hidden and not entry.is_symlink():
-                with contextlib.suppress(OSError):  # the entry has just gone
+                with contextlib.suppress(OSError):  # the entry was just removed
                     _allow(ruleset, entry.path, handled if entry.is_dir() else _READ_FILE)
         hidden = parent
     return ruleset

@@ -1,4 +1,4 @@
-"""Keeps a function with `--no-internet` from all sockets, and its calls from its key."""
+"""Implements `--no-internet`: denies a function sockets, and hides its key from its calls."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ if TYPE_CHECKING:
     from funker_runtime.invocation.handler import Handler
     from funker_runtime.settings import Settings
 
-#: Landlock's rules without the key, for each call. Empty: there is no key, or no Landlock.
+#: The Landlock ruleset that hides the key file. Empty if there is no key or no Landlock.
 _rules: list[int] = []
 
 
 def load(find: Callable[[Settings], Handler], settings: Settings) -> Handler:
-    """Restrict this process for good, and load the handler. Raises `SettingError`."""
+    """Irreversibly restrict this process, then load the handler. Raises `SettingError`."""
     try:
         seccomp.forbid_sockets()
     except (OSError, KeyError) as error:
@@ -38,18 +38,18 @@ def load(find: Callable[[Settings], Handler], settings: Settings) -> Handler:
 
 
 def _default_to_fork() -> None:
-    """Replace `forkserver`, the default start method of `multiprocessing`: it needs a socket."""
+    """Make `multiprocessing` default to `fork`, because `forkserver` needs a socket."""
     import multiprocessing
 
-    # After `set_start_method` here, the handler's own call of that function would fail.
+    # Calling `set_start_method` here would make the handler's own call to it fail.
     default: Any = multiprocessing.context._default_context
     default._default_context = multiprocessing.get_context("fork")
 
 
 def hide_key() -> None:
-    """Keep this process from the key's file, and from the memory of the front, which has the key.
+    """Deny this process access to the key file and to the main process's memory, which has the key.
 
-    Not for the zygote, because Landlock forbids mounts.
+    The zygote must not call this, because Landlock forbids mounts.
     """
     while _rules:
         landlock.restrict(rules := _rules.pop())

@@ -1,7 +1,7 @@
-"""Mounts for a process and its children alone.
+"""Mounts in a private mount namespace, visible only to a process and its children.
 
-Root may make them, and on some machines other users, in a user namespace. There, other users' files
-seem to belong to the user `nobody`.
+Root can create them. On some machines other users can too, inside a user namespace, where other
+users' files appear to belong to `nobody`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _SLAVE = 0x80000
 
 
 def memory(directory: str) -> bool:
-    """Mount an empty directory in memory. Return False on failure."""
+    """Mount an empty tmpfs on `directory`. Return False on failure."""
     with _namespace() as libc:
         flags = _NOSUID | _NODEV | _NOEXEC
         return libc is not None and not libc.mount(
@@ -44,13 +44,13 @@ def read_only(directory: str) -> bool:
             or libc.mount(None, name, None, _REMOUNT | _BIND | _RDONLY, None)
         ):
             return False
-        os.chdir(directory)  # the directory beneath the mount would stay writable
+        os.chdir(directory)  # otherwise the cwd would remain the writable directory under the mount
         return True
 
 
 @contextlib.contextmanager
 def _namespace() -> Iterator[ctypes.CDLL | None]:
-    """Yield the C library for mounting; None if the machine forbids mounts."""
+    """Enter a new mount namespace and yield the C library, or None if mounts are forbidden."""
     libc = ctypes.CDLL(None, use_errno=True)
     user = os.geteuid()
     group = os.getegid()
@@ -63,7 +63,7 @@ def _namespace() -> Iterator[ctypes.CDLL | None]:
             for name, text in {"setgroups": "deny", **maps}.items():
                 with open(f"/proc/self/{name}", "w") as file:
                     file.write(text)
-        # Mounts made here must not spread.
+        # Keep mounts made here from propagating to the host.
         is_own = libc.mount(None, b"/", None, _REC | _SLAVE, None) == 0
     except OSError:
         is_own = False

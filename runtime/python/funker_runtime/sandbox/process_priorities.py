@@ -1,9 +1,9 @@
-"""Lets a call change priority, CPUs and limits of its own processes only.
+"""Lets a call change the priority, CPU affinity and limits of its own processes only.
 
-A filter for system calls sees only numbers. When ZeroMQ, OpenMP or a database driver sets up
-threads, the C library names the thread, and the filter can't tell that number from another
-process's. So the kernel asks the owner of the filter's descriptor (seccomp_unotify(2)), and holds
-the system call until the answer.
+A seccomp filter sees only numbers. When ZeroMQ, OpenMP or a database driver configures a thread,
+the C library passes the thread's id, which the filter can't tell from another process's pid. The
+filter therefore defers to the main process with a user-space notification (seccomp_unotify(2)), and
+the kernel suspends the system call until the response.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ import struct
 
 from funker_runtime.sandbox.seccomp import PROCESS_SECOND
 
-#: The question: id, thread, flags; number, architecture and address of the system call, and six
-#: arguments.
+#: struct seccomp_notif: id, thread and flags, then the system call's number, architecture, address
+#: and six arguments.
 _QUESTION = struct.Struct("=QII iIQ6Q")
-#: The answer: the question's id, the system call's value and error, flags.
+#: struct seccomp_notif_resp: the notification's id, the return value, the error and flags.
 _ANSWER = struct.Struct("=QqiI")
 _RECEIVE = 0xC0502100
 _SEND = 0xC0182101
-#: Carry the system call out.
+#: SECCOMP_USER_NOTIF_FLAG_CONTINUE: let the kernel execute the system call.
 _CONTINUE = 1
 
 
 def judge(listener: int) -> None:
-    """Answer one question on the descriptor from `seccomp.install`."""
+    """Allow or deny one system call that is pending on the descriptor from `seccomp.install`."""
     question = bytearray(_QUESTION.size)
     try:
         fcntl.ioctl(listener, _RECEIVE, question)
@@ -37,7 +37,7 @@ def judge(listener: int) -> None:
         answer = _ANSWER.pack(id, 0, error, 0 if error else _CONTINUE)
         fcntl.ioctl(listener, _SEND, answer)
     except FileNotFoundError:
-        pass  # the asking process is dead
+        pass  # the calling process has died
 
 
 def _is_own(asker: int, other: int) -> bool:
@@ -45,4 +45,4 @@ def _is_own(asker: int, other: int) -> bool:
     try:
         return os.getsid(other) == os.getsid(asker)
     except (ProcessLookupError, OverflowError):
-        return True  # the process is gone, as the kernel will report
+        return True  # the process is gone, which the kernel will report

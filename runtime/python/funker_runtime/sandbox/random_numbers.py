@@ -1,6 +1,6 @@
-"""Gives each forked process its own random numbers, in libraries with one generator for a process.
+"""Reseeds libraries' global random number generators, so that forks don't repeat each other.
 
-Python seeds its own generator at each fork.
+Python's `random` module already reseeds itself after a fork.
 """
 
 from __future__ import annotations
@@ -8,10 +8,10 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 
-#: By module, the function that seeds the generator.
+#: By module, the name of the function that reseeds its generator.
 _SEED = {"numpy.random": "seed", "torch": "seed"}
 
 
 def seeding() -> list[Callable[[], object]]:
-    """Return what a new process has to call, for the modules that are imported now."""
+    """Return the functions that a fork must call, for the modules that are currently imported."""
     return [getattr(sys.modules[name], seed) for name, seed in _SEED.items() if name in sys.modules]

@@ -1,11 +1,11 @@
-"""Restricts the processes of `isolation: process`, and finds out how well that works: `residue`.
+"""Sets up the sandbox of `isolation: process`, and reports its status (`residue` in READY).
 
-    enforced         tested in a process: a call can write only to its own directory,
-    enforced: WHERE  and to the paths that all calls share
-    partial: WHY     this machine lacks something
-    off: WHY         without Landlock, a call can write wherever its user can
+    enforced         verified in a test process: a call can write only to its own directory
+    enforced: WHERE  the same, plus the paths that all calls share
+    partial: WHY     this machine lacks some feature
+    off: WHY         there is no Landlock, so a call can write wherever its user can
 
-docs/security.md lists what stays open even with `enforced`.
+docs/security.md lists what remains possible even with `enforced`.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ from funker_runtime.sandbox.call_setup import CallSetup
 # pathlib would cost 5 ms of the start.
 # ruff: noqa: PTH110, PTH118
 
-#: If memory runs out, the kernel kills a call before the process with the sockets. The processes
-#: that start workers inherit the score; among equals the kernel kills the largest.
+#: Makes the OOM killer choose a call before the main process. The zygote and the supervisors have
+#: the same score, but among equal scores the kernel kills the largest process.
 OOM_SCORE_ADJ = b"500"
 
-#: Seconds to remove the trial's directories.
+#: Time limit for removing the self-test's directories.
 _TRIAL_S = 5.0
 
 _PR_SET_NO_NEW_PRIVS = 38
@@ -49,10 +49,10 @@ def restrict(
     writable: Sequence[str] = (),
     memory: shared_memory.SharedMemory | None = None,
 ) -> CallSetup:
-    """Restrict this process for good, and test what the machine enforces.
+    """Irreversibly restrict this process, and test what the machine enforces.
 
-    Call this with one thread, in the process from which all workers descend, once the handler is
-    loaded. Calls may write to `writable`, to a container's mounts, and with `memory` to /dev/shm.
+    Call this in the single-threaded ancestor of all workers, once the handler has loaded. Calls may
+    write to `writable`, to a container's mounts and, if `memory` is given, to /dev/shm.
     Raises `SettingError` if a path in `writable` doesn't exist.
     """
     if not linux.LINUX:
@@ -98,7 +98,7 @@ _WITHOUT_LANDLOCK = {
 
 
 def _filter_system_calls() -> tuple[str, int]:
-    """Return what isn't filtered, or "", and the descriptor on which the kernel asks, or -1."""
+    """Install the seccomp filter. Return its gap or "", and its notification descriptor or -1."""
     if not seccomp.supported():
         return f"system calls can't be filtered on {os.uname().machine}", -1
     try:
@@ -110,7 +110,7 @@ def _filter_system_calls() -> tuple[str, int]:
 
 
 def _trial(sandbox: landlock.Sandbox) -> str:
-    """Have a sandboxed process try to write. Return why the sandbox doesn't hold, or ""."""
+    """Have a sandboxed process try to write. Return why the sandbox doesn't work, or ""."""
     base = call_directories.base(os.environ)
     inside = call_directories.make(base)
     outside = call_directories.make(base)
@@ -159,7 +159,8 @@ def _more_likely_out_of_memory() -> None:
 
 
 def _no_core_dumps() -> None:
-    # 1 and not 0: a core dump that the kernel pipes to a program ignores 0, but is left out with 1.
+    # A limit of 1 rather than 0: for core dumps piped to a program, the kernel ignores a limit of 0
+    # but treats 1 as disabled.
     _, hard = resource.getrlimit(resource.RLIMIT_CORE)
     one = 1 if hard != 0 else 0
     resource.setrlimit(resource.RLIMIT_CORE, (one, one))

@@ -1,18 +1,18 @@
-"""A filter for system calls that leave traces outside of files, where Landlock can't help.
+"""A seccomp filter for system calls that leave state outside of files, which Landlock can't stop.
 
-The filter answers like a kernel that lacks the call (ENOSYS, ENOTSUP, ENOTTY), which programs are
-ready for, or like one that denies permission (EPERM):
+The filter fails them like a kernel that lacks the feature (ENOSYS, ENOTSUP, ENOTTY), which programs
+are prepared for, or like one that denies permission (EPERM):
 
     shmget semget msgget mq_open     shared memory, semaphores and queues that outlive processes
-    add_key request_key keyctl       the user's keys in the kernel
-    setxattr removexattr …           attributes of files that the user owns, anywhere
-    ioctl FS_IOC_SETFLAGS …          flags of these files, and input to terminals (TIOCSTI)
+    add_key request_key keyctl       the user's kernel keyrings
+    setxattr removexattr …           extended attributes of any file that the user owns
+    ioctl FS_IOC_SETFLAGS …          flags of those files, and terminal input injection (TIOCSTI)
     io_uring_setup                   its operations bypass any filter
-    prlimit setpriority sched_set…   of other calls' processes (see `process_priorities`)
-    programs of another architecture their numbers mean something else
+    prlimit setpriority sched_set…   on other calls' processes (see `process_priorities`)
+    any call of another architecture whose system call numbers differ
 
-The filter is a program of classic BPF, seccomp(2). For system calls whose arguments don't matter,
-the kernel caches the answer, so that they cost nothing.
+The filter is a classic BPF program, see seccomp(2). The kernel caches the verdict for system calls
+whose arguments don't matter, so those have no overhead.
 """
 
 from __future__ import annotations
@@ -32,19 +32,23 @@ _NUMBER = 0
 _ARCHITECTURE = 4
 _ARGUMENTS = 16
 
+# Return values: SECCOMP_RET_ALLOW, SECCOMP_RET_ERRNO and SECCOMP_RET_USER_NOTIF.
 _ALLOW = 0x7FFF0000
 _ERRNO = 0x00050000
 _ASK = 0x7FC00000
 
-#: seccomp(2), with two flags: return a descriptor for the kernel's questions; and fail on kernels
-#: before 5.7, as some before 5.5 can't carry out calls after asking.
+#: The system call number of seccomp(2).
 _SECCOMP = {"x86_64": 317, "aarch64": 277}
 _SET_MODE_FILTER = 1
+#: Makes seccomp(2) return a descriptor for user-space notifications.
 _NEW_LISTENER = 1 << 3
+#: Passed only to make seccomp(2) fail on kernels before 5.7, because some before 5.5 can't continue
+#: a system call after a notification.
 _RECENT = 1 << 4
 
 #: AUDIT_ARCH of each supported machine.
 _ARCHITECTURES = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
+#: The system calls that always fail, by the error that they return.
 _REFUSED = {
     "x86_64": {
         errno.ENOSYS: (29, 64, 68, 240, 248, 249, 250, 425),
@@ -55,23 +59,24 @@ _REFUSED = {
         errno.ENOTSUP: (5, 6, 7, 14, 15, 16, 463, 466, 469),
     },
 }
-#: Calls whose first argument is a process, 0 for the caller: sched_setparam, _setscheduler,
-#: _setaffinity, _setattr.
+#: System calls whose first argument is a pid, or 0 for the caller: sched_setparam,
+#: sched_setscheduler, sched_setaffinity and sched_setattr.
 _SCHEDULING = {"x86_64": (142, 144, 203, 314), "aarch64": (118, 119, 122, 274)}
 _PRLIMIT = {"x86_64": 302, "aarch64": 261}
-#: setpriority and ioprio_set, with the value for "a process" in the first argument.
+#: setpriority and ioprio_set, each with the first argument that makes the second one a pid.
 _PRIORITIES = {"x86_64": ((141, 0), (251, 1)), "aarch64": ((140, 0), (30, 1))}
-#: System calls whose second argument is the process.
+#: System calls whose second argument is the pid.
 PROCESS_SECOND = frozenset(n for n, _ in _PRIORITIES.get(platform.machine(), ()))
 _IOCTL = {"x86_64": 16, "aarch64": 29}
-#: FS_IOC_SETFLAGS, the same for 32 bits, FS_IOC_FSSETXATTR, TIOCSTI.
+#: The ioctl requests to block: FS_IOC_SETFLAGS, its 32-bit variant, FS_IOC_FSSETXATTR and TIOCSTI.
 _REQUESTS = (0x40086602, 0x40046602, 0x401C5820, 0x5412)
 
-#: socketpair; and socket, connect, bind and io_uring_setup.
+#: The number of socketpair, then those of socket, connect, bind and io_uring_setup.
 _SOCKETS = {"x86_64": (53, (41, 42, 49, 425)), "aarch64": (199, (198, 203, 200, 425))}
-#: Types of sockets that can send to any address: SOCK_DGRAM, SOCK_RAW.
+#: Socket types that can send to any address: SOCK_DGRAM and SOCK_RAW.
 _UNCONNECTED = (2, 3)
 
+#: Set in the system call numbers of the x32 ABI.
 _X32 = 0x40000000
 
 
@@ -80,16 +85,17 @@ class _Program(ctypes.Structure):
 
 
 def supported() -> bool:
-    """Return whether the system calls of this machine are known here."""
+    """Return whether the filter supports this machine's architecture."""
     return platform.machine() in _ARCHITECTURES and struct.calcsize("P") == 8
 
 
 def install() -> int:
     """Filter the system calls of this process and all future children. Needs no_new_privs.
 
-    Return the descriptor for `process_priorities.judge`; -1: this kernel can't ask, so a call can
-    change the scheduling of all processes of the user. Raises `OSError` if the kernel has no
-    filters, and `KeyError` for an unsupported machine.
+    Return the descriptor for `process_priorities.handle_notification`. Return -1 if the kernel
+    lacks user-space notifications, in which case a call can change the scheduling of all of the
+    user's processes. Raises `OSError` if the kernel has no seccomp filters, and `KeyError` for an
+    unsupported architecture.
     """
     machine = platform.machine()
     libc = ctypes.CDLL(None, use_errno=True)
@@ -110,21 +116,21 @@ def _set_filter(libc: ctypes.CDLL, code: bytes) -> None:
 
 
 def program(machine: str, *, asks: bool) -> bytes:
-    """Return the filter for a machine, 8 bytes for each instruction. `asks`: the front answers."""
-    # Allowed if the kernel can't ask: after a refusal the C library gives up a thread, and ZeroMQ
-    # the whole process.
+    """Assemble the filter, 8 bytes per instruction. With `notify`, the main process checks pids."""
+    # Without notifications, scheduling calls are allowed. If they failed, the C library would abort
+    # the thread's creation, and ZeroMQ the whole process.
     scheduling = _step(_RET, _ASK if asks else _ALLOW)
     judged = _step(_RET, _ASK) if asks else _refuse(errno.EPERM)
     code = _beginning(machine)
     for error, numbers in _REFUSED[machine].items():
         for number in numbers:
             code += _when(number, [_refuse(error)])
-    # Each of these blocks ends in an answer, so the number needn't be loaded again.
+    # Each of these blocks ends in a return, so the system call's number needn't be reloaded.
     for number in _SCHEDULING[machine]:
         code += _when(number, [*_allow_own(0), scheduling])
     for number, process in _PRIORITIES[machine]:
         code += _when(number, [*_only(0, process), *_allow_own(1), judged])
-    # With a null pointer to new limits, two words, the call only reads limits.
+    # If the pointer to the new limits (two words) is null, prlimit only reads.
     high = [_load(_ARGUMENTS + 2 * 8 + 4), *_when(0, [_step(_RET, _ALLOW)])]
     asking = [_load(_ARGUMENTS + 2 * 8), *_when(0, high)]
     code += _when(_PRLIMIT[machine], [*_allow_own(0), *asking, judged])
@@ -136,9 +142,10 @@ def program(machine: str, *, asks: bool) -> bytes:
 
 
 def forbid_sockets() -> None:
-    """Leave this process and its future children only connected pairs of sockets.
+    """Deny this process and its future children all sockets except connected socket pairs.
 
-    No Unix socket either: Docker listens at one. Call this with one thread. Raises as `install`.
+    Unix sockets are denied too, because Docker listens on one. The process must be single-threaded.
+    Raises the same errors as `install`.
     """
     machine = platform.machine()
     unreachable = _refuse(errno.ENETUNREACH)
@@ -154,7 +161,7 @@ def forbid_sockets() -> None:
 
 
 def _beginning(machine: str) -> list[bytes]:
-    """Refuse the system calls of other architectures, and load the number."""
+    """Return the prologue, which rejects other architectures and loads the system call number."""
     code = [_load(_ARCHITECTURE), *_unless(_ARCHITECTURES[machine], _refuse(errno.ENOSYS))]
     x32 = [_step(_JGE, _X32, 0, 1), _refuse(errno.ENOSYS)] if machine == "x86_64" else []
     return [*code, _load(_NUMBER), *x32]
@@ -182,10 +189,10 @@ def _unless(value: int, refusal: bytes) -> list[bytes]:
 
 
 def _allow_own(argument: int) -> list[bytes]:
-    """Allow the call if the argument, a process, is 0: the calling thread."""
+    """Allow the system call if the pid in this argument is 0, which means the calling thread."""
     return [_load(_ARGUMENTS + argument * 8), *_when(0, [_step(_RET, _ALLOW)])]
 
 
 def _only(argument: int, value: int) -> list[bytes]:
-    """Refuse all other values in an argument's lower word."""
+    """Refuse the system call unless the lower word of this argument is `value`."""
     return [_load(_ARGUMENTS + argument * 8), *_unless(value, _refuse(errno.EPERM))]

@@ -1,4 +1,4 @@
-"""The paths and devices writable for calls, besides a call's own directory."""
+"""The paths and devices that calls may write to, besides their own directories."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from funker_runtime import linux
 from funker_runtime.sandbox import call_directories
 from funker_runtime.settings import SettingError
 
-#: Devices that keep no data.
+#: Devices that store no data.
 DEVICES = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom")
-#: Mounts made by the engine, with all mounts below.
+#: Mounts that the Docker engine creates. These and all mounts below them are excluded.
 _ENGINES = ("/dev", "/proc", "/sys", "/etc/hostname", "/etc/hosts", "/etc/resolv.conf")
 
 
@@ -28,15 +28,15 @@ def shared(writable: Sequence[str]) -> list[str]:
     if linux.all_end_with(os.getppid()):
         with open("/proc/self/mountinfo", errors="surrogateescape") as file:
             found = mounts(file.read(), call_directories.base(os.environ))
-    # A mount out of this user's reach isn't meant for calls.
+    # A mount that this user can't access isn't meant for calls.
     return sorted({*writable, *filter(os.path.exists, found)})
 
 
 def mounts(mountinfo: str, scratch: str) -> list[str]:
-    """Return the targets of the writable mounts in the text of /proc/self/mountinfo, sorted.
+    """Return the sorted mount points of the writable mounts, given /proc/self/mountinfo.
 
-    `scratch` contains the calls' own directories. Mounts that contain `scratch` are left out, or
-    calls could write to each other's directories.
+    `scratch` is the parent of the per-call directories. Mounts that contain it are excluded,
+    because calls could otherwise write to each other's directories.
     """
     found = {}
     for line in mountinfo.splitlines():

@@ -1,1 +1,1 @@
-"""What `import funker` gives a handler."""
+"""The API that handlers use through `import funker`."""

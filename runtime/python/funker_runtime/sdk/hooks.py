@@ -1,4 +1,4 @@
-"""`funker.after_fork`: hooks to run in each worker before the first call."""
+"""`funker.after_fork`: hooks that run in each worker before its first call."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ def after_fork(hook: Hook) -> Hook:
             global database
             database = psycopg.connect(...)
 
-    Hooks run in the order of their registration, when the call has come. The caller gets an error
-    in a hook like an error in the handler. With `isolation: none` hooks run once, when the process
-    starts, and an error keeps the process from starting. An `async def` hook runs in the handler's
-    event loop.
+    Hooks run in the order of registration, once the call has arrived. An error in a hook reaches
+    the caller like an error in the handler. With `isolation: none`, hooks run once when the process
+    starts, and an error keeps it from starting. An `async def` hook runs in the handler's event
+    loop.
     """
     _hooks.append(hook)
     return hook
 
 
 def run() -> None:
-    """Run all hooks. Raises what a hook raises."""
+    """Run all hooks. A hook's exception propagates."""
     for hook in _hooks:
         returned = hook()
         if hasattr(returned, "__await__"):

@@ -1,4 +1,4 @@
-"""HTTP for handlers: the request behind a call, and answers with status and headers."""
+"""HTTP for handlers: the request behind a call, and responses with a status and headers."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from funker_runtime.invocation.handler import CallableHandler, is_async
 
 
 class Headers(Mapping[str, str]):
-    """A request's headers by name, in upper or lower case.
+    """A case-insensitive mapping of a request's headers.
 
     The values of a repeated header are joined with commas, as HTTP defines.
     """
@@ -50,11 +50,11 @@ class Request:
         http = request_of(call)
         #: `GET`, `POST` and so on.
         self.method: str = http["method"]
-        #: The path after the function's own address, with its escapes; `/` if there is none.
+        #: The path after the function's own address, still percent-encoded. `/` if there is none.
         self.path: str = http["path"]
-        #: The text after the question mark, with its escapes.
+        #: The query string, without the `?` and still percent-encoded.
         self.query: str = http["query"]
-        #: A mapping of names to values. Upper and lower case don't matter.
+        #: A case-insensitive mapping of names to values.
         self.headers = Headers(http["headers"])
         #: The body's content type.
         self.content_type: str = call["content_type"]
@@ -66,11 +66,11 @@ class Request:
 
 
 class Response:
-    """An answer with an HTTP status and headers. Callers that don't use HTTP get the body alone.
+    """A result with an HTTP status and headers. Callers that don't use HTTP get only the body.
 
-    `body` is anything that a handler may return. Its content type follows from its value, unless
-    there is a header `content-type`. `headers` is a mapping, or pairs if a name occurs several
-    times. Raises `ValueError` for what HTTP can't send.
+    `body` is anything that a handler may return. Its content type is inferred from its value,
+    unless there is a `content-type` header. `headers` is a mapping, or a list of pairs if a name
+    occurs several times. Raises `ValueError` for an invalid status or header.
     """
 
     def __init__(
@@ -100,10 +100,10 @@ class Response:
 
 
 class RequestHandler(CallableHandler):
-    """A function with a parameter `request`.
+    """A function with a `request` parameter.
 
-    The function gets only arguments with a parameter, since the request has them all. Only a call
-    without HTTP can pass a `request` of its own.
+    Fields without a matching parameter are dropped, since the function can read them from the
+    request. Only a call that doesn't use HTTP can pass its own `request` argument.
     """
 
     def __init__(self, function: Callable[..., Any], code: CodeType, *, is_bound: bool) -> None:
@@ -142,7 +142,7 @@ class RequestHandler(CallableHandler):
 
 
 def request_of(call: Mapping[str, Any]) -> dict[str, Any]:
-    """Return method, path, query and headers of the request behind a call.
+    """Return the method, path, query and headers of the request behind a call.
 
     A call without HTTP gets an equivalent POST.
     """
@@ -158,8 +158,8 @@ def request_of(call: Mapping[str, Any]) -> dict[str, Any]:
 def as_text(name: str, value: str) -> str:
     """Decode a header's value: as UTF-8 if valid, else as Latin-1.
 
-    In a call, each character of the value is a byte of the header. Attributes of events (`ce-…`)
-    have escapes, as in URLs.
+    In a call, each character of the value stands for one byte of the header. CloudEvents attributes
+    (`ce-…`) are also percent-encoded.
     """
     if not value.isascii():
         with contextlib.suppress(UnicodeError):
@@ -173,7 +173,7 @@ def as_text(name: str, value: str) -> str:
 
 def _checked(name: object, value: object) -> str:
     """Return a header's name in lower case. Raises `ValueError` for an invalid header."""
-    # No regular expressions: each fresh process would compile them.
+    # Avoids regular expressions, which each fresh process would have to compile.
     bare = name.replace("-", "").replace("_", "") if isinstance(name, str) else ""
     if not (bare.isascii() and bare.isalnum()):
         raise permanent(ValueError(f"{name!r} can't be the name of a header"))

@@ -1,11 +1,12 @@
-"""Steps of a job, as its handler takes them. `funker.jobs.queue.steps` keeps the answers.
+"""Durable workflow steps, on the handler's side. `funker.jobs.queue.steps` stores their results.
 
-Suspending a job exits the process, so no `finally` runs. Only where the process stays, with
-`isolation: none`, does `Paused` pass through the handler.
+When a job resumes, its handler is replayed from the start, and finished steps return their stored
+results. Suspending a job exits the process without running `finally` blocks. Only in a long-lived
+process (`isolation: none`) is the handler unwound instead, with `Paused`.
 
 Invariants:
 - A run is suspended only while none of its steps is running, and then stays suspended.
-- A suspended run begins no step, and its call ends as a pause (`handler.pause_answer`), whatever
+- A suspended run starts no step, and its call ends as a pause (`handler.pause_result`), whatever
   the handler does with `Paused`.
 """
 
@@ -37,44 +38,47 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 T = TypeVar("T")
 Fields = dict[str, Any]
-#: Yields a question for `funker.jobs`, seconds to sleep, or None to have the step's function run.
+#: Sans-I/O logic. Yields a request for `funker.jobs`, seconds to sleep, or None to run the step's
+#: function.
 Flow = Generator[BuiltinRequest[Any] | float | None, Any, Any]
 
-#: Seconds between two tries to reach the jobs' process, and the errors after which to try again.
+#: Delay between attempts to reach the job service.
 RETRY_S = 0.5
+#: Error codes after which a request to the job service is retried.
 PASSING = ("router_unavailable", "queue_full", "deadline_exceeded", "replica_lost")
-#: Seconds without a running step after which the pause of a branch ends the call.
+#: With concurrent branches, how long no step must have run before a waiting one suspends the job.
 QUIET_S = 0.05
-#: Seconds between two notes of progress.
+#: Minimum interval between progress updates.
 PROGRESS_S = 0.2
-#: The modules whose frames are below the function that a thread runs.
+#: The modules whose stack frames lie below the function that a thread runs.
 _THREAD_MODULES = ("threading", "concurrent.futures.thread")
 
-#: The step that runs in this context, and the one before.
+#: The name of the step that is running in this context.
 _inside: ContextVar[str] = ContextVar("funker_step", default="")
+#: The run token and name of the previous step in this context, used to name anonymous sleeps.
 _before: ContextVar[tuple[str, str]] = ContextVar("funker_step_before", default=("", ""))
 _lock = threading.Lock()
-#: `task` is the `_task_frame` in which this thread last got `Paused`, and `run` is that run.
+#: Per thread: `task` is the `_task_frame` in which `Paused` was last raised, and `run` is its run.
 _unwound = threading.local()
 
 
 class StepFailed(FunctionError):
-    """Raised for a step that has failed after its last retry, also when the job starts again.
+    """Raised for a step that has failed its last retry, and again whenever the job is replayed.
 
-    `exception_type` names the exception that the step has raised.
+    `exception_type` names the exception that the step raised.
     """
 
 
 class _Run:
-    """One run of a job's handler. Its threads share it."""
+    """One execution of a job's handler, shared by its threads."""
 
     def __init__(self, job: call_context.RunningJob) -> None:
         self.job = job
         self.call = job.call
         self.token = os.urandom(8).hex()
-        #: From then on, the next step begins in a new call, which has all its time.
+        #: Half of the timeout. After this, the next step starts in a new call with a fresh timeout.
         self.full_at = job.began + time_limit_ms(job.call) / 2000
-        #: The ended steps of earlier runs. None: not loaded yet.
+        #: The finished steps of earlier runs, by name. None until loaded.
         self.known: dict[str, Fields] | None = None
         self.used: set[str] = set()
         self.waiting: list[str] = []
@@ -90,19 +94,19 @@ class _Run:
 
 
 def step(name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-    """Run `function(*args, **kwargs)` once in a job, and return its answer.
+    """Run `function(*args, **kwargs)` once in a job, and return its result.
 
         payment = funker.step("charge", charge, order)
 
-    When the job starts again, `step` returns the stored answer: a JSON value or `bytes`. A failed
-    step is tried again as often as the job. Then `step` raises `StepFailed`. Outside of a job, and
-    within another step, the function just runs.
+    When the job is replayed, `step` returns the stored result, which is a JSON value or `bytes`. A
+    failed step is retried as often as the job would be, and then `step` raises `StepFailed`.
+    Outside of a job, or inside another step, the function simply runs.
     """
     return cast("T", _follow(_step(name), lambda: function(*args, **kwargs)))
 
 
 def sleep(until: float | str | datetime | timedelta, /, *, name: str = "") -> None:
-    """End the call, and start the job again later.
+    """Suspend the job, and resume it later.
 
     `until` is a duration like `60` or `"2d"`, a time, or a schedule as for `--schedule`.
     """
@@ -136,16 +140,16 @@ async def wait_for_async(name: str, /, *, within: float | str | datetime | timed
 
 
 def idempotency_key() -> str:
-    """Return a text for other services that stays the same however often this step runs."""
+    """Return an idempotency key for other services, which is the same for every run of this step."""
     run = _run()
     whole = run.call["job"] if run else call_context.parent() or os.urandom(16).hex()
     return f"{whole}:{_inside.get()}"
 
 
 def progress(fraction: float, text: str = "") -> None:
-    """Show how far a job is, from 0 to 1, in `funker jobs ls` and on the page.
+    """Report a job's progress, from 0 to 1, for `funker jobs ls` and the dashboard.
 
-    Takes effect five times a second at most, and only in a job.
+    Updates are limited to five per second, and have no effect outside of a job.
     """
     if (run := _run()) and (time.monotonic() > run.told_at + PROGRESS_S or fraction >= 1):
         run.told_at = time.monotonic()
@@ -172,7 +176,7 @@ def _run() -> _Run | None:
     return cast("_Run", job.run)
 
 
-# What happens, for threads and coroutines alike
+# Sans-I/O logic, shared by the synchronous and asynchronous APIs
 
 
 def _step(name: str) -> Flow:
@@ -200,7 +204,7 @@ def _wait(kind: str, name: str, until: Any) -> Flow:
         until = until.total_seconds()
     if name:
         _before.set((run.token, name))
-    else:  # unlike a number, this name is the same in every order of branches
+    else:  # unlike a counter, this name doesn't depend on the order in which branches run
         token, before = _before.get()
         name = first = f"sleep after {before}"[:240] if token == run.token else "sleep"
         for number in range(2, len(run.used) + 2):
@@ -212,7 +216,7 @@ def _wait(kind: str, name: str, until: Any) -> Flow:
 
 
 def _take(run: _Run, name: str, more: Fields) -> Flow:
-    """Return a step that has ended, or pause."""
+    """Return a finished step's record, running the step first if needed, or suspend the job."""
     if run.is_suspended:
         yield from _unwind_again(run)
     is_main = _is_main_line()
@@ -258,7 +262,7 @@ def _anew(run: _Run, name: str, more: Fields) -> Flow:
 
 
 def _outcome(name: str) -> Flow:
-    """Run a step's function, and return the fields of its answer or its failure."""
+    """Run a step's function, and return the fields of its result or its failure."""
     token = _inside.set(name)
     has_run = False
     try:
@@ -273,7 +277,7 @@ def _outcome(name: str) -> Flow:
 
 
 def _asked(request: BuiltinRequest[Any]) -> Flow:
-    """Ask until the jobs' process answers: a step that has run must not be forgotten."""
+    """Retry a request until the job service responds, so that a step that ran is never lost."""
     while True:
         try:
             return (yield request)
@@ -294,11 +298,11 @@ def _value(found: Fields, name: str) -> Any:
 
 
 def _pause(run: _Run, name: str, is_main: bool) -> Flow:
-    """End the call when the steps of other branches have come as far as they can."""
+    """Suspend the job once the steps of other branches have progressed as far as they can."""
     run.waiting.append(name)
     quiet_s = 0.0 if is_main and len(run.waiting) == 1 else QUIET_S
     while True:
-        with _lock:  # no other branch may begin a step, or answer
+        with _lock:  # no other branch may start a step or send the call's result
             if run.is_suspended:
                 break
             if run.is_quiet(quiet_s):
@@ -310,7 +314,7 @@ def _pause(run: _Run, name: str, is_main: bool) -> Flow:
 
 
 def _exit_if_isolated(run: _Run) -> None:
-    """Answer the suspended call and exit, unless the process serves further calls."""
+    """Send the suspended call's result and exit, unless the process serves other calls."""
     outlet: tuple[Any, int | None, int] = run.call.get("outlet") or (None, 0, 0)
     link, slot, max_body = outlet
     if slot is None and (answer := handler.pause_answer(run.job)):
@@ -322,7 +326,7 @@ def _exit_if_isolated(run: _Run) -> None:
 
 def _unwind(run: _Run) -> NoReturn:
     """Raise `Paused` in a branch of a suspended run."""
-    # With several calls at once, each thread's context names its call.
+    # With concurrent calls, each thread's context already identifies its call.
     if call_context.of_context.get() is None:
         _unwound.task = _task_frame()
         _unwound.run = run
@@ -330,7 +334,7 @@ def _unwind(run: _Run) -> NoReturn:
 
 
 def _unwind_again(run: _Run) -> Flow:
-    """Refuse a step. The delay keeps a handler that retries in a loop from blocking other calls."""
+    """Refuse a step. The delay keeps a handler's retry loop from starving other calls."""
     yield QUIET_S / 10
     _unwind(run)
 
@@ -350,7 +354,7 @@ def _task_frame() -> FrameType | None:
 
 
 def _is_main_line() -> bool:
-    """Whether the handler itself has led here, and no thread or task that it has started."""
+    """Return whether this is the handler's main branch, not a thread or task that it started."""
     frame: FrameType | None = sys._getframe()
     while frame and frame.f_globals.get("__name__") not in (handler.__name__, "asyncio.events"):
         frame = frame.f_back

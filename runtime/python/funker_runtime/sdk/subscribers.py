@@ -1,4 +1,4 @@
-"""`funker.subscriber`: functions for events."""
+"""`funker.subscriber`: handlers for events."""
 
 from __future__ import annotations
 
@@ -21,8 +21,9 @@ def subscriber(pattern: str) -> Callable[[Subscriber], Subscriber]:
         @funker.subscriber("orders.*")
         def note(order, total): ...
 
-    The function gets the event's data as a handler gets its arguments. If several patterns match,
-    the first counts. `funker deploy` reads the pattern from the file, so write a literal string.
+    The function gets the event's data the way a handler gets its arguments. If several patterns
+    match, the first one wins. `funker deploy` reads the pattern from the source, so it must be a
+    string literal.
     """
 
     def add(function: Subscriber) -> Subscriber:
@@ -33,7 +34,7 @@ def subscriber(pattern: str) -> Callable[[Subscriber], Subscriber]:
 
 
 class EventHandler(RawHandler):
-    """Passes events to the subscribers, and other calls to `handler`, if any."""
+    """Dispatches events to the subscribers, and other calls to `handler`, if any."""
 
     def __init__(self, handler: Handler | None) -> None:
         self._handler = handler
@@ -48,7 +49,8 @@ class EventHandler(RawHandler):
 
     def _chosen(self, call: Mapping[str, Any]) -> Handler:
         headers = dict((call.get("http") or {}).get("headers", ()))
-        # Publishing takes a key. The gateway adds `x-start-time` to every request; events lack it.
+        # Publishing requires a key, so an anonymous HTTP request must not pose as an event. The
+        # gateway adds `x-start-time` to every request, and real events lack it.
         is_anonymous = "x-start-time" in headers and not call.get("caller")
         if (event := headers.get("ce-type")) and not is_anonymous:
             from fnmatch import fnmatchcase

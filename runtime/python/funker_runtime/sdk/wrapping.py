@@ -7,7 +7,7 @@ from typing import Any
 from funker_runtime.codec.parameters import parameters_of, unwrapped
 from funker_runtime.invocation.handler import FileHandler, Handler
 
-#: Code flags of generators, sync and async.
+#: `CO_GENERATOR | CO_ASYNC_GENERATOR`.
 _GENERATORS = 0x20 | 0x200
 
 
@@ -16,9 +16,9 @@ def prepared(handler: Any) -> Handler:
     function, is_bound = unwrapped(handler)
     code = getattr(function, "__code__", None)
     if code and code.co_flags & _GENERATORS:
-        from funker_runtime.codec import result_stream  # noqa: F401 - before the call comes
+        from funker_runtime.codec import result_stream  # noqa: F401 - preload before the call
     if code and {"funker", "step"} <= {*code.co_names}:
-        from funker_runtime.sdk import steps  # noqa: F401 - before the call comes
+        from funker_runtime.sdk import steps  # noqa: F401 - preload before the call
     if code and "request" in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]:
         from funker_runtime.sdk.http import RequestHandler
 
