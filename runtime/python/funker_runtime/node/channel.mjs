@@ -4,8 +4,8 @@ import {Socket} from 'node:net'
 
 /**
  * Calls `onMessage(message, body)` for each message from the descriptor, in order, and `onClose()`
- * after the other side has closed it. Returns {send(message, body, sent)}. `send` returns whether the
- * kernel has the whole message; if not, `sent()` follows later.
+ * once the peer has closed it. Returns {send(message, body, onFlushed)}. `send` returns whether the
+ * whole message was flushed to the kernel. If not, `onFlushed()` is called later.
  */
 export function connect(descriptor, onMessage, onClose) {
   const socket = new Socket({fd: descriptor, readable: true, writable: true})
@@ -17,7 +17,7 @@ export function connect(descriptor, onMessage, onClose) {
   socket.on('data', (chunk) => {
     chunks.push(chunk)
     size += chunk.length
-    while (size >= wanted) { // join the many chunks of a large body only once
+    while (size >= wanted) { // concatenate the many chunks of a large body only once
       const data = Buffer.concat(chunks, size)
       chunks = [data]
       const line = data.indexOf('\n') + 1

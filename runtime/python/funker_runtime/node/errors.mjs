@@ -1,11 +1,11 @@
-/** Describes errors for callers: name, text, and the handler's part of the stack. */
+/** Serializes errors for callers: name, message, and the handler's part of the stack. */
 
 import path from 'node:path'
 import {fileURLToPath} from 'node:url'
 
 import {AnswerError, HandlerError, PLACE, ValueError} from './handler.mjs'
 
-/** Characters of an error's text, which may be a whole document. */
+/** Maximum length of an error's message, which could otherwise be a whole document. */
 const MAX_TEXT = 2000
 
 const RUNTIME = path.dirname(fileURLToPath(import.meta.url))
@@ -14,7 +14,7 @@ const RUNTIME = path.dirname(fileURLToPath(import.meta.url))
 export function describe(error) {
   try {
     return parts(error)
-  } catch { // the error's name or text threw another; this process may have other calls
+  } catch { // reading the error's name or message threw; don't crash the other calls in this process
     return {message: 'an error that can\'t be described', exception_type: 'Error', traceback: ''}
   }
 }
@@ -36,7 +36,7 @@ function parts(error) {
 
 function typeName(error) {
   if (!(error instanceof Error)) return typeof error // handlers can throw anything
-  // Without a `name` of its own, a subclass inherits the name `Error`.
+  // A subclass that doesn't set `name` inherits the name `Error`.
   const name = error.name === 'Error' ? error.constructor?.name : error.name
   return String(name || 'Error').slice(0, 256)
 }
@@ -53,7 +53,7 @@ function traceback(error, depth = 0) {
   if (!(error instanceof Error)) return `${typeName(error)}: ${beginning(textOf(error))}\n`
   const stack = typeof error.stack === 'string' ? error.stack : ''
   const lines = stack.split('\n')
-  // The stack of a syntax error begins with its place.
+  // The stack of a syntax error begins with its source location.
   const place = PLACE.test(stack) ? lines.slice(0, 3) : []
   const frames = lines.filter((line) => /^ {4}at /.test(line) && !isInternal(line))
   const parts = [...place, beginning(`${typeName(error)}: ${textOf(error)}`), ...frames]

@@ -1,4 +1,4 @@
-/** Loads the handler by name, and runs calls: from the body to the argument, and back. */
+/** Loads the handler by name and runs calls: decodes the body, and encodes the result. */
 
 import {spawnSync} from 'node:child_process'
 import {existsSync} from 'node:fs'
@@ -10,32 +10,32 @@ const TEXT_TYPE = 'text/plain; charset=utf-8'
 const HTML_TYPE = 'text/html; charset=utf-8'
 const BYTES_TYPE = 'application/octet-stream'
 const PAUSE_TYPE = 'text/vnd.funker.pause'
-/** How an HTML page begins, as in answer_encoding.py. */
+/** Prefixes that identify text as HTML, as in codec/results.py. */
 const PAGE = /^\s*<(!doctype html|html|head|title|body|h1|div|table)[>\s]/i
 const STRING_OR_LONG = /"[^"\\]*(?:\\.[^"\\]*)*"|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/g
 
-/** Thrown for a name that leads to no function. The message says which part is wrong. */
+/** Thrown if the handler's name doesn't resolve to a function. The message explains why. */
 export class HandlerError extends Error {
   name = 'HandlerError'
 }
 
-/** Thrown for a body that contradicts the content type. */
+/** Thrown if a body doesn't match its content type. */
 export class ValueError extends Error {
   name = 'ValueError'
 }
 
-/** Thrown for an answer without an encoding. A retry would fail in the same way. */
+/** Thrown if a result can't be encoded. A retry would fail in the same way. */
 export class AnswerError extends ValueError {}
 
 const SUFFIXES = ['.mjs', '.js', '.cjs', '.ts', '.mts', '.cts', '']
-/** Differences between Node.js and TypeScript compilers. */
+/** A hint on how Node.js differs from TypeScript compilers. */
 const TYPESCRIPT_ADVICE = `
 Node.js runs TypeScript without compiling it: an import names the whole file ('./money.ts'), and
 aliases come from package.json ("imports": {"#lib/*": "./lib/*"}), not from "paths" in tsconfig.json.`
 
 /**
- * Returns the function named `module:export`. The module is a path from the working directory,
- * without suffix; the export may be dotted (`app:api.handle`).
+ * Returns the function named `module:export`. The module is a path relative to the working
+ * directory, without its suffix. The export may be dotted (`app:api.handle`).
  */
 export async function load(name) {
   const [, module, names] = /^(.+):([^:]+)$/.exec(name) ?? []
@@ -48,7 +48,7 @@ export async function load(name) {
     throw new HandlerError(`handler "${name}": there is no ${module}.mjs or .js in ${process.cwd()}`)
   }
   const exported = await imported(file)
-  // In CommonJS the default contains all exports, or is the function itself.
+  // In CommonJS the default export holds all exports, or is the function itself.
   const whole = names === 'handle' && typeof exported.default === 'function' ? exported.default : undefined
   const found = reach(exported, names) ?? reach(exported.default, names) ?? whole
   if (found === undefined) {
@@ -60,10 +60,10 @@ export async function load(name) {
   return found
 }
 
-/** The first line of a stack with the place of a syntax error. */
+/** Matches the first line of a stack that has the source location of a syntax error. */
 export const PLACE = /^(file:\/\/)?\/.*:\d+\n/
 
-/** Returns the place of a file's syntax error, which Node.js prints only when a process ends. */
+/** Returns the location of a file's syntax error, which Node.js prints only if the error is fatal. */
 function placeOfSyntaxError(file) {
   const code = `await import(${JSON.stringify(pathToFileURL(file).href)})`
   const {stderr} = spawnSync(process.execPath, ['--input-type=module', '-e', code], {encoding: 'utf8'})
@@ -89,12 +89,12 @@ function reach(object, names) {
 }
 
 /**
- * Runs the handler on a call. Returns the answer as {head, body}: the head has the content type, and
- * the status and headers of a `Response`. For a streamed answer, `parts` yields the bodies.
+ * Runs the handler for a call. Returns the result as {head, body}. The head has the content type, and
+ * the status and headers of a `Response`. A streamed result has the iterator `chunks` instead of a body.
  *
- * `given` describes the first argument (see javascript_handler.py). The second is {request, signal};
- * only concurrent calls have a signal.
- * @throws the handler's errors, and `ValueError` for an invalid body or answer.
+ * `argumentSpec` describes the first argument (`given` in javascript_handler.py). The second argument
+ * is {request, signal} plus the step functions. Only concurrent calls have a signal.
+ * @throws the handler's errors, and `ValueError` for an invalid body or result.
  */
 export async function invoke(handler, given, request, signal, timeoutMs) {
   let value
@@ -105,24 +105,24 @@ export async function invoke(handler, given, request, signal, timeoutMs) {
   } catch (error) {
     if (given.isRequest && error instanceof ValueError) error.code = 'bad_request'
     if (handler.length < 2) throw error
-    value = request.body // the handler can judge the body, with the request at hand
+    value = request.body // the handler has the request, and can parse the body itself
   }
   const {steps, paused} = stepsFor(request, signal, timeoutMs)
   const answer = await Promise.race([handler(value, {request, signal, ...steps}), paused])
   if (answer instanceof Pause) return {head: {content_type: PAUSE_TYPE}, body: Buffer.from(answer.names)}
-  // Without `instanceof`: naming the class for the first time takes Node.js 20 ms.
+  // Avoids `instanceof`, because the first reference to the class takes Node.js 20 ms.
   if (Object.prototype.toString.call(answer) === '[object Response]') return encodeResponse(answer)
   return isStreamed(answer) ? encodeParts(answer) : encode(answer)
 }
 
-/** The answer of a job that goes on later. */
+/** The result of a suspended job. */
 class Pause {
   constructor(names) {
     this.names = names
   }
 }
 
-/** Returns `step`, `sleep`, `waitFor` and `progress`, whose module loads at their first use. */
+/** Returns `step`, `sleep`, `waitFor` and `progress`, whose module is loaded on first use. */
 function stepsFor(request, signal, timeoutMs) {
   let pause, loaded
   const paused = new Promise((resolve) => { pause = (names) => resolve(new Pause(names)) })
@@ -132,14 +132,14 @@ function stepsFor(request, signal, timeoutMs) {
   return {steps: Object.fromEntries(['step', 'sleep', 'waitFor', 'progress'].map(lazy)), paused}
 }
 
-/** Whether the answer is an iterator or a stream. Arrays and buffers are neither. */
+/** Whether the result is an iterator or a stream. Arrays and buffers are neither. */
 function isStreamed(answer) {
   if (answer === null || typeof answer !== 'object') return false
   const isIterator = typeof answer.next === 'function' && Symbol.iterator in answer
   return isIterator || typeof answer[Symbol.asyncIterator] === 'function'
 }
 
-/** Encodes parts like the first one: as text, bytes, or items of a JSON array. */
+/** Encodes every chunk like the first one: as text, as bytes, or as items of a JSON array. */
 function encodeParts(values) {
   const head = {}
   async function* parts() {
@@ -181,7 +181,7 @@ function argument({json, files = [], refused}, body) {
   return value
 }
 
-/** Parses JSON. Whole numbers that would lose digits become text, such as long ids. */
+/** Parses JSON. Integers that would lose precision, such as long ids, become strings. */
 function parse(text) {
   const value = JSON.parse(text)
   if (!/\d{16}/.test(text)) return value
@@ -189,18 +189,18 @@ function parse(text) {
   return JSON.parse(text.replace(STRING_OR_LONG, (token) => (isKept(token) ? token : `"${token}"`)))
 }
 
-/** Returns the form as sent, with its fields as properties. */
+/** Returns the raw form, with its fields as properties. */
 function withFields(body, fields) {
   const form = body.subarray()
   for (const [name, value] of Object.entries(fields)) {
-    // A number as a name would mean a byte.
+    // A numeric name would index a byte of the buffer.
     if (!/^\d+$/.test(name)) Object.defineProperty(form, name, {value, enumerable: true})
   }
   return form
 }
 
 async function encodeResponse(response) {
-  // Fetched content is already unpacked, and longer than its header says.
+  // A fetched body is already decompressed, so its encoding and length headers are wrong.
   const isUnpacked = response.url && response.headers.has('content-encoding')
   const left = ['content-type', ...(isUnpacked ? ['content-encoding', 'content-length'] : [])]
   const headers = [...response.headers].filter(([name]) => !left.includes(name))
@@ -210,7 +210,7 @@ async function encodeResponse(response) {
   const reader = response.body.getReader()
   const first = await reader.read()
   if (first.done) return {head, body: Buffer.alloc(0)}
-  // If the end follows at once, don't stream.
+  // Don't stream a body that ends right after its first chunk.
   let next = reader.read()
   const soon = await Promise.race([next, new Promise((resolve) => setImmediate(resolve, {}))])
   if (soon.done) return {head, body: Buffer.from(first.value)}
@@ -239,7 +239,7 @@ function encode(answer) {
   if (answer instanceof ArrayBuffer) return {head: {content_type: BYTES_TYPE}, body: Buffer.from(answer)}
   let text
   try {
-    // Without a result the answer is null, as in other languages.
+    // `undefined` becomes null, like a missing return value in other languages.
     text = JSON.stringify(answer ?? null, finite)
   } catch (error) {
     throw new AnswerError(`the answer can't be sent (${error.message}): ${RETURN}`)

@@ -1,4 +1,4 @@
-/** Steps of a job, as durable_steps.py has them. They reach the jobs' process through the gateway. */
+/** Durable workflow steps, as in sdk/steps.py. They reach the job service through the gateway. */
 
 import {AsyncLocalStorage} from 'node:async_hooks'
 import {randomUUID} from 'node:crypto'
@@ -6,22 +6,36 @@ import {setTimeout as delay} from 'node:timers/promises'
 
 import {describe} from './errors.mjs'
 
-const RETRY_MS = 500, QUIET_MS = 50, PROGRESS_MS = 200
-/** The step that runs in this context. */
+/** Delay between attempts to reach the job service. */
+const RETRY_DELAY_MS = 500
+/** With concurrent branches, how long no step must have run before a waiting one suspends the job. */
+const QUIET_PERIOD_MS = 50
+/** Minimum interval between progress updates. */
+const PROGRESS_INTERVAL_MS = 200
+/** The name of the step that is running in this context. */
 const inside = new AsyncLocalStorage()
 
-/** An error after which trying the job again is pointless. */
+/** Returns a non-retryable error. */
 const final = (name, message) => Object.assign(new Error(message), {name, permanent: true})
 
 const never = () => new Promise(() => {})
 
-/** Returns the steps of one call. `pause` ends the call, with the names that it waits for. */
+/** Returns the step functions of one call. `pause` suspends the job, given the steps that it waits for. */
 export function stepsOf({callId, jobId}, {fullAt, signal, pause}) {
-  const run = randomUUID(), used = new Set(), waiting = []
-  let known, before, passed = 0, active = 0, running = 0, taken = 0, quietSince = 0, toldAt = 0
-  // Branches have no order. Once steps have overlapped, nothing tells the main line.
+  const run = randomUUID()
+  const usedNames = new Set()
+  const waiting = []
+  let finishedSteps // of earlier runs, by name; undefined until loaded
+  let previousStep
+  let passed = 0 // the highest position of a finished step that this run has reached
+  let active = 0 // steps that have been entered, including replayed and waiting ones
+  let running = 0 // steps in progress
+  let executed = 0 // step functions that this run has executed
+  let quietSince = 0
+  let progressSentAt = 0
+  // Concurrent branches have no order. Once steps have overlapped, the main branch can't be identified.
   let isInOrder = true
-  // A suspended run begins no step. Its promises never settle, so the handler can't catch anything.
+  // A suspended run starts no step. Its promises never settle, so the handler can't catch anything.
   let isSuspended = false
 
   async function ask(fields) {
@@ -60,7 +74,7 @@ export function stepsOf({callId, jobId}, {fullAt, signal, pause}) {
     return ask(said.failure ? {do: 'fail', name, run, ...said} : {do: 'answer', name, ...said})
   }
 
-  /** Ends the call when other branches have come as far as they can. Never returns. */
+  /** Suspends the job once other branches have progressed as far as they can. Never returns. */
   async function stop(name) {
     waiting.push(name)
     while (running || (!isInOrder && Date.now() < quietSince + QUIET_MS)) await delay(QUIET_MS / 10)

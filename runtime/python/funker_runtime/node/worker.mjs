@@ -1,6 +1,6 @@
 /**
- * The process for a JavaScript handler: loads the handler, runs one call, and ends with the worker.
- * Or, with `isolation: none`, the process stays and runs many calls at once.
+ * The Node.js process for a JavaScript handler. Loads the handler, runs one call, and exits with the
+ * worker. With `isolation: none`, the process is long-lived and runs concurrent calls.
  *
  * Its argument is the descriptor of the socket to the worker. javascript_handler.py and
  * concurrent_javascript.py describe the messages.
@@ -12,9 +12,9 @@ import {invoke, load} from './handler.mjs'
 
 const channel = connect(Number(process.argv[2]), onMessage, end)
 let handler
-/** Runs concurrent calls; undefined: the process has a single call. */
+/** Runs concurrent calls. Undefined if the process runs a single call. */
 let share
-/** By call, the function to continue the answer after the last part has arrived. */
+/** By call id, the callback that resumes a streamed result once its last chunk is acknowledged. */
 const waiting = new Map()
 
 function onMessage({load: name, shared, call, id, stop, more}, body) {
@@ -50,7 +50,7 @@ async function run({directory, given, request, timeoutMs}, body, {id, signal} = 
   }
 }
 
-/** Streams an answer: each part waits until the last one has arrived. */
+/** Streams a result with backpressure: each chunk waits until the previous one is acknowledged. */
 async function stream({head, parts, none}, id, signal) {
   let begun = false
   for await (const body of parts) {
@@ -65,10 +65,10 @@ async function stream({head, parts, none}, id, signal) {
   else channel.send({answer: none.head, id}, none.body)
 }
 
-/** Ends this process after writing all output. */
+/** Exits this process after flushing its output. */
 function end() {
-  // With `isolation: none` a handler may listen for the end, as in any process of Node.js, and finish
-  // a promise. The process then ends with nothing left to do, or soon by force.
+  // With `isolation: none` a handler may listen for shutdown, as in any Node.js process, and finish
+  // pending work. The process then exits when its event loop is empty, or is killed soon after.
   const event = share && ['SIGTERM', 'beforeExit'].find((name) => process.listenerCount(name) > 0)
   if (event) process.emit(event, event === 'SIGTERM' ? event : 0)
   else process.stdout.write('', () => process.stderr.write('', () => process.exit(0)))

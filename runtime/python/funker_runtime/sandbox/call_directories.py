@@ -23,8 +23,8 @@ _BATCH = 256
 
 def base(environ: Mapping[str, str]) -> str:
     """Return the directory for temporary files: TMPDIR if it is valid, else /tmp."""
-    chosen = environ.get("TMPDIR", "")
-    return chosen if os.path.isabs(chosen) and os.path.isdir(chosen) else "/tmp"  # noqa: S108
+    tmpdir = environ.get("TMPDIR", "")
+    return tmpdir if os.path.isabs(tmpdir) and os.path.isdir(tmpdir) else "/tmp"  # noqa: S108
 
 
 def make(base: str) -> str:
@@ -53,12 +53,12 @@ class Directories:
         self._new[path] = _state(path)
         return path
 
-    def give_back(self, path: str, until: float) -> bool:
+    def give_back(self, path: str, deadline: float) -> bool:
         """Recycle or remove a directory after its call. Return False on failure. See `remove`."""
         if self._is_new(path):
             self._untouched.append(path)
             return True
-        if not remove(path, until):
+        if not remove(path, deadline):
             return False
         self._new.pop(path, None)
         return True
@@ -78,9 +78,9 @@ class Directories:
             return False
         return True
 
-    def close(self, until: float) -> None:
+    def close(self, deadline: float) -> None:
         for path in self._new:
-            remove(path, until)
+            remove(path, deadline)
         self._new.clear()
 
     def __contains__(self, path: str) -> bool:
@@ -101,9 +101,9 @@ _State = tuple[int, ...]
 
 
 def _state(path: str) -> _State:
-    found = os.stat(path)
-    times = found.st_atime_ns, found.st_mtime_ns, found.st_ctime_ns
-    return (found.st_mode, found.st_uid, found.st_gid, found.st_nlink, *times)
+    info = os.stat(path)
+    times = info.st_atime_ns, info.st_mtime_ns, info.st_ctime_ns
+    return (info.st_mode, info.st_uid, info.st_gid, info.st_nlink, *times)
 
 
 def _is_empty(path: str) -> bool:
@@ -115,7 +115,7 @@ def _is_empty(path: str) -> bool:
         os.close(fd)
 
 
-def remove(path: str, until: float) -> bool:
+def remove(path: str, deadline: float) -> bool:
     """Recursively remove a directory that is no longer in use. Return False on failure.
 
     Never raises, and stops at `deadline` (time.monotonic()). Handles any file names, any modes and
@@ -133,7 +133,7 @@ def remove(path: str, until: float) -> bool:
         os.chmod(path, _MODE)
         top = _open(path, None)
         try:
-            while _sweep(top, top, until):
+            while _sweep(top, top, deadline):
                 pass
         finally:
             os.close(top)
@@ -143,15 +143,15 @@ def remove(path: str, until: float) -> bool:
     return True
 
 
-def _sweep(directory: int, top: int, until: float) -> bool:
+def _sweep(directory: int, top: int, deadline: float) -> bool:
     """Remove a directory's entries, or move them to `top`. Return False if it was already empty.
 
     Raises `OSError` if an entry can't be removed, and `TimeoutError` after the deadline.
     """
-    found = 0
+    count = 0
     with os.scandir(directory) as entries:
-        for found, entry in enumerate(entries, 1):
-            if found % _BATCH == 0 and time.monotonic() > until:
+        for count, entry in enumerate(entries, 1):
+            if count % _BATCH == 0 and time.monotonic() > deadline:
                 raise TimeoutError
             if not entry.is_dir(follow_symlinks=False):
                 os.unlink(entry.name, dir_fd=directory)
@@ -162,19 +162,19 @@ def _sweep(directory: int, top: int, until: float) -> bool:
             # Moving or opening a directory needs write permission.
             os.chmod(entry.name, _MODE, dir_fd=directory)
             if directory != top:
-                fresh = os.urandom(16).hex()
-                os.rename(entry.name, fresh, src_dir_fd=directory, dst_dir_fd=top)
+                new_name = os.urandom(16).hex()
+                os.rename(entry.name, new_name, src_dir_fd=directory, dst_dir_fd=top)
                 continue
             inner = _open(entry.name, directory)
             try:
-                while _sweep(inner, top, until):
+                while _sweep(inner, top, deadline):
                     pass
             finally:
                 os.close(inner)
             os.rmdir(entry.name, dir_fd=directory)
-    if found and time.monotonic() > until:
+    if count and time.monotonic() > deadline:
         raise TimeoutError
-    return found > 0
+    return count > 0
 
 
 def _open(name: str, directory: int | None) -> int:

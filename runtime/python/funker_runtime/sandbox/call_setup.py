@@ -83,23 +83,23 @@ class CallSetup:
         for seed in self._seeding:
             seed()
 
-    def clear_memory(self, until: float) -> bool:
+    def clear_memory(self, deadline: float) -> bool:
         """Remove the last call's files from /dev/shm. Return False on failure."""
-        return self._memory is None or self._memory.clear(until)
+        return self._memory is None or self._memory.clear(deadline)
 
-    def give_back(self, directory: str, until: float) -> bool:
+    def give_back(self, directory: str, deadline: float) -> bool:
         """Recycle or remove a directory after its call. Return False on failure.
 
         Stops at `deadline` (time.monotonic()).
         """
-        gone = self._directories.give_back(directory, until)
+        is_clean = self._directories.give_back(directory, deadline)
         if directory not in self._directories and directory in self._rules:
             os.close(self._rules.pop(directory))
-        return gone
+        return is_clean
 
     def renew(self, directory: str) -> bool:
         """Undo the last call's changes to the next call's directory. Return False on failure."""
         return self._directories.renew(directory)
 
-    def close(self, until: float) -> None:
-        self._directories.close(until)
+    def close(self, deadline: float) -> None:
+        self._directories.close(deadline)

@@ -24,7 +24,7 @@ _ROUND_S = 0.02
 
 
 def clean(
-    setup: CallSetup, worker: int, directory: str, keep: Mapping[int, str], until: float
+    setup: CallSetup, worker: int, directory: str, keep: Mapping[int, str], deadline: float
 ) -> str:
     """Clean up after a worker. Return a description of what couldn't be removed, or "".
 
@@ -34,43 +34,43 @@ def clean(
     """
     # Kill the group atomically: between separate kills, a process could fork another.
     _kill_group(worker)
-    left = []
-    if alive := end({worker, *keep}, until):
-        left.append(f"{alive} process{'es' * (alive > 1)}")
-    if not setup.give_back(directory, until):
-        left.append(directory)
-    if not setup.clear_memory(until):
-        left.append("/dev/shm")  # noqa: S108 - only a name
-    left += [f"the mode of {kept}" for kept in keep.values() if not setup.renew(kept)]
-    return " and ".join(left)
+    leftovers = []
+    if alive := end({worker, *keep}, deadline):
+        leftovers.append(f"{alive} processes" if alive > 1 else f"{alive} process")
+    if not setup.give_back(directory, deadline):
+        leftovers.append(directory)
+    if not setup.clear_memory(deadline):
+        leftovers.append("/dev/shm")  # noqa: S108 - only a name
+    leftovers += [f"the mode of {path}" for path in keep.values() if not setup.renew(path)]
+    return " and ".join(leftovers)
 
 
-def end(keep: Collection[int], until: float) -> int:
+def end(keep: Collection[int], deadline: float) -> int:
     """Kill and reap all children except `keep`, along with their descendants.
 
     Return the number of children that are still alive at `deadline`.
     """
-    me = os.getpid()
-    before: list[int] = []
-    while strangers := [pid for pid in _own_children() if pid not in keep]:
-        living = [pid for pid in strangers if not _is_dead(pid)]
-        if not living and strangers == before:
+    own_pid = os.getpid()
+    previous: list[int] = []
+    while strays := [pid for pid in _own_children() if pid not in keep]:
+        living = [pid for pid in strays if not _is_dead(pid)]
+        if not living and strays == previous:
             # No process died between the two scans, so no orphan was adopted. Zombies are reaped
             # only now, because they count against process limits and so keep the others from
             # forking.
-            for pid in strangers:
+            for pid in strays:
                 with contextlib.suppress(ChildProcessError):
                     os.waitpid(pid, os.WNOHANG)
-            before = []
+            previous = []
             continue
-        before = strangers
+        previous = strays
         for pid in living:
             _kill_group(pid)
-            _kill(pid, me)
+            _kill(pid, own_pid)
             for child, parent in _descendants(pid):
                 _kill(child, parent)
         if living:
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 return len(living)
             _await(living[-1])
     return 0
@@ -127,9 +127,9 @@ def _own_children() -> list[int]:
     except OSError:
         return linux.children(os.getpid())
     try:
-        read = b""
-        while part := os.read(fd, 65536):
-            read += part
+        data = b""
+        while chunk := os.read(fd, 65536):
+            data += chunk
     finally:
         os.close(fd)
-    return [int(pid) for pid in read.split()]
+    return [int(pid) for pid in data.split()]

@@ -23,8 +23,10 @@ from collections.abc import Sequence
 # pathlib would cost 5 ms of the start.
 # ruff: noqa: PTH112
 
-# The same numbers on every architecture.
-_CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
+# System call numbers, which are the same on every architecture.
+_CREATE_RULESET = 444
+_ADD_RULE = 445
+_RESTRICT_SELF = 446
 _CREATE_RULESET_VERSION = 1
 _RULE_PATH_BENEATH = 1
 

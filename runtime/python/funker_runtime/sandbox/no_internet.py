@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 _rules: list[int] = []
 
 
-def load(find: Callable[[Settings], Handler], settings: Settings) -> Handler:
+def load(loader: Callable[[Settings], Handler], settings: Settings) -> Handler:
     """Irreversibly restrict this process, then load the handler. Raises `SettingError`."""
     try:
         seccomp.forbid_sockets()
@@ -34,7 +34,7 @@ def load(find: Callable[[Settings], Handler], settings: Settings) -> Handler:
     os.environ.pop("FUNKER_KEY_FILE", None)
     if settings.isolation == "container":
         hide_key()
-    return find(settings)
+    return loader(settings)
 
 
 def _default_to_fork() -> None:

@@ -64,11 +64,11 @@ def _namespace() -> Iterator[ctypes.CDLL | None]:
                 with open(f"/proc/self/{name}", "w") as file:
                     file.write(text)
         # Keep mounts made here from propagating to the host.
-        is_own = libc.mount(None, b"/", None, _REC | _SLAVE, None) == 0
+        is_private = libc.mount(None, b"/", None, _REC | _SLAVE, None) == 0
     except OSError:
-        is_own = False
+        is_private = False
     try:
-        yield libc if is_own else None
+        yield libc if is_private else None
     finally:
         if user:
             with contextlib.suppress(OSError):

@@ -28,21 +28,22 @@ _CONTINUE = 1
 
 def judge(listener: int) -> None:
     """Allow or deny one system call that is pending on the descriptor from `seccomp.install`."""
-    question = bytearray(_QUESTION.size)
+    notification = bytearray(_QUESTION.size)
     try:
-        fcntl.ioctl(listener, _RECEIVE, question)
-        id, asker, _, number, _, _, *arguments = _QUESTION.unpack(question)
-        process = arguments[number in PROCESS_SECOND] & 0xFFFFFFFF
-        error = 0 if _is_own(asker, process) else -errno.EPERM
-        answer = _ANSWER.pack(id, 0, error, 0 if error else _CONTINUE)
-        fcntl.ioctl(listener, _SEND, answer)
+        fcntl.ioctl(listener, _RECEIVE, notification)
+        id, caller_pid, _, number, _, _, *arguments = _QUESTION.unpack(notification)
+        pid_index = 1 if number in PROCESS_SECOND else 0
+        process = arguments[pid_index] & 0xFFFFFFFF
+        error = 0 if _is_own(caller_pid, process) else -errno.EPERM
+        response = _ANSWER.pack(id, 0, error, 0 if error else _CONTINUE)
+        fcntl.ioctl(listener, _SEND, response)
     except FileNotFoundError:
         pass  # the calling process has died
 
 
-def _is_own(asker: int, other: int) -> bool:
+def _is_own(caller_pid: int, target_pid: int) -> bool:
     """Return whether two processes share a session, as the processes of one call do."""
     try:
-        return os.getsid(other) == os.getsid(asker)
+        return os.getsid(target_pid) == os.getsid(caller_pid)
     except (ProcessLookupError, OverflowError):
         return True  # the process is gone, which the kernel will report

@@ -67,27 +67,27 @@ def restrict(
             capabilities.keep(capabilities.KEPT)
         except OSError as error:
             gaps.append(f"root's capabilities can't be given up ({error.strerror})")
-    why, listener = _filter_system_calls()
-    if why:
-        gaps.append(why)
+    reason, listener = _filter_system_calls()
+    if reason:
+        gaps.append(reason)
     try:
         abi = landlock.abi()
     except OSError as error:
-        why = _WITHOUT_LANDLOCK.get(error.errno or 0, str(error))
-        return CallSetup(f"off: {why}", None, ulimits, memory, listener)
-    if lacks := landlock.lacking(abi):
-        gaps.insert(0, f"with this kernel (Landlock {abi}) {lacks}")
-    kept = [path for path in writable_paths.DEVICES if os.path.exists(path)]
+        reason = _WITHOUT_LANDLOCK.get(error.errno or 0, str(error))
+        return CallSetup(f"off: {reason}", None, ulimits, memory, listener)
+    if landlock_gaps := landlock.lacking(abi):
+        gaps.insert(0, f"with this kernel (Landlock {abi}) {landlock_gaps}")
+    always_writable = [path for path in writable_paths.DEVICES if os.path.exists(path)]
     if memory is not None:
-        kept.append(shared_memory.DIRECTORY)
-    sandbox = landlock.Sandbox(abi, [*kept, *shared])
-    if why := _trial(sandbox):
-        return CallSetup(f"off: {why}", None, ulimits, memory, listener)
-    word = "partial" if gaps else "enforced"
+        always_writable.append(shared_memory.DIRECTORY)
+    sandbox = landlock.Sandbox(abi, [*always_writable, *shared])
+    if reason := _trial(sandbox):
+        return CallSetup(f"off: {reason}", None, ulimits, memory, listener)
+    level = "partial" if gaps else "enforced"
     if shared:
         gaps.append(f"calls share {', '.join(shared)}")
-    residue = f"{word}: {'; '.join(gaps)}" if gaps else word
-    return CallSetup(residue, sandbox, ulimits, memory, listener)
+    status = f"{level}: {'; '.join(gaps)}" if gaps else level
+    return CallSetup(status, sandbox, ulimits, memory, listener)
 
 
 _WITHOUT_LANDLOCK = {
@@ -105,8 +105,8 @@ def _filter_system_calls() -> tuple[str, int]:
         listener = seccomp.install()
     except OSError as error:
         return f"system calls can't be filtered ({error.strerror})", -1
-    why = "a call can change the scheduling of the replica's other processes"
-    return (why if listener < 0 else ""), listener
+    reason = "a call can change the scheduling of the replica's other processes"
+    return (reason if listener < 0 else ""), listener
 
 
 def _trial(sandbox: landlock.Sandbox) -> str:
@@ -120,12 +120,16 @@ def _trial(sandbox: landlock.Sandbox) -> str:
         _, status = os.waitpid(pid, 0)
         return _OUTCOMES.get(os.waitstatus_to_exitcode(status), "the trial of Landlock failed")
     finally:
-        until = time.monotonic() + _TRIAL_S
-        call_directories.remove(inside, until)
-        call_directories.remove(outside, until)
+        deadline = time.monotonic() + _TRIAL_S
+        call_directories.remove(inside, deadline)
+        call_directories.remove(outside, deadline)
 
 
-_HELD, _REFUSED, _WROTE_OUTSIDE, _NOT_INSIDE = range(4)
+# The exit codes of the self-test process.
+_HELD = 0
+_REFUSED = 1
+_WROTE_OUTSIDE = 2
+_NOT_INSIDE = 3
 _OUTCOMES = {
     _HELD: "",
     _REFUSED: "the kernel refuses to use Landlock here",
@@ -162,5 +166,5 @@ def _no_core_dumps() -> None:
     # A limit of 1 rather than 0: for core dumps piped to a program, the kernel ignores a limit of 0
     # but treats 1 as disabled.
     _, hard = resource.getrlimit(resource.RLIMIT_CORE)
-    one = 1 if hard != 0 else 0
-    resource.setrlimit(resource.RLIMIT_CORE, (one, one))
+    limit = 1 if hard != 0 else 0
+    resource.setrlimit(resource.RLIMIT_CORE, (limit, limit))

@@ -26,8 +26,14 @@ _PR_SET_SECCOMP = 22
 _SECCOMP_MODE_FILTER = 2
 _PR_SET_NO_NEW_PRIVS = 38
 
-# BPF: load a word of seccomp_data; jump if equal, if greater or equal; return; and.
-_LD, _JEQ, _JGE, _RET, _AND = 0x20, 0x15, 0x35, 0x06, 0x54
+# BPF opcodes.
+_LD = 0x20  # load a word of seccomp_data
+_JEQ = 0x15  # jump if equal
+_JGE = 0x35  # jump if greater or equal
+_RET = 0x06
+_AND = 0x54
+
+# Offsets in struct seccomp_data.
 _NUMBER = 0
 _ARCHITECTURE = 4
 _ARGUMENTS = 16
@@ -100,18 +106,18 @@ def install() -> int:
     machine = platform.machine()
     libc = ctypes.CDLL(None, use_errno=True)
     code = program(machine, asks=True)
-    asking = ctypes.byref(_Program(len(code) // 8, code))
+    filter_ref = ctypes.byref(_Program(len(code) // 8, code))
     number = ctypes.c_long(_SECCOMP[machine])
     flags = _NEW_LISTENER | _RECENT
-    if (listener := libc.syscall(number, _SET_MODE_FILTER, flags, asking)) >= 0:
+    if (listener := libc.syscall(number, _SET_MODE_FILTER, flags, filter_ref)) >= 0:
         return int(listener)
     _set_filter(libc, program(machine, asks=False))
     return -1
 
 
 def _set_filter(libc: ctypes.CDLL, code: bytes) -> None:
-    plain = ctypes.byref(_Program(len(code) // 8, code))
-    if libc.prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, plain, 0, 0) != 0:
+    filter_ref = ctypes.byref(_Program(len(code) // 8, code))
+    if libc.prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, filter_ref, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "can't filter system calls")
 
 
@@ -120,7 +126,7 @@ def program(machine: str, *, asks: bool) -> bytes:
     # Without notifications, scheduling calls are allowed. If they failed, the C library would abort
     # the thread's creation, and ZeroMQ the whole process.
     scheduling = _step(_RET, _ASK if asks else _ALLOW)
-    judged = _step(_RET, _ASK) if asks else _refuse(errno.EPERM)
+    on_other_process = _step(_RET, _ASK) if asks else _refuse(errno.EPERM)
     code = _beginning(machine)
     for error, numbers in _REFUSED[machine].items():
         for number in numbers:
@@ -129,11 +135,11 @@ def program(machine: str, *, asks: bool) -> bytes:
     for number in _SCHEDULING[machine]:
         code += _when(number, [*_allow_own(0), scheduling])
     for number, process in _PRIORITIES[machine]:
-        code += _when(number, [*_only(0, process), *_allow_own(1), judged])
+        code += _when(number, [*_only(0, process), *_allow_own(1), on_other_process])
     # If the pointer to the new limits (two words) is null, prlimit only reads.
-    high = [_load(_ARGUMENTS + 2 * 8 + 4), *_when(0, [_step(_RET, _ALLOW)])]
-    asking = [_load(_ARGUMENTS + 2 * 8), *_when(0, high)]
-    code += _when(_PRLIMIT[machine], [*_allow_own(0), *asking, judged])
+    if_high_word_null = [_load(_ARGUMENTS + 2 * 8 + 4), *_when(0, [_step(_RET, _ALLOW)])]
+    if_read_only = [_load(_ARGUMENTS + 2 * 8), *_when(0, if_high_word_null)]
+    code += _when(_PRLIMIT[machine], [*_allow_own(0), *if_read_only, on_other_process])
     requests = [_load(_ARGUMENTS + 8)]
     for request in _REQUESTS:
         requests += _when(request, [_refuse(errno.ENOTTY)])
@@ -149,9 +155,9 @@ def forbid_sockets() -> None:
     """
     machine = platform.machine()
     unreachable = _refuse(errno.ENETUNREACH)
-    (pair, others) = _SOCKETS[machine]
+    (pair, denied) = _SOCKETS[machine]
     code = _beginning(machine)
-    for number in others:
+    for number in denied:
         code += _when(number, [unreachable])
     types = [step for kind in _UNCONNECTED for step in _when(kind, [unreachable])]
     code += _when(pair, [_load(_ARGUMENTS + 8), _step(_AND, 0xF), *types])

@@ -46,9 +46,11 @@ class Beginnings:
 
     def first(self) -> float:
         """Return the earliest start time in nanoseconds, or infinity if no call is running."""
-        read = self._times[:]
-        times = (read[at : at + _TIME] for at in range(0, len(read), _TIME))
-        return min(filter(None, (int.from_bytes(one, "little") for one in times)), default=math.inf)
+        snapshot = self._times[:]
+        times = (snapshot[offset : offset + _TIME] for offset in range(0, len(snapshot), _TIME))
+        return min(
+            filter(None, (int.from_bytes(packed, "little") for packed in times)), default=math.inf
+        )
 
     def hide(self) -> None:
         """Keep future children from inheriting the mapping, since a call could write to it."""
@@ -58,8 +60,8 @@ class Beginnings:
 class SharedMemory:
     """Cleans up the calls' files in /dev/shm. Each supervisor inherits its own instance."""
 
-    def __init__(self, begun: Beginnings) -> None:
-        self._begun = begun
+    def __init__(self, start_times: Beginnings) -> None:
+        self._begun = start_times
         self._slot = 0
         # Files created while the handler was imported. They are shared by all calls, and kept.
         self._imported = frozenset(os.listdir(DIRECTORY))
@@ -71,7 +73,7 @@ class SharedMemory:
         self._slot = slot
         self._begun.hide()
 
-    def clear(self, until: float) -> bool:
+    def clear(self, deadline: float) -> bool:
         """Remove the files that no running call can own. Return False on failure."""
         self._begun.forget(self._slot)
         try:
@@ -81,25 +83,25 @@ class SharedMemory:
             if stat.S_IMODE(state.st_mode) != self._mode:
                 os.chmod(DIRECTORY, self._mode)  # the directory may belong to the user
             now = time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)
-            made = [name for name in os.listdir(DIRECTORY) if name not in self._imported]
-            if not made and changed < now:  # another change in the same step wouldn't show
+            new_names = [name for name in os.listdir(DIRECTORY) if name not in self._imported]
+            if not new_names and changed < now:  # a second change in the same tick would be missed
                 self._empty_since = changed
             # Read this after the listing, so that calls that start later can't own these files.
-            first = self._begun.first()
-            paths = [os.path.join(DIRECTORY, name) for name in made]
-            return not [path for path in paths if not _remove(path, first, until)]
+            earliest_start = self._begun.first()
+            paths = [os.path.join(DIRECTORY, name) for name in new_names]
+            return not [path for path in paths if not _remove(path, earliest_start, deadline)]
         except OSError:
             return False
 
 
-def _remove(path: str, before: float, until: float) -> bool:
+def _remove(path: str, before: float, deadline: float) -> bool:
     """Remove a file unless it has changed since `before`. Return False on failure."""
     try:
         state = os.lstat(path)
         if state.st_ctime_ns >= before or os.geteuid() not in (0, state.st_uid):
             return True  # other users' files come from outside of the replica
         if stat.S_ISDIR(state.st_mode):
-            return call_directories.remove(path, until)
+            return call_directories.remove(path, deadline)
         os.unlink(path)
     except FileNotFoundError:
         pass

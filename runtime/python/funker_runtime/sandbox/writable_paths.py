@@ -24,12 +24,12 @@ def shared(writable: Sequence[str]) -> list[str]:
     for path in writable:
         if not os.path.exists(path):  # noqa: PTH110 - pathlib costs 5 ms of the start
             raise SettingError(f"FUNKER_WRITABLE: there is no {path}; make it, or mount it there")
-    found = []
+    mount_points = []
     if linux.all_end_with(os.getppid()):
         with open("/proc/self/mountinfo", errors="surrogateescape") as file:
-            found = mounts(file.read(), call_directories.base(os.environ))
+            mount_points = mounts(file.read(), call_directories.base(os.environ))
     # A mount that this user can't access isn't meant for calls.
-    return sorted({*writable, *filter(os.path.exists, found)})
+    return sorted({*writable, *filter(os.path.exists, mount_points)})
 
 
 def mounts(mountinfo: str, scratch: str) -> list[str]:
@@ -38,19 +38,21 @@ def mounts(mountinfo: str, scratch: str) -> list[str]:
     `scratch` is the parent of the per-call directories. Mounts that contain it are excluded,
     because calls could otherwise write to each other's directories.
     """
-    found = {}
+    writable_by_target = {}
     for line in mountinfo.splitlines():
         # 36 35 98:0 /root /target rw,noatime master:1 - ext3 /dev/sda rw,errors=continue
         mount, _, system = line.partition(" - ")
         target, options = mount.split(" ")[4:6]
-        both = *options.split(","), *system.split(" ")[2].split(",")
-        found[_unescaped(target)] = "ro" not in both  # the last mount on a target hides the others
+        all_options = *options.split(","), *system.split(" ")[2].split(",")
+        writable_by_target[_unescaped(target)] = (
+            "ro" not in all_options
+        )  # the last mount on a target hides the others
     return sorted(
         target
-        for target, is_writable in found.items()
+        for target, is_writable in writable_by_target.items()
         if is_writable
         and not _holds(target, scratch)
-        and not any(_holds(engines, target) for engines in _ENGINES)
+        and not any(_holds(engine_mount, target) for engine_mount in _ENGINES)
     )
 
 

@@ -22,10 +22,11 @@ class Headers(Mapping[str, str]):
 
     def __init__(self, pairs: Iterable[Iterable[str]]) -> None:
         self._values: dict[str, str] = {}
-        for name, sent in pairs:
-            name, value = name.lower(), as_text(name.lower(), sent)
-            known = self._values.get(name)
-            self._values[name] = value if known is None else f"{known}, {value}"
+        for raw_name, raw_value in pairs:
+            name = raw_name.lower()
+            value = as_text(name, raw_value)
+            previous = self._values.get(name)
+            self._values[name] = value if previous is None else f"{previous}, {value}"
 
     def __getitem__(self, name: str) -> str:
         return self._values[name.lower()]
@@ -89,13 +90,13 @@ class Response:
 
     def encoded(self) -> tuple[dict[str, Any], Any]:
         head, body = encode(self.body)
-        others = []
+        headers = []
         for name, value in self.headers:
             if name == "content-type":
                 head["content_type"] = value
             else:
-                others.append((name, value))
-        head["http"] = {"status": self.status, "headers": others}
+                headers.append((name, value))
+        head["http"] = {"status": self.status, "headers": headers}
         return head, body
 
 
@@ -110,9 +111,10 @@ class RequestHandler(CallableHandler):
         self._function = function
         self.is_async = is_async(function)
         self._takes = Parameters(function, given="request")
-        names = code.co_varnames[is_bound : code.co_argcount + code.co_kwonlyargcount]
+        first = 1 if is_bound else 0  # skip `self`
+        names = code.co_varnames[first : code.co_argcount + code.co_kwonlyargcount]
         self._names = {*names}
-        self._positional = names[: code.co_argcount - is_bound]
+        self._positional = names[: code.co_argcount - first]
         self._takes_values = bool(code.co_flags & VARARGS)
         self._takes_more = self._takes_values or self._takes.takes_names or len(names) > 1
 
@@ -126,19 +128,24 @@ class RequestHandler(CallableHandler):
                 value = argument(call, body, self._takes)
             except ValueError:
                 if is_form(call["content_type"]) and not self._takes.file:
-                    value = body  # the handler can judge the form, with the request at hand
+                    value = body  # the handler has the request, and can parse the form itself
                 elif self._takes.required:
-                    raise  # nor does a handler without required parameters need the body
-        values, named = ((), value) if isinstance(value, dict) else ((value,), {})
+                    raise  # a handler without required parameters doesn't need a valid body
+        if isinstance(value, dict):
+            args: tuple[Any, ...] = ()
+            kwargs = value
+        else:
+            args = (value,)
+            kwargs = {}
         if not self._takes.takes_names:
-            named = {name: value for name, value in named.items() if name in self._names}
-        if "http" in call or "request" not in named:
-            named["request"] = Request(call, body)
+            kwargs = {name: value for name, value in kwargs.items() if name in self._names}
+        if "http" in call or "request" not in kwargs:
+            kwargs["request"] = Request(call, body)
         if self._positional[:1] == ("request",):
-            values = (named.pop("request"), *values)
+            args = (kwargs.pop("request"), *args)
         if not self._takes_values:
-            values = values[: len(self._positional)]
-        return self._function(*values, **named)
+            args = args[: len(self._positional)]
+        return self._function(*args, **kwargs)
 
 
 def request_of(call: Mapping[str, Any]) -> dict[str, Any]:

@@ -82,8 +82,14 @@ class _Run:
         self.known: dict[str, Fields] | None = None
         self.used: set[str] = set()
         self.waiting: list[str] = []
-        self.passed = self.running = self.taken = 0
-        self.quiet_since = self.told_at = 0.0
+        #: The highest position of a finished step that this run has reached.
+        self.passed = 0
+        #: The number of steps in progress.
+        self.running = 0
+        #: The number of step functions that this run has executed.
+        self.taken = 0
+        self.quiet_since = 0.0
+        self.told_at = 0.0
 
     @property
     def is_suspended(self) -> bool:
@@ -142,8 +148,8 @@ async def wait_for_async(name: str, /, *, within: float | str | datetime | timed
 def idempotency_key() -> str:
     """Return an idempotency key for other services, which is the same for every run of this step."""
     run = _run()
-    whole = run.call["job"] if run else call_context.parent() or os.urandom(16).hex()
-    return f"{whole}:{_inside.get()}"
+    scope = run.call["job"] if run else call_context.parent() or os.urandom(16).hex()
+    return f"{scope}:{_inside.get()}"
 
 
 def progress(fraction: float, text: str = "") -> None:
@@ -205,17 +211,17 @@ def _wait(kind: str, name: str, until: Any) -> Flow:
     if name:
         _before.set((run.token, name))
     else:  # unlike a counter, this name doesn't depend on the order in which branches run
-        token, before = _before.get()
-        name = first = f"sleep after {before}"[:240] if token == run.token else "sleep"
+        token, previous_step = _before.get()
+        name = base_name = f"sleep after {previous_step}"[:240] if token == run.token else "sleep"
         for number in range(2, len(run.used) + 2):
-            name = f"{first} ({number})" if name in run.used else name
-    found = yield from _take(run, name, {"kind": kind, "until": until})
-    if found["state"] == "dead":
-        raise TimeoutError(found["failure"]["message"])
-    return _value(found, name)
+            name = f"{base_name} ({number})" if name in run.used else name
+    record = yield from _take(run, name, {"kind": kind, "until": until})
+    if record["state"] == "dead":
+        raise TimeoutError(record["failure"]["message"])
+    return _value(record, name)
 
 
-def _take(run: _Run, name: str, more: Fields) -> Flow:
+def _take(run: _Run, name: str, fields: Fields) -> Flow:
     """Return a finished step's record, running the step first if needed, or suspend the job."""
     if run.is_suspended:
         yield from _unwind_again(run)
@@ -225,7 +231,7 @@ def _take(run: _Run, name: str, more: Fields) -> Flow:
             hint = "Add what differs: f'charge {order}'"
             raise permanent(FunkerError(f"the job has two steps with the name {name!r}. {hint}"))
         run.used.add(name)
-    if (found := (run.known or {}).get(name)) is None:
+    if (record := (run.known or {}).get(name)) is None:
         if is_main and run.taken and time.monotonic() >= run.full_at:
             yield from _pause(run, "", is_main)
         with _lock:
@@ -235,25 +241,27 @@ def _take(run: _Run, name: str, more: Fields) -> Flow:
         if not may_begin:
             _unwind(run)
         try:
-            found = yield from _anew(run, name, more | ({"passed": run.passed} if is_main else {}))
+            record = yield from _anew(
+                run, name, fields | ({"passed": run.passed} if is_main else {})
+            )
         finally:
             with _lock:
-                run.running = run.running - 1
+                run.running -= 1
                 run.quiet_since = time.monotonic()
-    if found["state"] not in ("done", "dead"):
+    if record["state"] not in ("done", "dead"):
         yield from _pause(run, name, is_main)
-    run.passed = max(run.passed, found["position"])
-    return found
+    run.passed = max(run.passed, record["position"])
+    return record
 
 
-def _anew(run: _Run, name: str, more: Fields) -> Flow:
+def _anew(run: _Run, name: str, fields: Fields) -> Flow:
     job_id = run.call["job"]
-    found = yield from _asked(
-        jobs_api.begin_step(job_id, name, run=run.token, with_finished=run.known is None, **more)
+    record = yield from _asked(
+        jobs_api.begin_step(job_id, name, run=run.token, with_finished=run.known is None, **fields)
     )
-    run.known = run.known or {each["name"]: each for each in found["steps"]}
-    if found["state"] != "running":
-        return found
+    run.known = run.known or {finished["name"]: finished for finished in record["steps"]}
+    if record["state"] != "running":
+        return record
     outcome = yield from _outcome(name)
     run.taken += 1
     if "failure" in outcome:
@@ -287,14 +295,14 @@ def _asked(request: BuiltinRequest[Any]) -> Flow:
         yield RETRY_S
 
 
-def _value(found: Fields, name: str) -> Any:
-    if found["state"] == "done":
-        return jobs.answered(found)
+def _value(record: Fields, name: str) -> Any:
+    if record["state"] == "done":
+        return jobs.answered(record)
     message, kind, trace = (
-        found["failure"].get(n, "") for n in ("message", "exception_type", "traceback")
+        record["failure"].get(key, "") for key in ("message", "exception_type", "traceback")
     )
-    said = f"the step {name!r} has failed: {message}"
-    raise StepFailed(said, exception_type=kind, traceback=trace, permanent=True)
+    text = f"the step {name!r} has failed: {message}"
+    raise StepFailed(text, exception_type=kind, traceback=trace, permanent=True)
 
 
 def _pause(run: _Run, name: str, is_main: bool) -> Flow:
@@ -317,10 +325,10 @@ def _exit_if_isolated(run: _Run) -> None:
     """Send the suspended call's result and exit, unless the process serves other calls."""
     outlet: tuple[Any, int | None, int] = run.call.get("outlet") or (None, 0, 0)
     link, slot, max_body = outlet
-    if slot is None and (answer := handler.pause_answer(run.job)):
+    if slot is None and (result := handler.pause_answer(run.job)):
         with contextlib.suppress(OSError, ValueError):  # the handler may have closed it
             sys.stdout.flush()
-        worker_link.send_outcome(link, *worker_link.answer_message(answer, max_body))
+        worker_link.send_outcome(link, *worker_link.answer_message(result, max_body))
         os._exit(0)
 
 
@@ -364,16 +372,18 @@ def _is_main_line() -> bool:
 def _follow(flow: Flow, function: Callable[[], Any] = dict) -> Any:
     with contextlib.closing(flow):
         try:
-            need = next(flow)
+            effect = next(flow)
             while True:
                 try:
-                    if isinstance(need, float):
-                        time.sleep(need)
-                    got = ask(need) if isinstance(need, BuiltinRequest) else need or function()
+                    if isinstance(effect, float):
+                        time.sleep(effect)
+                    value = (
+                        ask(effect) if isinstance(effect, BuiltinRequest) else effect or function()
+                    )
                 except Exception as error:  # noqa: BLE001 - the flow decides
-                    need = flow.throw(error)
+                    effect = flow.throw(error)
                 else:
-                    need = flow.send(got)
+                    effect = flow.send(value)
         except StopIteration as end:
             return end.value
 
@@ -383,16 +393,16 @@ async def _follow_async(flow: Flow, function: Callable[[], Any] = dict) -> Any:
 
     with contextlib.closing(flow):
         try:
-            need = next(flow)
+            effect = next(flow)
             while True:
                 try:
-                    if isinstance(need, BuiltinRequest):
-                        got = await asyncio.to_thread(ask, need)
+                    if isinstance(effect, BuiltinRequest):
+                        value = await asyncio.to_thread(ask, effect)
                     else:
-                        got = await (asyncio.sleep(need) if need else function())
+                        value = await (asyncio.sleep(effect) if effect else function())
                 except Exception as error:  # noqa: BLE001 - the flow decides
-                    need = flow.throw(error)
+                    effect = flow.throw(error)
                 else:
-                    need = flow.send(got)
+                    effect = flow.send(value)
         except StopIteration as end:
             return end.value

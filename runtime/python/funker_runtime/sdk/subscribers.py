@@ -38,8 +38,10 @@ class EventHandler(RawHandler):
 
     def __init__(self, handler: Handler | None) -> None:
         self._handler = handler
-        others = [subscriber for _, subscriber in registered]
-        self.is_async = all(is_async(each) for each in (handler, *others) if each is not None)
+        subscribers = [subscriber for _, subscriber in registered]
+        self.is_async = all(
+            is_async(function) for function in (handler, *subscribers) if function is not None
+        )
 
     def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
         return invoke(self._chosen(call), call, body)
