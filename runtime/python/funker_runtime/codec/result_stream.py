@@ -62,7 +62,7 @@ class Delivery:
         return self._keeps(chunk)
 
     def end(self) -> Answer:
-        """Wait until the main process has read all chunks. Return the head and any buffered body."""
+        """Wait until the main process has read all chunks. Return the head and buffered body."""
         if self._socket is not None:
             self._socket.setblocking(True)
             with contextlib.suppress(OSError), self._socket:

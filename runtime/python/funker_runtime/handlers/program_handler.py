@@ -22,7 +22,7 @@ is written, but over HTTP only if FUNKER_STREAM is 1.
 
 A function may set these variables:
 
-FUNKER_STDIN=json         convert forms and query strings to JSON, as for handlers in other languages
+FUNKER_STDIN=json         convert forms and query strings to JSON, as for other handlers
 FUNKER_STDOUT=cgi         the output begins with status and headers, as in CGI
 FUNKER_START=ahead        the program starts before the call, and gets only the body
 FUNKER_WORKDIR            the program's working directory, relative to its source directory
@@ -111,7 +111,7 @@ class Program(RawHandler):
             self._waiting = self._spawn(child_stdin, {}, stdin)
 
     def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
-        """Raises `ExitStatus` or `NotStarted`. A signal that kills the program kills this worker."""
+        """Raises `ExitStatus` or `NotStarted`. A program's fatal signal also kills this worker."""
         if self._takes_json and "source" not in call:
             call, body = _as_json(call, body)
         pid, out = self._begin(call, body)
@@ -165,7 +165,7 @@ class Program(RawHandler):
         return True
 
     def _begin(self, call: Mapping[str, Any], body: bytes) -> tuple[int, int]:
-        """Pass the call to a new or prestarted program. Return its pid and the read end of stdout."""
+        """Pass the call to a new or prestarted program. Return its pid and its stdout pipe."""
         running = self._waiting
         self._waiting = None
         if running is None and "source" not in call:
@@ -186,7 +186,7 @@ class Program(RawHandler):
         return running[:2]
 
     def _spawn(self, child_stdin: int, variables: Mapping[str, str], stdin: int = -1) -> Running:
-        """Start the program, which reads `child_stdin`. `stdin` is that pipe's write end, if any."""
+        """Start the program, which reads `child_stdin`. `stdin` is its write end, if any."""
         out, child_stdout = os.pipe()
         if self._directory:  # safe, because this process runs no other call
             os.chdir(self._directory)

@@ -66,7 +66,7 @@ class Worker(NamedTuple):
 
 
 class SlotSupervisor:
-    """Supplies one slot with workers. All supervisors share `control`, to the main process."""
+    """Supplies one slot with workers. All supervisors share the socket `control`."""
 
     def __init__(
         self,

@@ -146,7 +146,7 @@ async def wait_for_async(name: str, /, *, within: float | str | datetime | timed
 
 
 def idempotency_key() -> str:
-    """Return an idempotency key for other services, which is the same for every run of this step."""
+    """Return an idempotency key for other services, the same for every run of this step."""
     run = _run()
     scope = run.call["job"] if run else call_context.parent() or os.urandom(16).hex()
     return f"{scope}:{_inside.get()}"

@@ -235,7 +235,7 @@ class Server(CompanionProcess):
         return connection
 
     def _wait(self, connection: HTTPConnection) -> None:
-        """Wait for the response. Idle connections may block a single-threaded server: close them."""
+        """Wait for the response, closing idle connections that may block the server."""
         while connection.sock is not None and not _is_readable(connection.sock, HELD_UP_S):
             self._close_unused()
 
