@@ -177,7 +177,8 @@ def prepare_streams() -> None:
     """Make stdout line-buffered, so that a crash loses no output."""
     if sys.stdout is None:
         # The streams were closed at startup. By now, 1 and 2 are the pipes to the main process.
-        sys.stdout, sys.stderr = os.fdopen(1, "w"), os.fdopen(2, "w")
+        sys.stdout = os.fdopen(1, "w")
+        sys.stderr = os.fdopen(2, "w")
     sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
 
 

@@ -13,30 +13,30 @@ export function connect(descriptor, onMessage, onClose) {
   socket.on('close', onClose)
   let chunks = []
   let size = 0
-  let wanted = 1
+  let needed = 1
   socket.on('data', (chunk) => {
     chunks.push(chunk)
     size += chunk.length
-    while (size >= wanted) { // concatenate the many chunks of a large body only once
+    while (size >= needed) { // concatenate the many chunks of a large body only once
       const data = Buffer.concat(chunks, size)
       chunks = [data]
-      const line = data.indexOf('\n') + 1
-      if (line === 0) return
-      const message = JSON.parse(data.subarray(0, line))
-      wanted = line + message.size
-      if (size < wanted) return
-      const body = data.subarray(line, wanted)
-      chunks = [data.subarray(wanted)]
-      size -= wanted
-      wanted = 1
+      const bodyStart = data.indexOf('\n') + 1
+      if (bodyStart === 0) return
+      const message = JSON.parse(data.subarray(0, bodyStart))
+      needed = bodyStart + message.size
+      if (size < needed) return
+      const body = data.subarray(bodyStart, needed)
+      chunks = [data.subarray(needed)]
+      size -= needed
+      needed = 1
       onMessage(message, body)
     }
   })
   return {
-    send(message, body = Buffer.alloc(0), sent = undefined) {
+    send(message, body = Buffer.alloc(0), onFlushed = undefined) {
       socket.cork()
       socket.write(`${JSON.stringify({...message, size: body.length})}\n`)
-      socket.write(body, sent)
+      socket.write(body, onFlushed)
       socket.uncork()
       return socket.writableLength === 0
     },

@@ -3,31 +3,31 @@
 import path from 'node:path'
 import {fileURLToPath} from 'node:url'
 
-import {AnswerError, HandlerError, PLACE, ValueError} from './handler.mjs'
+import {ResultError, HandlerError, SOURCE_LOCATION, ValueError} from './handler.mjs'
 
 /** Maximum length of an error's message, which could otherwise be a whole document. */
-const MAX_TEXT = 2000
+const MAX_MESSAGE_CHARS = 2000
 
-const RUNTIME = path.dirname(fileURLToPath(import.meta.url))
+const RUNTIME_DIR = path.dirname(fileURLToPath(import.meta.url))
 
 /** Returns {message, exception_type, traceback, permanent}. The runtime's own errors get no stack. */
 export function describe(error) {
   try {
-    return parts(error)
+    return report(error)
   } catch { // reading the error's name or message threw; don't crash the other calls in this process
     return {message: 'an error that can\'t be described', exception_type: 'Error', traceback: ''}
   }
 }
 
-function parts(error) {
+function report(error) {
   const type = typeName(error)
   const text = textOf(error)
   if (error instanceof HandlerError || error instanceof ValueError) {
-    const permanent = error instanceof AnswerError
+    const permanent = error instanceof ResultError
     return {message: text, exception_type: type, traceback: '', permanent, code: error.code}
   }
   return {
-    message: beginning(text ? `${type}: ${text}` : type) + (error?.advice ?? ''),
+    message: truncate(text ? `${type}: ${text}` : type) + (error?.advice ?? ''),
     exception_type: type,
     traceback: traceback(error),
     ...(error?.permanent === true && {permanent: true}),
@@ -50,14 +50,14 @@ function textOf(error) {
 }
 
 function traceback(error, depth = 0) {
-  if (!(error instanceof Error)) return `${typeName(error)}: ${beginning(textOf(error))}\n`
+  if (!(error instanceof Error)) return `${typeName(error)}: ${truncate(textOf(error))}\n`
   const stack = typeof error.stack === 'string' ? error.stack : ''
   const lines = stack.split('\n')
   // The stack of a syntax error begins with its source location.
-  const place = PLACE.test(stack) ? lines.slice(0, 3) : []
+  const location = SOURCE_LOCATION.test(stack) ? lines.slice(0, 3) : []
   const frames = lines.filter((line) => /^ {4}at /.test(line) && !isInternal(line))
-  const parts = [...place, beginning(`${typeName(error)}: ${textOf(error)}`), ...frames]
-  let text = `${parts.join('\n')}\n`
+  const entries = [...location, truncate(`${typeName(error)}: ${textOf(error)}`), ...frames]
+  let text = `${entries.join('\n')}\n`
   if (error.cause !== undefined && depth < 5) {
     text += `Caused by ${traceback(error.cause, depth + 1)}`
   }
@@ -66,9 +66,9 @@ function traceback(error, depth = 0) {
 
 /** Whether a frame belongs to the runtime or to Node.js. */
 function isInternal(line) {
-  return /[( ]node:/.test(line) || line.includes(`${RUNTIME}/`)
+  return /[( ]node:/.test(line) || line.includes(`${RUNTIME_DIR}/`)
 }
 
-function beginning(text) {
-  return text.length <= MAX_TEXT ? text : `${text.slice(0, MAX_TEXT)}…`
+function truncate(text) {
+  return text.length <= MAX_MESSAGE_CHARS ? text : `${text.slice(0, MAX_MESSAGE_CHARS)}…`
 }

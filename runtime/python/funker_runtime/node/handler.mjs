@@ -11,7 +11,7 @@ const HTML_TYPE = 'text/html; charset=utf-8'
 const BYTES_TYPE = 'application/octet-stream'
 const PAUSE_TYPE = 'text/vnd.funker.pause'
 /** Prefixes that identify text as HTML, as in codec/results.py. */
-const PAGE = /^\s*<(!doctype html|html|head|title|body|h1|div|table)[>\s]/i
+const HTML_PREFIX = /^\s*<(!doctype html|html|head|title|body|h1|div|table)[>\s]/i
 const STRING_OR_LONG = /"[^"\\]*(?:\\.[^"\\]*)*"|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/g
 
 /** Thrown if the handler's name doesn't resolve to a function. The message explains why. */
@@ -25,12 +25,12 @@ export class ValueError extends Error {
 }
 
 /** Thrown if a result can't be encoded. A retry would fail in the same way. */
-export class AnswerError extends ValueError {}
+export class ResultError extends ValueError {}
 
 const SUFFIXES = ['.mjs', '.js', '.cjs', '.ts', '.mts', '.cts', '']
 /** A hint on how Node.js differs from TypeScript compilers. */
 const TYPESCRIPT_ADVICE = `
-Node.js runs TypeScript without compiling it: an import names the whole file ('./money.ts'), and
+Node.js runs TypeScript without compiling it: an import names the defaultHandler file ('./money.ts'), and
 aliases come from package.json ("imports": {"#lib/*": "./lib/*"}), not from "paths" in tsconfig.json.`
 
 /**
@@ -43,31 +43,31 @@ export async function load(name) {
     throw new HandlerError(`handler "${name}" isn't of the form module:export`)
   }
   const candidates = SUFFIXES.map((suffix) => path.resolve(`${module}${suffix}`))
-  const file = candidates.find((one) => existsSync(one))
+  const file = candidates.find((candidate) => existsSync(candidate))
   if (file === undefined) {
     throw new HandlerError(`handler "${name}": there is no ${module}.mjs or .js in ${process.cwd()}`)
   }
   const exported = await imported(file)
   // In CommonJS the default export holds all exports, or is the function itself.
-  const whole = names === 'handle' && typeof exported.default === 'function' ? exported.default : undefined
-  const found = reach(exported, names) ?? reach(exported.default, names) ?? whole
-  if (found === undefined) {
+  const defaultHandler = names === 'handle' && typeof exported.default === 'function' ? exported.default : undefined
+  const handler = lookUp(exported, names) ?? lookUp(exported.default, names) ?? defaultHandler
+  if (handler === undefined) {
     throw new HandlerError(`handler "${name}": ${path.basename(file)} exports no ${names}`)
   }
-  if (typeof found !== 'function') {
-    throw new HandlerError(`handler "${name}" is no function but of type ${typeof found}`)
+  if (typeof handler !== 'function') {
+    throw new HandlerError(`handler "${name}" is not a function but of type ${typeof handler}`)
   }
-  return found
+  return handler
 }
 
 /** Matches the first line of a stack that has the source location of a syntax error. */
-export const PLACE = /^(file:\/\/)?\/.*:\d+\n/
+export const SOURCE_LOCATION = /^(file:\/\/)?\/.*:\d+\n/
 
 /** Returns the location of a file's syntax error, which Node.js prints only if the error is fatal. */
-function placeOfSyntaxError(file) {
+function syntaxErrorLocation(file) {
   const code = `await import(${JSON.stringify(pathToFileURL(file).href)})`
   const {stderr} = spawnSync(process.execPath, ['--input-type=module', '-e', code], {encoding: 'utf8'})
-  return PLACE.test(stderr) ? `${stderr.split('\n').slice(0, 3).join('\n')}\n` : ''
+  return SOURCE_LOCATION.test(stderr) ? `${stderr.split('\n').slice(0, 3).join('\n')}\n` : ''
 }
 
 async function imported(file) {
@@ -77,15 +77,15 @@ async function imported(file) {
     // The name of a missing package contains no path.
     const isPath = /Cannot find (module|package '[^'\w])/.test(error?.message)
     if (error?.code === 'ERR_MODULE_NOT_FOUND' && isPath && /\.[mc]?ts$/.test(file)) error.advice = TYPESCRIPT_ADVICE
-    if (error instanceof SyntaxError && !PLACE.test(error.stack)) {
-      error.stack = `${placeOfSyntaxError(file)}${error.stack}`
+    if (error instanceof SyntaxError && !SOURCE_LOCATION.test(error.stack)) {
+      error.stack = `${syntaxErrorLocation(file)}${error.stack}`
     }
     throw error
   }
 }
 
-function reach(object, names) {
-  return names.split('.').reduce((found, name) => found?.[name], object)
+function lookUp(object, names) {
+  return names.split('.').reduce((parent, name) => parent?.[name], object)
 }
 
 /**
@@ -96,23 +96,23 @@ function reach(object, names) {
  * is {request, signal} plus the step functions. Only concurrent calls have a signal.
  * @throws the handler's errors, and `ValueError` for an invalid body or result.
  */
-export async function invoke(handler, given, request, signal, timeoutMs) {
+export async function invoke(handler, argumentSpec, request, signal, timeoutMs) {
   let value
   try {
-    value = argument(given, request.body)
-    const isWhole = given.form === 'flags' || (given.form === 'multipart' && handler.length > 1)
-    if (isWhole && value !== request.body) value = withFields(request.body, value)
+    value = argument(argumentSpec, request.body)
+    const passRawForm = argumentSpec.form === 'flags' || (argumentSpec.form === 'multipart' && handler.length > 1)
+    if (passRawForm && value !== request.body) value = withFields(request.body, value)
   } catch (error) {
-    if (given.isRequest && error instanceof ValueError) error.code = 'bad_request'
+    if (argumentSpec.isRequest && error instanceof ValueError) error.code = 'bad_request'
     if (handler.length < 2) throw error
     value = request.body // the handler has the request, and can parse the body itself
   }
   const {steps, paused} = stepsFor(request, signal, timeoutMs)
-  const answer = await Promise.race([handler(value, {request, signal, ...steps}), paused])
-  if (answer instanceof Pause) return {head: {content_type: PAUSE_TYPE}, body: Buffer.from(answer.names)}
+  const result = await Promise.race([handler(value, {request, signal, ...steps}), paused])
+  if (result instanceof Pause) return {head: {content_type: PAUSE_TYPE}, body: Buffer.from(result.names)}
   // Avoids `instanceof`, because the first reference to the class takes Node.js 20 ms.
-  if (Object.prototype.toString.call(answer) === '[object Response]') return encodeResponse(answer)
-  return isStreamed(answer) ? encodeParts(answer) : encode(answer)
+  if (Object.prototype.toString.call(result) === '[object Response]') return encodeResponse(result)
+  return isStreamed(result) ? encodeChunks(result) : encode(result)
 }
 
 /** The result of a suspended job. */
@@ -124,39 +124,40 @@ class Pause {
 
 /** Returns `step`, `sleep`, `waitFor` and `progress`, whose module is loaded on first use. */
 function stepsFor(request, signal, timeoutMs) {
-  let pause, loaded
+  let pause
+  let loaded
   const paused = new Promise((resolve) => { pause = (names) => resolve(new Pause(names)) })
-  const fullAt = Date.now() + timeoutMs / 2
-  const load = () => (loaded ??= import('./steps.mjs').then(({stepsOf}) => stepsOf(request, {fullAt, signal, pause})))
-  const lazy = (name) => [name, async (...given) => (await load())[name](...given)]
+  const handoffAt = Date.now() + timeoutMs / 2
+  const load = () => (loaded ??= import('./steps.mjs').then(({stepsOf}) => stepsOf(request, {handoffAt, signal, pause})))
+  const lazy = (name) => [name, async (...args) => (await load())[name](...args)]
   return {steps: Object.fromEntries(['step', 'sleep', 'waitFor', 'progress'].map(lazy)), paused}
 }
 
 /** Whether the result is an iterator or a stream. Arrays and buffers are neither. */
-function isStreamed(answer) {
-  if (answer === null || typeof answer !== 'object') return false
-  const isIterator = typeof answer.next === 'function' && Symbol.iterator in answer
-  return isIterator || typeof answer[Symbol.asyncIterator] === 'function'
+function isStreamed(result) {
+  if (result === null || typeof result !== 'object') return false
+  const isIterator = typeof result.next === 'function' && Symbol.iterator in result
+  return isIterator || typeof result[Symbol.asyncIterator] === 'function'
 }
 
 /** Encodes every chunk like the first one: as text, as bytes, or as items of a JSON array. */
-function encodeParts(values) {
+function encodeChunks(values) {
   const head = {}
-  async function* parts() {
+  async function* chunks() {
     for await (const value of values) {
-      const made = encode(value)
-      head.content_type ??= made.head.content_type
+      const encoded = encode(value)
+      head.content_type ??= encoded.head.content_type
       if (head.content_type === JSON_TYPE) {
         head.items = true
-        yield typeof value === 'string' ? Buffer.from(JSON.stringify(value)) : made.body
-      } else if (kindOf(made.head) === kindOf(head)) {
-        yield made.body
+        yield typeof value === 'string' ? Buffer.from(JSON.stringify(value)) : encoded.body
+      } else if (kindOf(encoded.head) === kindOf(head)) {
+        yield encoded.body
       } else {
-        throw new AnswerError('the parts of an answer must be all text, all bytes, or all JSON values')
+        throw new ResultError('the chunks of a result must be all text, all bytes, or all JSON values')
       }
     }
   }
-  return {head, parts: parts(), none: {head: {content_type: JSON_TYPE, items: true}, body: Buffer.from('[]')}}
+  return {head, chunks: chunks(), empty: {head: {content_type: JSON_TYPE, items: true}, body: Buffer.from('[]')}}
 }
 
 /** Returns `text` or `application`. */
@@ -185,8 +186,8 @@ function argument({json, files = [], refused}, body) {
 function parse(text) {
   const value = JSON.parse(text)
   if (!/\d{16}/.test(text)) return value
-  const isKept = (token) => token[0] === '"' || Number.isSafeInteger(Number(token))
-  return JSON.parse(text.replace(STRING_OR_LONG, (token) => (isKept(token) ? token : `"${token}"`)))
+  const isSafe = (token) => token[0] === '"' || Number.isSafeInteger(Number(token))
+  return JSON.parse(text.replace(STRING_OR_LONG, (token) => (isSafe(token) ? token : `"${token}"`)))
 }
 
 /** Returns the raw form, with its fields as properties. */
@@ -201,9 +202,9 @@ function withFields(body, fields) {
 
 async function encodeResponse(response) {
   // A fetched body is already decompressed, so its encoding and length headers are wrong.
-  const isUnpacked = response.url && response.headers.has('content-encoding')
-  const left = ['content-type', ...(isUnpacked ? ['content-encoding', 'content-length'] : [])]
-  const headers = [...response.headers].filter(([name]) => !left.includes(name))
+  const isDecompressed = response.url && response.headers.has('content-encoding')
+  const dropped = ['content-type', ...(isDecompressed ? ['content-encoding', 'content-length'] : [])]
+  const headers = [...response.headers].filter(([name]) => !dropped.includes(name))
   const type = response.headers.get('content-type') ?? BYTES_TYPE
   const head = {content_type: type, http: {status: response.status, headers}}
   if (response.body === null) return {head, body: Buffer.alloc(0)}
@@ -212,9 +213,9 @@ async function encodeResponse(response) {
   if (first.done) return {head, body: Buffer.alloc(0)}
   // Don't stream a body that ends right after its first chunk.
   let next = reader.read()
-  const soon = await Promise.race([next, new Promise((resolve) => setImmediate(resolve, {}))])
-  if (soon.done) return {head, body: Buffer.from(first.value)}
-  async function* parts() {
+  const second = await Promise.race([next, new Promise((resolve) => setImmediate(resolve, {}))])
+  if (second.done) return {head, body: Buffer.from(first.value)}
+  async function* chunks() {
     try {
       yield Buffer.from(first.value)
       for (let {done, value} = await next; !done; {done, value} = await reader.read()) {
@@ -224,34 +225,34 @@ async function encodeResponse(response) {
       reader.cancel().catch(() => {})
     }
   }
-  return {head, parts: parts()}
+  return {head, chunks: chunks()}
 }
 
-function encode(answer) {
-  if (typeof answer === 'string') {
-    const type = PAGE.test(answer.slice(0, 256)) ? HTML_TYPE : TEXT_TYPE
-    return {head: {content_type: type}, body: Buffer.from(answer)}
+function encode(result) {
+  if (typeof result === 'string') {
+    const type = HTML_PREFIX.test(result.slice(0, 256)) ? HTML_TYPE : TEXT_TYPE
+    return {head: {content_type: type}, body: Buffer.from(result)}
   }
-  if (ArrayBuffer.isView(answer)) {
-    const {buffer, byteOffset, byteLength} = answer
+  if (ArrayBuffer.isView(result)) {
+    const {buffer, byteOffset, byteLength} = result
     return {head: {content_type: BYTES_TYPE}, body: Buffer.from(buffer, byteOffset, byteLength)}
   }
-  if (answer instanceof ArrayBuffer) return {head: {content_type: BYTES_TYPE}, body: Buffer.from(answer)}
+  if (result instanceof ArrayBuffer) return {head: {content_type: BYTES_TYPE}, body: Buffer.from(result)}
   let text
   try {
     // `undefined` becomes null, like a missing return value in other languages.
-    text = JSON.stringify(answer ?? null, finite)
+    text = JSON.stringify(result ?? null, finite)
   } catch (error) {
-    throw new AnswerError(`the answer can't be sent (${error.message}): ${RETURN}`)
+    throw new ResultError(`the result can't be sent (${error.message}): ${RETURN_HINT}`)
   }
-  if (text === undefined) throw new AnswerError(`the answer is a ${typeof answer}: ${RETURN}`)
+  if (text === undefined) throw new ResultError(`the result is a ${typeof result}: ${RETURN_HINT}`)
   return {head: {content_type: JSON_TYPE}, body: Buffer.from(text)}
 }
 
-const RETURN = 'return JSON values, a string, a Buffer or a Response'
+const RETURN_HINT = 'return JSON values, a string, a Buffer or a Response'
 
 /** `JSON.stringify` would silently turn NaN and Infinity into null. */
 function finite(_, value) {
-  if (typeof value === 'number' && !Number.isFinite(value)) throw new TypeError(`${value} is no JSON`)
+  if (typeof value === 'number' && !Number.isFinite(value)) throw new TypeError(`${value} is not valid JSON`)
   return value
 }

@@ -13,15 +13,15 @@ const QUIET_PERIOD_MS = 50
 /** Minimum interval between progress updates. */
 const PROGRESS_INTERVAL_MS = 200
 /** The name of the step that is running in this context. */
-const inside = new AsyncLocalStorage()
+const currentStep = new AsyncLocalStorage()
 
 /** Returns a non-retryable error. */
-const final = (name, message) => Object.assign(new Error(message), {name, permanent: true})
+const permanentError = (name, message) => Object.assign(new Error(message), {name, permanent: true})
 
 const never = () => new Promise(() => {})
 
 /** Returns the step functions of one call. `pause` suspends the job, given the steps that it waits for. */
-export function stepsOf({callId, jobId}, {fullAt, signal, pause}) {
+export function stepsOf({callId, jobId}, {handoffAt, signal, pause}) {
   const run = randomUUID()
   const usedNames = new Set()
   const waiting = []
@@ -38,23 +38,23 @@ export function stepsOf({callId, jobId}, {fullAt, signal, pause}) {
   // A suspended run starts no step. Its promises never settle, so the handler can't catch anything.
   let isSuspended = false
 
-  async function ask(fields) {
+  async function sendRequest(fields) {
     const {FUNKER_URL: url, FUNKER_TOKEN: token} = process.env
-    if (!url) throw final('Error', 'steps in JavaScript need the gateway: `funker up --http 8080`')
+    if (!url) throw permanentError('Error', 'steps in JavaScript need the gateway: `funker up --http 8080`')
     const headers = {authorization: `Bearer ${token}`, 'content-type': 'application/json', 'x-parent-call-id': callId}
     const request = {method: 'POST', headers, body: JSON.stringify({id: jobId, ...fields})}
-    for (;; await delay(RETRY_MS, null, {signal})) {
+    for (;; await delay(RETRY_DELAY_MS, null, {signal})) {
       const response = await fetch(`${url}/function/funker.jobs`, request).catch(() => null)
-      const said = await response?.json().catch(() => null)
-      if (said && response.ok) return said
-      if (said && (response.status === 500 || response.status < 429)) throw final('Error', said.message)
+      const reply = await response?.json().catch(() => null)
+      if (reply && response.ok) return reply
+      if (reply && (response.status === 500 || response.status < 429)) throw permanentError('Error', reply.message)
     }
   }
 
   async function outcome(name, work) {
     let value
     try {
-      value = await inside.run(name, work)
+      value = await currentStep.run(name, work)
     } catch (error) {
       return {failure: describe(error)}
     }
@@ -65,72 +65,72 @@ export function stepsOf({callId, jobId}, {fullAt, signal, pause}) {
     }
   }
 
-  async function anew(name, more, work) {
-    const found = await ask({do: 'begin', name, run, all: !known, ...more, ...(isInOrder && {passed})})
-    known ??= new Map(found.steps.map((each) => [each.name, each]))
-    if (found.state !== 'running') return found
-    const said = await outcome(name, work)
-    taken += 1
-    return ask(said.failure ? {do: 'fail', name, run, ...said} : {do: 'answer', name, ...said})
+  async function runStep(name, fields, work) {
+    const record = await sendRequest({do: 'begin', name, run, all: !finishedSteps, ...fields, ...(isInOrder && {passed})})
+    finishedSteps ??= new Map(record.steps.map((step) => [step.name, step]))
+    if (record.state !== 'running') return record
+    const result = await outcome(name, work)
+    executed += 1
+    return sendRequest(result.failure ? {do: 'fail', name, run, ...result} : {do: 'answer', name, ...result})
   }
 
   /** Suspends the job once other branches have progressed as far as they can. Never returns. */
-  async function stop(name) {
+  async function suspend(name) {
     waiting.push(name)
-    while (running || (!isInOrder && Date.now() < quietSince + QUIET_MS)) await delay(QUIET_MS / 10)
+    while (running || (!isInOrder && Date.now() < quietSince + QUIET_PERIOD_MS)) await delay(QUIET_PERIOD_MS / 10)
     isSuspended = true
     pause(waiting.join('\n'))
     await never()
   }
 
-  async function take(name, more, work) {
+  async function replayOrRun(name, fields, work) {
     if (isSuspended) await never()
-    if (used.has(name)) throw final('Error', `the job has two steps with the name '${name}'`)
-    used.add(name)
+    if (usedNames.has(name)) throw permanentError('Error', `the job has two steps with the name '${name}'`)
+    usedNames.add(name)
     isInOrder &&= active === 0
     active += 1
-    let found = await known?.get(name)
+    let record = await finishedSteps?.get(name)
     if (isSuspended) await never()
-    if (!found) {
-      if (isInOrder && taken && Date.now() >= fullAt) await stop('')
+    if (!record) {
+      if (isInOrder && executed && Date.now() >= handoffAt) await suspend('')
       running += 1
-      found = await anew(name, more, work).finally(() => { running -= 1; quietSince = Date.now() })
+      record = await runStep(name, fields, work).finally(() => { running -= 1; quietSince = Date.now() })
     }
-    if (found.state !== 'done' && found.state !== 'dead') await stop(name)
+    if (record.state !== 'done' && record.state !== 'dead') await suspend(name)
     active -= 1
-    passed = Math.max(passed, found.position)
-    return found
+    passed = Math.max(passed, record.position)
+    return record
   }
 
   async function wait(kind, name, until) {
-    if (!jobId || inside.getStore()) throw final('Error', `only a job can ${kind}, and not within a step`)
-    const {failure, value} = await take(name, {kind, until})
-    if (failure) throw final('TimeoutError', failure.message)
+    if (!jobId || currentStep.getStore()) throw permanentError('Error', `only a job can ${kind}, and not within a step`)
+    const {failure, value} = await replayOrRun(name, {kind, until})
+    if (failure) throw permanentError('TimeoutError', failure.message)
     return value
   }
 
   return {
     async step(name, work) {
       if (isSuspended) await never()
-      if (inside.getStore()) return work()
-      before = name
-      const {failure, value} = await (jobId ? take(name, {}, work) : outcome(name, work))
-      if (failure) throw final('StepFailed', `the step '${name}' has failed: ${failure.message}`)
+      if (currentStep.getStore()) return work()
+      previousStep = name
+      const {failure, value} = await (jobId ? replayOrRun(name, {}, work) : outcome(name, work))
+      if (failure) throw permanentError('StepFailed', `the step '${name}' has failed: ${failure.message}`)
       return value
     },
     async sleep(until, {name} = {}) {
-      const first = isInOrder && before ? `sleep after ${before}`.slice(0, 240) : 'sleep'
+      const baseName = isInOrder && previousStep ? `sleep after ${previousStep}`.slice(0, 240) : 'sleep'
       for (let number = 1; !name; number += 1) {
-        const free = number > 1 ? `${first} (${number})` : first
-        if (!used.has(free)) name = free
+        const candidate = number > 1 ? `${baseName} (${number})` : baseName
+        if (!usedNames.has(candidate)) name = candidate
       }
       await wait('sleep', name, until)
     },
-    waitFor: (name, {within} = {}) => wait('wait', (before = name), within ?? ''),
+    waitFor: (name, {within} = {}) => wait('wait', (previousStep = name), within ?? ''),
     async progress(fraction, text = '') {
-      if (!jobId || (Date.now() < toldAt + PROGRESS_MS && fraction < 1)) return
-      toldAt = Date.now()
-      await ask({do: 'progress', fraction: Math.min(Math.max(fraction, 0), 1), text: text.slice(0, 200)}).catch(() => {})
+      if (!jobId || (Date.now() < progressSentAt + PROGRESS_INTERVAL_MS && fraction < 1)) return
+      progressSentAt = Date.now()
+      await sendRequest({do: 'progress', fraction: Math.min(Math.max(fraction, 0), 1), text: text.slice(0, 200)}).catch(() => {})
     },
   }
 }

@@ -13,25 +13,25 @@ import {invoke, load} from './handler.mjs'
 const channel = connect(Number(process.argv[2]), onMessage, end)
 let handler
 /** Runs concurrent calls. Undefined if the process runs a single call. */
-let share
+let concurrent
 /** By call id, the callback that resumes a streamed result once its last chunk is acknowledged. */
-const waiting = new Map()
+const resumeCallbacks = new Map()
 
 function onMessage({load: name, shared, call, id, stop, more}, body) {
   if (name !== undefined) return prepare(name, shared)
   if (more !== undefined || stop !== undefined) {
-    waiting.get(id ?? stop)?.(more ?? false)
-    waiting.delete(id ?? stop)
+    resumeCallbacks.get(id ?? stop)?.(more ?? false)
+    resumeCallbacks.delete(id ?? stop)
     if (more !== undefined) return
   }
-  if (stop !== undefined) return share.stop(stop)
-  if (share === undefined) return run(call, body)
-  return share.run(id, (signal) => run(call, body, {id, signal}))
+  if (stop !== undefined) return concurrent.stop(stop)
+  if (concurrent === undefined) return run(call, body)
+  return concurrent.run(id, (signal) => run(call, body, {id, signal}))
 }
 
 async function prepare(name, shared) {
   try {
-    if (shared) share = (await import('./call_context.mjs')).share(channel)
+    if (shared) concurrent = (await import('./call_context.mjs')).concurrentCalls(channel)
     handler = await load(name)
     channel.send({loaded: true})
   } catch (error) {
@@ -39,37 +39,37 @@ async function prepare(name, shared) {
   }
 }
 
-async function run({directory, given, request, timeoutMs}, body, {id, signal} = {}) {
+async function run({directory, given: argumentSpec, request, timeoutMs}, body, {id, signal} = {}) {
   try {
     process.chdir(directory)
-    const answer = await invoke(handler, given, {...request, body}, signal, timeoutMs)
-    if (answer.parts === undefined) channel.send({answer: answer.head, id}, answer.body)
-    else await stream(answer, id, signal)
+    const result = await invoke(handler, argumentSpec, {...request, body}, signal, timeoutMs)
+    if (result.chunks === undefined) channel.send({answer: result.head, id}, result.body)
+    else await stream(result, id, signal)
   } catch (error) {
     channel.send({error: describe(error), id})
   }
 }
 
 /** Streams a result with backpressure: each chunk waits until the previous one is acknowledged. */
-async function stream({head, parts, none}, id, signal) {
-  let begun = false
-  for await (const body of parts) {
+async function stream({head, chunks, empty}, id, signal) {
+  let started = false
+  for await (const body of chunks) {
     if (signal?.aborted) return
-    begun = true
-    const taken = new Promise((resolve) => waiting.set(id, resolve))
+    started = true
+    const acknowledged = new Promise((resolve) => resumeCallbacks.set(id, resolve))
     channel.send({part: head, id}, body)
-    if (!(await taken)) break
+    if (!(await acknowledged)) break
   }
   if (signal?.aborted) return
-  if (begun) channel.send({ended: true, id})
-  else channel.send({answer: none.head, id}, none.body)
+  if (started) channel.send({ended: true, id})
+  else channel.send({answer: empty.head, id}, empty.body)
 }
 
 /** Exits this process after flushing its output. */
 function end() {
   // With `isolation: none` a handler may listen for shutdown, as in any Node.js process, and finish
   // pending work. The process then exits when its event loop is empty, or is killed soon after.
-  const event = share && ['SIGTERM', 'beforeExit'].find((name) => process.listenerCount(name) > 0)
+  const event = concurrent && ['SIGTERM', 'beforeExit'].find((name) => process.listenerCount(name) > 0)
   if (event) process.emit(event, event === 'SIGTERM' ? event : 0)
   else process.stdout.write('', () => process.stderr.write('', () => process.exit(0)))
 }

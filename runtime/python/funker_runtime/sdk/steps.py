@@ -298,11 +298,11 @@ def _asked(request: BuiltinRequest[Any]) -> Flow:
 def _value(record: Fields, name: str) -> Any:
     if record["state"] == "done":
         return jobs.answered(record)
-    message, kind, trace = (
+    message, exception_type, trace = (
         record["failure"].get(key, "") for key in ("message", "exception_type", "traceback")
     )
     text = f"the step {name!r} has failed: {message}"
-    raise StepFailed(text, exception_type=kind, traceback=trace, permanent=True)
+    raise StepFailed(text, exception_type=exception_type, traceback=trace, permanent=True)
 
 
 def _pause(run: _Run, name: str, is_main: bool) -> Flow:
