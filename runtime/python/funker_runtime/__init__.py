@@ -90,7 +90,7 @@ def _load(settings: Settings) -> Handler:
             return Server(argv, port=port, settings=settings)
         if is_long_lived:
             raise SettingError(
-                "isolation `none`: of a program that ends with each call nothing can stay; use "
+                "isolation `none` needs a long-lived process, but this program runs per call; use "
                 "`process`, or make it an HTTP server, with its port in FUNKER_SERVER_PORT"
             )
         return Program(argv, settings)

@@ -550,7 +550,7 @@ class Replica:
         elif run is not None and run.started_at is not None:
             error = run.verdict or Error(
                 code="function_crashed",
-                message=f"the function's process {death.how} before it answered",
+                message=f"the function's process {death.how} before it returned a result",
             )
             process = {**death.process, **error.process}
             tail = death.output_tail

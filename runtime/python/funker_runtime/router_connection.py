@@ -46,7 +46,7 @@ class RouterConnection(Connection):
         if changes and self.refusal and not 0 < self.refusals < PATIENCE and not self._complained:
             # Log this once. Nothing else in the replica reports it.
             self._complained = True
-            warning = f"the router {self.address} won't have this replica: {self.refusal}"
+            warning = f"the router {self.address} refuses this replica: {self.refusal}"
             print(f"funker: {warning}", file=sys.stderr, flush=True)
         if changes or self.dealer in ready:
             # Deliver the previous connection's messages first, so that the next READY lists every

@@ -137,12 +137,14 @@ class Run:
         """Return the error for a call that has reached `timeout_at`."""
         if self.is_streamed:
             if self.overdue_at == self.deadline_at:
-                message = "the caller's deadline passed before the answer was complete"
+                message = "the caller's deadline passed before the result was complete"
                 return Error(code="deadline_exceeded", message=message)
             if self._awaits_caller:
                 message = f"the caller has neither read nor sent anything for {self.silence:g} s"
                 return Error(code="cancelled", message=message)
-            message = f"made and read no further part in its time-out of {self.timeout:g} s"
+            message = (
+                f"neither produced nor consumed a chunk within its timeout of {self.timeout:g} s"
+            )
             return Error(code="function_timeout", message=message)
         if self.started_at is None:
             message = "the caller's deadline passed before a process was free"
@@ -150,7 +152,7 @@ class Run:
         if self.deadline_at < self.started_at + self.timeout:
             message = "the caller's deadline passed while it ran"
             return Error(code="deadline_exceeded", message=message)
-        message = f"ran longer than its time-out of {self.timeout:g} s"
+        message = f"ran longer than its timeout of {self.timeout:g} s"
         return Error(code="function_timeout", message=message)
 
     def give_up_at(self) -> float:

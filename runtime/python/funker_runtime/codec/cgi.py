@@ -32,7 +32,7 @@ def split(output: bytes) -> tuple[dict[str, Any], bytes] | None:
         name, colon, value = line.decode("latin-1").partition(":")
         if not colon or not name.isprintable() or " " in name:
             raise permanent(
-                ValueError(f"its output has to begin with headers, and {line[:100]!r} is none")
+                ValueError(f"its output has to begin with headers, but {line[:100]!r} isn't one")
             )
         fields.setdefault(name.lower(), []).append(value.strip())
     if len(output) > LIMIT:

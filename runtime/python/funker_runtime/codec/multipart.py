@@ -66,7 +66,7 @@ def _fields(
         start = body.find(b"\r\n\r\n", offset) + 4
         end = body.find(b"\r\n" + delimiter, start)
         if start < 4 or end < 0:
-            raise ValueError("the form is cut off: it has no last line")
+            raise ValueError("the form is cut off: its closing boundary is missing")
         try:
             headers = HeaderParser().parsestr(body[offset:start].decode().lstrip())
             name = str(headers.get_param("name", "", "content-disposition"))
@@ -84,5 +84,5 @@ def _fields(
                 file.start = start
                 yield name, file
         except UnicodeDecodeError:
-            raise ValueError("a form's names and texts are UTF-8, these aren't") from None
+            raise ValueError("the form's field names and text values must be UTF-8") from None
         offset = end + 2 + len(delimiter)

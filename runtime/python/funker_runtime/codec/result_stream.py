@@ -85,7 +85,7 @@ class Delivery:
         if len(chunk) <= self._max_body:
             return [chunk]
         if self._head.get("items"):
-            message = f"a part of the answer has {len(chunk)} bytes, the limit is {self._max_body}"
+            message = f"a chunk of the result has {len(chunk)} bytes, the limit is {self._max_body}"
             raise TooLarge(message)
         limit = int(self._max_body)
         return [chunk[start : start + limit] for start in range(0, len(chunk), limit)]
@@ -152,16 +152,14 @@ class _PartEncoder:
                 if not self._is_lined:
                     self._head["items"] = True
                     if not is_json(declared_type):
-                        raise TypeError(
-                            f"the parts of an answer of type {declared_type} are str or bytes"
-                        )
+                        raise TypeError(f"chunks of type {declared_type} must be str or bytes")
         if self._kind == JSON:
             encoded = fast_json.dumps(value)
             return encoded + b"\n" if self._is_lined else encoded
         if kind != self._kind:
             raise TypeError(
-                f"the answer began with {self._kind.partition(';')[0]}, and goes on with "
-                f"{type(value).__name__}: make all its parts str, or all bytes, or all JSON values"
+                f"the result began with {self._kind.partition(';')[0]}, but continues with "
+                f"{type(value).__name__}: make all chunks str, or all bytes, or all JSON values"
             )
         return value.encode() if isinstance(value, str) else bytes(value)  # type: ignore[call-overload]
 

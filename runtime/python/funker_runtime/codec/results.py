@@ -55,7 +55,7 @@ def encode(result: object) -> tuple[dict[str, Any], Any]:
         if (chunks := iterators.iterated(result)) is not None:
             return {}, chunks
         message = (
-            f"the answer can't be sent ({error}): return JSON values, str or bytes, or yield them"
+            f"the result can't be sent ({error}): return JSON values, str or bytes, or yield them"
         )
         raise permanent(TypeError(message)) from None
 
@@ -97,11 +97,11 @@ def check(head: Mapping[str, Any]) -> None:
 
 def _http_problem(http: Any, content_type: str) -> str:
     if not is_http_response(http):
-        return "an answer's status must be a number, and its headers pairs of text"
+        return "a response's status must be a number, and its headers pairs of text"
     if not 200 <= http["status"] <= 599:
-        return f"the answer's status {http['status']} isn't between 200 and 599"
+        return f"the response's status {http['status']} isn't between 200 and 599"
     if (size := len(fast_json.dumps(http))) > MAX_HTTP:
-        return f"the answer's headers have {size} bytes, the limit is {MAX_HTTP}"
+        return f"the response's headers have {size} bytes, the limit is {MAX_HTTP}"
     if len(content_type) > MAX_TYPE:
-        return f"the answer's content type has more than {MAX_TYPE} characters"
+        return f"the response's content type has more than {MAX_TYPE} characters"
     return ""

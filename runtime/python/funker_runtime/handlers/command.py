@@ -24,7 +24,7 @@ def parse(text: str) -> list[str]:
     except ValueError as error:
         raise HandlerError(f"FUNKER_COMMAND={text!r}: {error}") from None
     if not words or not all(isinstance(word, str) for word in words):
-        raise HandlerError(f'FUNKER_COMMAND={text!r} is no command like ["./run.sh", "-v"]')
+        raise HandlerError(f'FUNKER_COMMAND={text!r} is not a command like ["./run.sh", "-v"]')
     return words
 
 
@@ -70,7 +70,7 @@ def _check_interpreter(path: str) -> None:
     line = head.partition(b"\n")[0]
     if b"\0" not in head and line[:2] != b"#!":
         raise HandlerError(
-            f"{os.path.normpath(path)} is a text that doesn't begin with #! and what runs it, like "
+            f"{os.path.normpath(path)} is a text file that doesn't begin with #! and an interpreter, like "
             "#!/bin/sh"
         )
     words = [word for word in line[2:].replace(b"\t", b" ").split(b" ") if word]
@@ -85,7 +85,9 @@ def _check_interpreter(path: str) -> None:
     if not exists:
         hint = " (its lines end in \\r\\n)" if line.endswith(b"\r") else ""
         shown = os.path.normpath(path)
-        raise HandlerError(f"{shown} is for {interpreter.strip()}, which isn't there{hint}")
+        raise HandlerError(
+            f"{shown} needs the interpreter {interpreter.strip()}, which is missing{hint}"
+        )
 
 
 def located(word: str) -> str:

@@ -207,7 +207,7 @@ class Program(RawHandler):
                     os.close(fd)
             reason = error.strerror
             if error.errno == errno.ENOEXEC:
-                reason = "it is no program of this machine, nor does it begin with #!"
+                reason = "it isn't an executable for this machine, and doesn't begin with #!"
             raise NotStarted(f"{self._path} can't be run: {reason}") from None
         finally:
             os.close(child_stdin)

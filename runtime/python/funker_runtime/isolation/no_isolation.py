@@ -403,7 +403,7 @@ class NoIsolation:
         elif now >= crashes.pause_from and not self._is_paused:
             self._is_paused = True
             self._log.note(
-                f"funker: calls wait for {crashes.pause_until - now:.1f} s, to find out whether "
+                f"funker: pausing calls for {crashes.pause_until - now:.1f} s, to find out whether "
                 "they cause the crashes\n"
             )
             self._leave_slots("is paused", events)
@@ -518,7 +518,7 @@ class NoIsolation:
                 self._due = min(self._due, now + LOOK_S)
             return
         self._replaced_at = now
-        self._log.note(f"funker: another process takes over: {reason}\n")
+        self._log.note(f"funker: recycling the process: {reason}\n")
         if not current.is_alone:
             self._start_next()
             return

@@ -268,7 +268,7 @@ class ProcessIsolation:
         if "pipes" in message:
             slot_worker.pipes = fds[0], fds[1]
         if "left" in message:
-            self._end_of_all(f"can't get rid of {message['left']}", events)
+            self._end_of_all(f"can't clean up {message['left']}", events)
         if "supervisor" in message:
             # Its workers died with it. The next supervisor creates new pipes.
             self._on_death(slot_worker, message["supervisor"], events, last=True)

@@ -60,7 +60,7 @@ class Replacement:
         if now >= stopped_at + (SERVER_STUCK_S if is_server else STUCK_S):
             return "a stopped call still runs"
         if 0 < self.max_calls <= calls:
-            return f"this one has had {calls} calls"
+            return f"it has handled {calls} calls"
         if 0 < self._max_memory <= memory and now >= self._measured_from:
-            return f"this one uses {memory >> 20} MiB"
+            return f"it uses {memory >> 20} MiB"
         return ""

@@ -32,23 +32,23 @@ def event_from(
     """
     # Avoids `match`, whose mapping patterns are five times slower.
     if type(message) is not dict:
-        raise ValueError(f"a worker said {message!r:.200}")
+        raise ValueError(f"invalid message from a worker: {message!r:.200}")
     process = _figures(message.get("process"))
     if type(head := message.get("answer")) is dict:
         if type(content_type := head.get("content_type")) is str and len(content_type) < 1024:
             results.check(head)
             if body is None:  # no descriptor was available to receive the body
-                raise ValueError("a worker's answer was lost: this process has too many open files")
+                raise ValueError("a worker's result was lost: this process has too many open files")
             items = head.get("items") is True
             return Answered(content_type, body, slot, 0, head.get("http"), items, process)
     elif type(head := message.get("begun")) is dict:
         if type(content_type := head.get("content_type")) is str and len(content_type) < 1024:
             results.check(head)
             if (source := message["socket"]) is None:
-                raise ValueError("a worker streams its answer, but sent no socket")
+                raise ValueError("a worker streams its result, but sent no socket")
             if not stat.S_ISSOCK(os.fstat(source).st_mode):
                 os.close(source)
-                raise ValueError("a worker streams its answer, but sent a file instead of a socket")
+                raise ValueError("a worker streams its result, but sent a file instead of a socket")
             has_items = head.get("items") is True
             return AnswerBegun(content_type, slot, head.get("http"), has_items, source)
     elif type(size := message.get("oversized")) is int:
@@ -61,7 +61,7 @@ def event_from(
             return Raised(
                 text, exception_type, traceback, slot, process, code, error.get("permanent") is True
             )
-    raise ValueError(f"a worker said {message!r:.200}")
+    raise ValueError(f"invalid message from a worker: {message!r:.200}")
 
 
 def load_failure(description: dict[str, Any], log: Callable[[str], None]) -> LoadFailed:

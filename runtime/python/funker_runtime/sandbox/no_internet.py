@@ -25,7 +25,7 @@ def load(loader: Callable[[Settings], Handler], settings: Settings) -> Handler:
     try:
         seccomp.forbid_sockets()
     except (OSError, KeyError) as error:
-        raise SettingError(f"this machine can't keep calls from networks: {error}") from None
+        raise SettingError(f"this machine can't block network access: {error}") from None
     if sys.version_info >= (3, 14):
         _default_to_fork()
     if key := find_client_file(os.environ):

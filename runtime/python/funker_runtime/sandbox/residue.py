@@ -66,7 +66,7 @@ def restrict(
         try:
             capabilities.keep(capabilities.KEPT)
         except OSError as error:
-            gaps.append(f"root's capabilities can't be given up ({error.strerror})")
+            gaps.append(f"root's capabilities can't be dropped ({error.strerror})")
     reason, listener = _filter_system_calls()
     if reason:
         gaps.append(reason)
@@ -118,7 +118,7 @@ def _trial(sandbox: landlock.Sandbox) -> str:
         if (pid := os.fork()) == 0:
             _try_to_write(sandbox, inside, outside)
         _, status = os.waitpid(pid, 0)
-        return _OUTCOMES.get(os.waitstatus_to_exitcode(status), "the trial of Landlock failed")
+        return _OUTCOMES.get(os.waitstatus_to_exitcode(status), "the Landlock self-test failed")
     finally:
         deadline = time.monotonic() + _TRIAL_S
         call_directories.remove(inside, deadline)
@@ -133,7 +133,7 @@ _NOT_INSIDE = 3
 _OUTCOMES = {
     _HELD: "",
     _REFUSED: "the kernel refuses to use Landlock here",
-    _WROTE_OUTSIDE: "Landlock doesn't hold for the directory of temporary files",
+    _WROTE_OUTSIDE: "Landlock isn't enforced for the directory of temporary files",
     _NOT_INSIDE: "Landlock allows no writing in the directory of temporary files",
 }
 

@@ -176,7 +176,7 @@ class Server(CompanionProcess):
             connection.close()
             if self.wait_for(seconds=DYING_S):
                 self.mirror_end()
-            raise NoResponse(f"the server gave no answer: {error!r}") from None
+            raise NoResponse(f"the server sent no response: {error!r}") from None
         except BaseException:  # a stopped call's response may still arrive
             connection.close()
             raise
@@ -188,7 +188,7 @@ class Server(CompanionProcess):
             self._unused.append((connection, time.monotonic()))
         if response.status >= 400 and "http" not in call:
             page = whole_characters(response_body[:_REPORTED]).decode(errors="replace").strip()
-            raise ErrorStatus(f"the server answered with status {response.status}: {page}")
+            raise ErrorStatus(f"the server responded with status {response.status}: {page}")
         return streamed_result or (
             _head(response, guess_type(response_body), has_length=not response_body),
             response_body,
@@ -262,8 +262,8 @@ class Server(CompanionProcess):
             if not self._is_loaded and self._wanted not in (0, self._port):
                 print(
                     f"funker: port {self._wanted} is taken on this machine, perhaps by the "
-                    f"function's present version. So PORT and FUNKER_SERVER_PORT say {self._port}: "
-                    "the server has to listen there, and not on a port that its code names.",
+                    f"function's current version. So PORT and FUNKER_SERVER_PORT are {self._port}: "
+                    "the server has to listen there, and not on a hard-coded port.",
                     file=sys.stderr,
                     flush=True,
                 )
@@ -282,7 +282,7 @@ def why_silent(port: int, addresses: Sequence[tuple[str, int]]) -> str:
     hosts = {host for host, listen_port in addresses if listen_port == port}
     if hosts & {HOST, "0.0.0.0", "::"}:  # noqa: S104
         return f"the server listens on port {port}, but {HEALTH} has no status below 500 yet."
-    message = f"nothing answers on {HOST}:{port}"
+    message = f"nothing responds on {HOST}:{port}"
     if not addresses:
         return (
             f"{message} yet. A server that is still starting has to listen on PORT when it is up."
@@ -294,7 +294,7 @@ def why_silent(port: int, addresses: Sequence[tuple[str, int]]) -> str:
     message += f", but the server listens on {', '.join(listening)}"
     if hosts:
         return f"{message}. The server has to listen on the address {HOST} or 0.0.0.0."
-    return f"{message}. The server has to listen on the port that FUNKER_SERVER_PORT and PORT say."
+    return f"{message}. The server has to listen on the port in FUNKER_SERVER_PORT and PORT."
 
 
 def _stop_signal(text: str) -> int:
