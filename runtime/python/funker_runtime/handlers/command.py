@@ -70,8 +70,8 @@ def _check_interpreter(path: str) -> None:
     line = head.partition(b"\n")[0]
     if b"\0" not in head and line[:2] != b"#!":
         raise HandlerError(
-            f"{os.path.normpath(path)} is a text file that doesn't begin with #! and an interpreter, like "
-            "#!/bin/sh"
+            f"{os.path.normpath(path)} is a text file that doesn't begin with #! and an "
+            "interpreter, like #!/bin/sh"
         )
     words = [word for word in line[2:].replace(b"\t", b" ").split(b" ") if word]
     if b"\0" in head or not words:

@@ -3,7 +3,7 @@
 import path from 'node:path'
 import {fileURLToPath} from 'node:url'
 
-import {ResultError, HandlerError, SOURCE_LOCATION, ValueError} from './handler.mjs'
+import {HandlerError, ResultError, SOURCE_LOCATION, ValueError} from './handler.mjs'
 
 /** Maximum length of an error's message, which could otherwise be a whole document. */
 const MAX_MESSAGE_CHARS = 2000

@@ -30,7 +30,7 @@ export class ResultError extends ValueError {}
 const SUFFIXES = ['.mjs', '.js', '.cjs', '.ts', '.mts', '.cts', '']
 /** A hint on how Node.js differs from TypeScript compilers. */
 const TYPESCRIPT_ADVICE = `
-Node.js runs TypeScript without compiling it: an import names the defaultHandler file ('./money.ts'), and
+Node.js runs TypeScript without compiling it: an import names the whole file ('./money.ts'), and
 aliases come from package.json ("imports": {"#lib/*": "./lib/*"}), not from "paths" in tsconfig.json.`
 
 /**
