@@ -218,9 +218,9 @@ class Functions:
         """Make the call in this thread. `cancel` has no effect."""
         try:
             if call.function == JOBS and JOBS not in self._handlers:
-                return self._answer_jobs_request(call)
+                return self._handle_jobs_request(call)
             name = choose(call.function, dict.fromkeys(self._handlers, ""))
-            head, body = self._answer(name, call)
+            head, body = self._invoke(name, call)
         except CallError as error:
             return Error(**{**error.fields(), "id": call.id})
         head.pop("http", None)
@@ -236,15 +236,15 @@ class Functions:
         """As `run`. A large body is read first."""
         return self.run(call if body is None else call.replace(body=b"".join(body)), cancel=cancel)
 
-    def _answer_jobs_request(self, call: Call) -> Result:
+    def _handle_jobs_request(self, call: Call) -> Result:
         """Raises `FunctionError` for an invalid request, as the controller does."""
         try:
-            content_type, body = encode_value(self._jobs.answer(call))
+            content_type, body = encode_value(self._jobs.handle(call))
         except FunkerError as error:
             raise FunctionError(error.message, hint=error.hint, function=JOBS) from None
         return Result(id=call.id, content_type=content_type, body=body)
 
-    def _answer(self, name: str, call: Call) -> tuple[dict[str, Any], bytes]:
+    def _invoke(self, name: str, call: Call) -> tuple[dict[str, Any], bytes]:
         """Run the handler, and return the result's fields and body. Raises a `CallError`."""
         arguments = decode_value(call.content_type, call.body or b"")
         self.calls.append((name, arguments))

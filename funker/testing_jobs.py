@@ -76,7 +76,7 @@ class RecordedJobs:
         self._jobs: dict[str, _Job] = {}
         self._lock = threading.RLock()
 
-    def answer(self, call: Call) -> object:
+    def handle(self, call: Call) -> object:
         """Handle a call of `funker.jobs`, and return its result. Raises `FunkerError`."""
         # These modules load slowly, and tests that only call functions don't need them.
         from funker.jobs.api import context, job_requests, jobs_function, step_requests

@@ -14,7 +14,7 @@ HEADERS = [(b"content-type", b"application/json"), (b"content-length", b"1")]
 async def answer(_app: App, _target: Any, conversation: Conversation) -> None:
     while (await conversation.read())[1]:
         pass
-    await conversation.answer(200, HEADERS, b"3")
+    await conversation.respond(200, HEADERS, b"3")
 
 
 if __name__ == "__main__":

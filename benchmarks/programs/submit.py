@@ -24,7 +24,7 @@ from funker.protocol.messages import JSON
 
 
 async def ask(request: BuiltinRequest[Any]) -> Any:
-    return call_encoding.answer(await event_loop.run(question(request)))
+    return call_encoding.decode_result(await event_loop.run(question(request)))
 
 
 async def submit(

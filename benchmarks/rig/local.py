@@ -30,7 +30,7 @@ from funker.backends.local.builder import runtime_files
 from funker.backends.local.builder.python_environment import python_with
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.temporary import temporary_controller
-from funker.client.call_encoding import answer, encode_value
+from funker.client.call_encoding import decode_result, encode_value
 from funker.client.transport.base import invoke
 from funker.deploy.keys import create_key
 from funker.images.source.reader import read_source
@@ -110,7 +110,7 @@ class LocalRig:
 
     def ask_jobs(self, **fields: Any) -> Any:
         content_type, body = encode_value(fields)
-        return answer(invoke(self._transport, JOBS, body, content_type, deadline=PATIENCE))
+        return decode_result(invoke(self._transport, JOBS, body, content_type, deadline=PATIENCE))
 
     def use_up(self, name: str, replica: Replica) -> float:
         """Call the function's only replica, and return the time of the replica's end

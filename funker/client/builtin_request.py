@@ -46,4 +46,4 @@ class BuiltinRequest(dict[str, Any], Generic[T_co]):
 
     def result(self, outcome: Result | Error) -> T_co:
         """Decode the outcome of this request's call. Raises its `CallError`."""
-        return cast("T_co", call_encoding.answer(outcome))
+        return cast("T_co", call_encoding.decode_result(outcome))

@@ -76,7 +76,7 @@ def result_of(outcome: Result | Error) -> Result:
     return outcome
 
 
-def answer(outcome: Result | Error) -> Any:
+def decode_result(outcome: Result | Error) -> Any:
     """Return what the handler returned, or raise the call's `CallError`."""
     result = result_of(outcome)
     return decode_value(result.content_type, result.body or b"")

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from funker.client.call_encoding import NOTHING, answer, encode_value, request
+from funker.client.call_encoding import NOTHING, decode_result, encode_value, request
 from funker.client.caller_settings import max_body, own_name, own_service
 from funker.client.transport import pool
 from funker.protocol.messages import Call, Error, Result
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from funker.client.jobs import Job
     from funker.client.transport.stream import Stream
-    from funker.client.transport.stream_reader import AnswerReader
+    from funker.client.transport.stream_reader import StreamReader
 
 #: Sends a call from a coroutine, with an optional upload `body`. Returns the outcome, or a reader
 #: as soon as a streamed result starts.
@@ -109,7 +109,7 @@ class Function(NamedTuple):
 
     async def aio(self, value: Any = NOTHING, /, **kwargs: Any) -> Any:
         """Call the function from a coroutine. Cancelling the task cancels the call."""
-        return answer(await self._begin_in_loop(value, kwargs))
+        return decode_result(await self._begin_in_loop(value, kwargs))
 
     def stream(self, value: Any = NOTHING, /, **kwargs: Any) -> Stream:
         """Call the function and stream its result. See `funker.stream`.
@@ -198,7 +198,7 @@ class Function(NamedTuple):
     def _call(self, value: Any, kwargs: Mapping[str, Any], cancel: threading.Event | None) -> Any:
         outcome = self._begin(value, kwargs, cancel=cancel)
         assert isinstance(outcome, Result | Error)  # the call didn't request streaming
-        return answer(outcome)
+        return decode_result(outcome)
 
     def _stream(
         self, value: Any, kwargs: Mapping[str, Any], begin_in_loop: Begin | None = None
@@ -218,7 +218,7 @@ class Function(NamedTuple):
         *,
         cancel: threading.Event | None = None,
         room: int = 0,
-    ) -> Result | Error | AnswerReader:
+    ) -> Result | Error | StreamReader:
         """Send a call. A nonzero flow control `window`, in bytes, allows a streamed result."""
         call, body = self.upload(value, kwargs)
         if room:

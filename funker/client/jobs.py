@@ -25,11 +25,11 @@ from funker.protocol.messages import Call, Error
 T = TypeVar("T")
 
 #: Timeout of a request to `funker.jobs`, in addition to the duration of a long poll.
-ANSWER_S = 60.0
+REQUEST_TIMEOUT_S = 60.0
 #: Maximum duration of one long poll for a job's result.
 WAIT_S = 30.0
 #: How long a long poll may overrun the caller's `timeout`.
-LATE_ANSWER_S = 5.0
+TIMEOUT_GRACE_S = 5.0
 #: Terminal states. A job leaves them only through a manual retry.
 FINAL = frozenset({"done", "cancelled", "dead", "lost"})
 
@@ -93,11 +93,11 @@ class Job:
             request = self._question(deadline)
             if self._ask is ask_jobs and request["wait"] < WAIT_S:
                 # The timeout also limits the wait for an unavailable router.
-                reply = ask_jobs(request, deadline=request["wait"] + LATE_ANSWER_S)
+                reply = ask_jobs(request, deadline=request["wait"] + TIMEOUT_GRACE_S)
             else:
                 reply = self._ask(request)
             if self._has_ended(reply, deadline):
-                return answered(reply)
+                return decode_job_result(reply)
 
     def __await__(self) -> Generator[Any, None, Any]:
         return self._result().__await__()
@@ -107,9 +107,9 @@ class Job:
 
         while True:
             outcome = await event_loop.run(question(self._question(None)))
-            reply = call_encoding.answer(outcome)
+            reply = call_encoding.decode_result(outcome)
             if self._has_ended(reply, None):
-                return answered(reply)
+                return decode_job_result(reply)
 
     def _question(self, deadline: float | None) -> BuiltinRequest[jobs_api.JobResult]:
         wait_s = WAIT_S if deadline is None else min(max(deadline - time.monotonic(), 0.0), WAIT_S)
@@ -125,7 +125,7 @@ class Job:
         return False
 
 
-def answered(reply: Mapping[str, Any]) -> Any:
+def decode_job_result(reply: Mapping[str, Any]) -> Any:
     """Decode a finished job's result, or raise its `CallError`."""
     if reply["state"] == "done":
         if "value" in reply:
@@ -135,7 +135,7 @@ def answered(reply: Mapping[str, Any]) -> Any:
     raise Error(**default_error | reply.get("failure", {})).exception()
 
 
-def question(request: BuiltinRequest[Any], *, deadline: float = ANSWER_S + WAIT_S) -> Call:
+def question(request: BuiltinRequest[Any], *, deadline: float = REQUEST_TIMEOUT_S + WAIT_S) -> Call:
     """Build the call for a request to `funker.jobs`.
 
     The call is idempotent: sending the same submission twice creates one job.
@@ -154,7 +154,7 @@ def question(request: BuiltinRequest[Any], *, deadline: float = ANSWER_S + WAIT_
     return call.replace(max_answer=limit)
 
 
-def ask_jobs(request: BuiltinRequest[T], *, deadline: float = ANSWER_S + WAIT_S) -> T:
+def ask_jobs(request: BuiltinRequest[T], *, deadline: float = REQUEST_TIMEOUT_S + WAIT_S) -> T:
     """Send a request to `funker.jobs`, and return the result. Raises a `CallError`."""
     call = question(request, deadline=deadline)
-    return cast("T", call_encoding.answer(pool.transport().run(call)))
+    return cast("T", call_encoding.decode_result(pool.transport().run(call)))

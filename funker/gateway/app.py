@@ -17,7 +17,7 @@ from starlette.responses import Response as StarletteResponse
 from starlette.routing import Route
 
 from funker.client.caller_settings import max_body
-from funker.client.transport.async_stream_reader import LoopAnswerReader
+from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.api import (
     controller_status,
@@ -27,9 +27,9 @@ from funker.gateway.api import (
     openapi,
     openfaas,
 )
-from funker.gateway.api.dashboard_cache import SharedAnswers
+from funker.gateway.api.dashboard_cache import DashboardCache
 from funker.gateway.api.mcp import Mcp
-from funker.gateway.api.sign_in import answer_for
+from funker.gateway.api.sign_in import handle_sign_in
 from funker.gateway.http.cycle import Conversation, run_asgi
 from funker.gateway.http.parser import Head
 from funker.gateway.http.response import refusal
@@ -41,7 +41,7 @@ from funker.gateway.request.sessions import Sessions
 from funker.gateway.request.tracing import Tracer
 from funker.gateway.response import streaming
 from funker.gateway.response.from_outcome import respond
-from funker.gateway.response.intercepts import own_answer
+from funker.gateway.response.intercepts import intercept
 from funker.protocol.errors import CallError, PayloadTooLarge, QueueFull, call_error
 from funker.protocol.flow_control import WINDOW
 from funker.protocol.key_permissions import ASYNC
@@ -121,7 +121,7 @@ class App:
         # Total bytes of the request and response bodies that are currently in memory.
         self._held = 0
         self._max_held = max_held
-        self._shared = SharedAnswers()
+        self._shared = DashboardCache()
         self._others = Starlette(routes=ROUTES, exception_handlers={HTTPException: _no_route})
         self._others.state.router = router
         self._others.state.functions = functions
@@ -136,7 +136,7 @@ class App:
         target = self._directory.target(headers, path)
         if self._may_be_new(target, cycle.head):
             if not await self._functions.read_again() and target is None:
-                await cycle.answer(*refusal(503, _NO_LIST, [(b"retry-after", b"1")]))
+                await cycle.respond(*refusal(503, _NO_LIST, [(b"retry-after", b"1")]))
                 return
             if cycle.pass_on():
                 return
@@ -162,13 +162,13 @@ class App:
             sessions=self._sessions,
         )
         if request.is_at_door:
-            await cycle.answer(*await answer_for(request, self._router, self._sessions))
+            await cycle.respond(*await handle_sign_in(request, self._router, self._sessions))
             return
-        if (intercepted := own_answer(request)) is not None:
-            await cycle.answer(*intercepted)
+        if (intercepted := intercept(request)) is not None:
+            await cycle.respond(*intercepted)
             return
         if request.is_reconnect:
-            await cycle.answer(204, [], b"")
+            await cycle.respond(204, [], b"")
             return
         buffered_bytes = 0
         span = None
@@ -196,7 +196,7 @@ class App:
                 if function.status.http is None and _is_redirect(outcome):  # may be a new app
                     await self._functions.read_again()
                     request.known = self._directory.known(target)
-                if isinstance(outcome, LoopAnswerReader):
+                if isinstance(outcome, AsyncStreamReader):
                     http = outcome.head.http or {"status": 200}
                     outcome = await streaming.send_stream(outcome, request, cycle)
                     if self._tracer is not None and span is not None:
@@ -214,7 +214,7 @@ class App:
             if self._tracer is not None and span is not None:
                 self._tracer.end(span, outcome, status)
             count_buffered(len(response_body))
-            await cycle.answer(status, headers, response_body)
+            await cycle.respond(status, headers, response_body)
         finally:
             self._held -= buffered_bytes
             if self._tracer is not None and span is not None:
@@ -222,7 +222,7 @@ class App:
 
     async def _outcome(
         self, call: Call, body: AsyncIterator[bytes] | None
-    ) -> Result | Error | LoopAnswerReader:
+    ) -> Result | Error | AsyncStreamReader:
         """Make the call and return its outcome, unless the dashboard cache has a fresh result."""
         if (cached := self._shared.find(call)) is not None:
             return cached
@@ -314,7 +314,7 @@ def _is_domain(host: str) -> bool:
     return "." in host and host[-1].isalpha()
 
 
-def _is_redirect(outcome: Result | Error | LoopAnswerReader) -> bool:
+def _is_redirect(outcome: Result | Error | AsyncStreamReader) -> bool:
     if isinstance(outcome, Error):
         return False
     http = outcome.http if isinstance(outcome, Result) else outcome.head.http

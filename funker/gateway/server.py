@@ -91,7 +91,7 @@ async def serve(
     sessions = Sessions(keys.secret if keys else b"")
     async with PatientTransport() as router, contextlib.AsyncExitStack() as stack:
         refresher = FunctionList(router, host_name(environ.get("FUNKER_PAGE_HOST", "")))
-        await stack.enter_async_context(on_demand_tls.answering(tls_check_socket, refresher))
+        await stack.enter_async_context(on_demand_tls.serving(tls_check_socket, refresher))
         leases = Visits(router, patience=request_timeout_s)
         app = App(
             router,

@@ -56,9 +56,9 @@ class Message(NamedTuple):
 
     def result(self, fields: Mapping[str, Any]) -> dict[str, Any]:
         metadata = {"resultType": "complete", "_meta": {f"{_META}serverInfo": _SERVER}}
-        return self.answer(result={**(metadata if self.version else {}), **fields})
+        return self.response(result={**(metadata if self.version else {}), **fields})
 
-    def answer(self, **fields: Any) -> dict[str, Any]:
+    def response(self, **fields: Any) -> dict[str, Any]:
         return {"jsonrpc": "2.0", **({} if self.id is None else {"id": self.id}), **fields}
 
 

@@ -85,10 +85,13 @@ def tool_result(outcome: Result | Error) -> dict[str, Any]:
     if isinstance(outcome, Error):
         advice = _ADVICE.get(outcome.code, _BUSY if outcome.retry_safe else _UNKNOWN)
         return failure(outcome.message, advice)
-    return {**_answer(outcome), "isError": bool(outcome.http and outcome.http["status"] >= 400)}
+    return {
+        **_result_content(outcome),
+        "isError": bool(outcome.http and outcome.http["status"] >= 400),
+    }
 
 
-def _answer(result: Result) -> dict[str, Any]:
+def _result_content(result: Result) -> dict[str, Any]:
     body = result.body or b""
     mime_type = media_type(result.content_type)
     mime_type = next(

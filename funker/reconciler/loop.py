@@ -200,7 +200,7 @@ class Reconciler:
         observed = await self._run_in(self._fleet_thread, self._fleet.observe)
         self._planner.keys = await self._run_in(self._fleet_thread, self._fleet.keys)
         self._planner.lose_nodes(self._fleet.lost_nodes(), time.monotonic())
-        self._engine.answered()
+        self._engine.record_success()
         self._on_look(observed)
         await self._ask(self._planner.see(observed, time.monotonic()))
 
@@ -230,7 +230,7 @@ class Reconciler:
         except RouterSilent as error:
             self._router.lost(error)
             return None
-        self._router.answered()
+        self._router.record_success()
         return status
 
     async def _carry_out(self, commands: Sequence[Command]) -> bool:
@@ -322,7 +322,7 @@ class _Contact:
             log.warning(error)
         self._trouble = error.message
 
-    def answered(self) -> None:
+    def record_success(self) -> None:
         if self._trouble:
             log.info("%s is reachable again", self._who)
         self._trouble = ""

@@ -277,7 +277,7 @@ class _KnownFunction:
     watch: DeployWatch = field(default_factory=DeployWatch)
     regression: Regression = field(default_factory=Regression)
     #: The total of successful calls in the router's last status.
-    answered: int = 0
+    successful_calls: int = 0
 
     def changed(self, function: DeployedFunction, *, silently: bool) -> list[Command]:
         """Record an observation and log the changes. `skip_replicas` omits the replica count."""
@@ -328,8 +328,8 @@ class _KnownFunction:
         successes = status.calls - status.errors
         self.regression.hear(f"{self.seen.image} {self.seen.version}", status.calls, status.faults)
         # A single one-shot replica is rarely observed as ready, so successful calls count too.
-        is_serving = status.free or status.busy or successes > self.answered
-        self.answered = successes
+        is_serving = status.free or status.busy or successes > self.successful_calls
+        self.successful_calls = successes
         if not (watch_s := self.seen.spec.watch):
             self.versions = AutoRollback()
             return []

@@ -42,14 +42,14 @@ def serve(endpoint: str, directory: Path, keys: RouterKeys | None) -> None:
     while True:
         ready = dict(poller.poll())
         if authenticator is not None and authenticator.socket in ready:
-            authenticator.answer()
+            authenticator.handle_requests()
         if listener.socket in ready:
             with suppress(ProtocolError):
                 peer, frames = listener.receive()
-                listener.send(peer, encode(_answer(decode(frames), directory)))
+                listener.send(peer, encode(_handle_query(decode(frames), directory)))
 
 
-def _answer(message: object, directory: Path) -> Reply:
+def _handle_query(message: object, directory: Path) -> Reply:
     if not isinstance(message, Query) or message.what != HANDOUTS:
         raise ProtocolError("an anchor only accepts queries for dispatch logs")
     clock = CLOCK.pack(time.monotonic())  # must be read before the log

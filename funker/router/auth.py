@@ -40,12 +40,12 @@ class Authenticator:
         self.socket = context.socket(zmq.ROUTER)  # unlike REP, this allows deferred replies
         self.socket.bind("inproc://zeromq.zap.01")
 
-    def answer(self) -> None:
+    def handle_requests(self) -> None:
         while self.socket.poll(0):
             self._waiting.append(self.socket.recv_multipart())
-        self._waiting = [request for request in self._waiting if not self._answered(request)]
+        self._waiting = [request for request in self._waiting if not self._try_reply(request)]
 
-    def _answered(self, request: list[bytes]) -> bool:
+    def _try_reply(self, request: list[bytes]) -> bool:
         sender, _, version, request_id, domain, _address, _identity, mechanism, *credentials = (
             request
         )

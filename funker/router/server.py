@@ -179,7 +179,7 @@ class RouterServer:
         wait = self._wakeup() - time.monotonic()
         ready = dict(poller.poll(int(max(wait, 0) * 1000) + 1))
         if self._authenticator is not None and self._authenticator.socket in ready:
-            self._authenticator.answer()
+            self._authenticator.handle_requests()
         if self._control.socket in ready:
             self._receive(self._control)
         if self._public.socket in ready:
@@ -188,12 +188,12 @@ class RouterServer:
         self._on_event(Tick(), now)
         self._flush()
         if now >= self._core.long_polls.due_at:
-            self._answer_long_polls(now)
+            self._reply_to_long_polls(now)
         if now >= self._settle_at or self._stopping:
             self._settle_at = now + SETTLE_S
             self._log.end_minute(time.time())
             for outbox in self._log.handovers.values():
-                for peer, query, _ in outbox.answerable(now):
+                for peer, query, _ in outbox.pop_ready(now):
                     self._public.send(peer, encode(self._handed_over(query)))
         if self._core.is_demanding:
             self._send_demand(time.monotonic())
@@ -210,9 +210,9 @@ class RouterServer:
         wakeup = min(self._core.wakeup(), self._core.long_polls.due_at)
         return min(wakeup, self._demand_at) if self._core.is_demanding else wakeup
 
-    def _answer_long_polls(self, now: float) -> None:
-        for (peer, query, _), version in self._core.long_polls.answerable(now):
-            reply = _json_reply(query.number, self._answer(peer, query))
+    def _reply_to_long_polls(self, now: float) -> None:
+        for (peer, query, _), version in self._core.long_polls.pop_ready(now):
+            reply = _json_reply(query.number, self._run_query(peer, query))
             self._public.send(peer, encode(reply.replace(version=version)))
 
     def _send_demand(self, now: float) -> None:
@@ -248,7 +248,7 @@ class RouterServer:
                     if isinstance(message, Snapshot):
                         self._reconciler = peer
                         if self._authenticator is not None:
-                            self._authenticator.answer()  # handshakes may be waiting for new keys
+                            self._authenticator.handle_requests()  # handshakes may be waiting for new keys
                 else:
                     self._handle(peer, frames, now)
             except (ProtocolError, Unauthorized) as error:
@@ -329,7 +329,7 @@ class RouterServer:
             self._notes = []
             if self._ring is not None:
                 for id, peer, completed in dispatches:
-                    self._ring.note(id, peer, self._core.stamp, answered=completed)
+                    self._ring.note(id, peer, self._core.stamp, completed=completed)
             late = time.monotonic() > self._decided_at + LATE_S
             failures = [
                 Unreachable(peer, call)
@@ -364,7 +364,7 @@ class RouterServer:
                 cached = catalogue_cache.kept(self._directory) if self._directory else None
                 return Reply(number=number, body=cached or b"")
             case Query(number=number):
-                return _json_reply(number, self._answer(peer, message))
+                return _json_reply(number, self._run_query(peer, message))
             case Snapshot():
                 raise Unauthorized(
                     "SNAPSHOT isn't accepted on this socket",
@@ -381,7 +381,7 @@ class RouterServer:
         except OSError as error:  # not fatal: the next router then waits for the reconciler
             log.error("can't cache the catalogue in %s: %s", self._directory, error)
 
-    def _answer(self, peer: bytes, query: Query) -> object:
+    def _run_query(self, peer: bytes, query: Query) -> object:
         """Return the reply to a query, limited to the functions that the client may see."""
         may_see = functools.partial(self._core.access.may_see, peer, query.credential)
         match query.what:
@@ -412,7 +412,7 @@ class RouterServer:
             case "call":
                 record = self._core.record(query.id)
                 # A completed call stays open until its caller acknowledges the outcome.
-                if record is None or record.outcome == Phase.ANSWERED.value:
+                if record is None or record.outcome == Phase.COMPLETED.value:
                     record = self._log.find(query.id) or record
                 if record is None or not may_see(record.function):
                     return None
@@ -447,7 +447,7 @@ class RouterServer:
                 raise ProtocolError(f"QUERY: what is {what!r}, not one of {supported}")
 
     def _handed_over(self, query: Query) -> Reply:
-        body, last = self._log.handovers[query.what].answer(at_once=not query.wait_ms)
+        body, last = self._log.handovers[query.what].next_batch(at_once=not query.wait_ms)
         reply = _json_reply(query.number, {"epoch": self.epoch, **body})
         return reply.replace(version=last)
 

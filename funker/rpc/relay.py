@@ -30,7 +30,7 @@ import zmq
 from funker.client.caller_settings import max_body
 from funker.client.transport.direct import Direct
 from funker.client.transport.fallback import RoutedOrDirect, open_transport
-from funker.client.transport.stream_reader import AnswerReader
+from funker.client.transport.stream_reader import StreamReader
 from funker.protocol.errors import (
     CallError,
     Cancelled,
@@ -133,7 +133,7 @@ class Relay:
         self._opening = threading.Lock()
         self._cancels: dict[str, threading.Event] = {}
         # Streamed results by call id, and the end of the caller's flow control window for each.
-        self._readers: dict[str, AnswerReader] = {}
+        self._readers: dict[str, StreamReader] = {}
         self._rooms: dict[str, int] = {}
         self._has_room = threading.Condition()
         # Upload queues by call id.
@@ -213,7 +213,7 @@ class Relay:
             body = self._body(call.id, self._bodies[call.id]) if call.upload else None
             response = self._open().begin(call, body=body, cancel=self._cancels[call.id])
             outcome = (
-                self._pass_on(response, call) if isinstance(response, AnswerReader) else response
+                self._pass_on(response, call) if isinstance(response, StreamReader) else response
             )
         except CallError as error:
             outcome = Error(**(error.fields() | {"id": call.id}))
@@ -242,7 +242,7 @@ class Relay:
             consumed += len(data)
             yield data
 
-    def _pass_on(self, reader: AnswerReader, call: Call) -> Result | Error:
+    def _pass_on(self, reader: StreamReader, call: Call) -> Result | Error:
         id = call.id
         offset = 0
         head = reader.head

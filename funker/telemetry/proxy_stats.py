@@ -36,7 +36,7 @@ class Receipt(NamedTuple):
     #: Bytes of the request body.
     body_size: int = 0
     #: Bytes of the response body.
-    answer_size: int = 0
+    response_size: int = 0
     #: The part of `took_ms` that was spent waiting for a lease.
     waited_ms: int = 0
 

@@ -25,7 +25,7 @@ from typing import Any
 
 import funker
 from funker.client.events import described
-from funker.client.jobs import FINAL, answered, ask_jobs
+from funker.client.jobs import FINAL, ask_jobs, decode_job_result
 
 #: Letters in a call's text, without the key.
 LENGTHS = (10, 100, 2000)
@@ -219,7 +219,7 @@ class Submitters(Callers):
             self._note(what="ended", key=key, code=f"{state}, then {job['state']}")
         at = datetime.fromisoformat(job["ended_at"]).timestamp() + 0.001  # whole milliseconds
         try:
-            value = answered(job)
+            value = decode_job_result(job)
         except funker.CallError as error:
             self._note_error(key, error.fields(), at=at)
         else:

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
-from funker.client.call_encoding import answer, encode_value
+from funker.client.call_encoding import decode_result, encode_value
 from funker.client.transport.base import invoke
 from funker.images.source.reader import read_source
 from tests.effort import by_tier
@@ -54,7 +54,7 @@ def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(
         for number in range(NUMBER):
             job = {"function": name, "value": {"key": number}, "delay": number * KILLS / NUMBER}
             content_type, body = encode_value({"do": "submit", **job})
-            keys[answer(invoke(transport, "funker.jobs", body, content_type))["id"]] = number
+            keys[decode_result(invoke(transport, "funker.jobs", body, content_type))["id"]] = number
     for _ in range(KILLS):
         threading.Event().wait(2 * chance.random())
         if module := chance.choice([ROUTER, JOBS, "", ""]):

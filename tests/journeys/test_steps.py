@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from funker.client.call_encoding import answer, encode_value
-from funker.client.jobs import answered
+from funker.client.call_encoding import decode_result, encode_value
+from funker.client.jobs import decode_job_result
 from funker.client.transport.base import invoke
 from funker.jobs.queue.store import Store
 from tests.integration.local.conftest import PATIENCE
@@ -131,7 +131,9 @@ def deploy(home: Home, name: str, *options: str, isolation: str = "process") -> 
 def ask(home: Home, **fields: Any) -> Any:
     content_type, body = encode_value(fields)
     with home.backend.transport() as transport:
-        return answer(invoke(transport, "funker.jobs", body, content_type, deadline=PATIENCE))
+        return decode_result(
+            invoke(transport, "funker.jobs", body, content_type, deadline=PATIENCE)
+        )
 
 
 def submit(home: Home, function: str, do: str = "", **options: Any) -> str:
@@ -150,7 +152,7 @@ def until_job(home: Home, job: str, **expected: Any) -> dict[str, Any]:
 def result(home: Home, job: str) -> Any:
     found = ask(home, do="result", id=job, wait=60)
     assert found["state"] == "done", found
-    return answered(found)
+    return decode_job_result(found)
 
 
 def effects(home: Home, job: str) -> Counter[str]:

@@ -76,7 +76,7 @@ class SimulatedMachine:
         self._workers[slot] = next(self._births)
         self.feed(served.Loaded(slot))
 
-    def later(self, seconds: float, event: served.Answered | served.Raised | served.Died) -> None:
+    def later(self, seconds: float, event: served.Returned | served.Raised | served.Died) -> None:
         """Let the slot's worker do something later, if it still exists."""
         slot, worker = event.slot, self._workers[event.slot]
 
@@ -90,13 +90,15 @@ class SimulatedMachine:
                     late = 3.0 if self.time.strikes(0.1) else 0.001
                     self.time.after(late, lambda: self.load(slot))
             self.feed(event)
-            if self._stays and isinstance(event, served.Answered):
+            if self._stays and isinstance(event, served.Returned):
                 self.load(slot)
 
         self.time.after(seconds, happens)
 
     def during(
-        self, seconds: float, event: served.AnswerBegun | served.AnswerPart | served.BodyTaken
+        self,
+        seconds: float,
+        event: served.ResultStreamStarted | served.ResultChunk | served.BodyTaken,
     ) -> None:
         """Let the slot's worker do something before its call ends, if it still exists."""
         worker = self._workers[event.slot]
@@ -121,7 +123,7 @@ class SimulatedMachine:
                 self._handle(call, slot)
             case served.Kill(slot):
                 self.later(0.002, served.Died("was killed", "", slot))
-            case served.AdmitAnswer(room, slot):
+            case served.ExtendWindow(room, slot):
                 self._admit(slot, room)
             case served.GiveBody(data, last, slot):
                 self._feed(slot, data, last=last)

@@ -141,8 +141,8 @@ class SimulatedReplica(SimulatedMachine):
     def _handle(self, call: Call, slot: int) -> None:
         self.world.started[call.id] += 1
         took = self.world.random.choice([0.001, 0.01, 0.5])
-        event: served.Answered | served.Raised | served.Died
-        event = served.Answered("text/plain", call.id.encode(), slot)
+        event: served.Returned | served.Raised | served.Died
+        event = served.Returned("text/plain", call.id.encode(), slot)
         if self.world.strikes(0.1):
             event = served.Died("exited with status 3", "", slot)
         elif self.world.strikes(0.1):

@@ -52,7 +52,7 @@ class Traffic:
         self._log.end_minute(at + MINUTE_S)
         handover = self._log.handovers["minutes"]
         handover.ask(b"jobs", Query(number=1, what="minutes", seen=self._stored), 0.0)
-        answer, self._stored = handover.answer()
+        answer, self._stored = handover.next_batch()
         (minute,) = answer["rows"]  # type: ignore[misc, attr-defined]
         return [minute]
 

@@ -24,7 +24,6 @@ from funker.protocol.messages import (
 )
 from funker_runtime.events import (
     Action,
-    Answered,
     Died,
     Event,
     Exit,
@@ -35,6 +34,7 @@ from funker_runtime.events import (
     PoolDied,
     Raised,
     Received,
+    Returned,
     Send,
     Start,
     Terminate,
@@ -77,7 +77,7 @@ EVENTS: st.SearchStrategy[Event] = st.one_of(
     st.just(Loaded()),
     st.just(LoadFailed("ImportError: no", "Traceback")),
     st.builds(PeerDisconnected, PEERS),
-    st.builds(Answered, st.just("text/plain"), st.sampled_from([b"", b"3", b"x" * 101])),
+    st.builds(Returned, st.just("text/plain"), st.sampled_from([b"", b"3", b"x" * 101])),
     st.just(Raised("ValueError: no", "ValueError", "Traceback")),
     st.just(Died("exited with status 0", "tail")),
     st.just(Terminate()),
@@ -91,7 +91,7 @@ BEFORE: list[list[Event]] = [
     [Loaded()],
     [Loaded(), *PINGS],
     [Loaded(), *PINGS[:2], RUN],
-    [Loaded(), *PINGS[1:], RUN, Answered("text/plain", b"3")],
+    [Loaded(), *PINGS[1:], RUN, Returned("text/plain", b"3")],
     [LoadFailed("ImportError: no", "Traceback")],
 ]
 STEPS = st.tuples(
@@ -219,7 +219,7 @@ IN_SLOTS: st.SearchStrategy[Event] = st.one_of(
     st.builds(Received, PEERS, CALLS),
     st.builds(Loaded, SLOT),
     st.builds(Loaded, SLOT),
-    st.builds(Answered, st.just("text/plain"), st.just(b"3"), SLOT),
+    st.builds(Returned, st.just("text/plain"), st.just(b"3"), SLOT),
     st.builds(Died, st.just("exited with status 0"), st.just("tail"), SLOT),
     st.just(PoolDied("was killed by SIGKILL", "")),
 )

@@ -307,7 +307,7 @@ class Turns:
         world, own = self.world, self.routers[place]
         other = self.routers[1 - place]
         others = [other] if other in self.serving and world.now >= self.apart_until else []
-        sight = ControlPort.ANSWERS if others else ControlPort.CLOSED
+        sight = ControlPort.RESPONDING if others else ControlPort.CLOSED
         if world.now < self.apart_until or (other is not None and not other.alive):
             sight = ControlPort.SILENT
         if own is not None and own.alive:

@@ -30,7 +30,7 @@ def handler(store: Store, job: Job, now: float, run: str, ran: Counter) -> Itera
             yield None
             ran[job.id, name] += 1
             yield None
-            steps.answer(store, present, now, name=name, content_type=JSON, body=b"1")
+            steps.complete(store, present, now, name=name, content_type=JSON, body=b"1")
             yield None
     yield Result(id=job.id, body=b"1")
 

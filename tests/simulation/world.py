@@ -172,9 +172,9 @@ class SimulatedHandouts:
         latest = max(known, key=lambda given: given.at, default=NOT_HANDED_OUT)
         return latest if latest.peer else NOT_HANDED_OUT
 
-    def is_answered(self, id: str) -> bool:
+    def is_completed(self, id: str) -> bool:
         here = [notes for epoch, notes in self.notes.items() if epoch not in self._elsewhere]
-        return any(notes[id].answered for notes in here if id in notes)
+        return any(notes[id].completed for notes in here if id in notes)
 
     def _find(self, epoch: str, id: str, after: float) -> Handout | None:
         notes = self.notes.get(epoch)
@@ -445,7 +445,7 @@ class SimulatedRouter:
             return
         outbox, self._outbox = self._outbox, []
         for note in self._notes:
-            given = Handout(note.peer, self.world.now, note.answered)
+            given = Handout(note.peer, self.world.now, note.completed)
             self._noted[note.id] = GIVEN_UP if note.peer == GIVEN_UP.peer else given
         self._notes = []
         late = self.world.now > self._decided_at + LATE_S
@@ -595,8 +595,8 @@ class SimulatedReplica(SimulatedMachine):
         if call.stream and world.random.random() < 0.7:
             self._streams[slot] = SimulatedStream(self, call, slot)
             return
-        event: served.Answered | served.Raised | served.Died
-        event = served.Answered("text/plain", call.body or b"", slot)
+        event: served.Returned | served.Raised | served.Died
+        event = served.Returned("text/plain", call.body or b"", slot)
         if world.random.random() < world.failures:
             event = served.Died("exited with status 3", "", slot)
         elif world.random.random() < world.failures:
@@ -629,7 +629,7 @@ class SimulatedStream:
         self.at = self.room = 0
         self.is_waiting = True
         self.worker = replica._workers[slot]
-        replica.during(world.some(0, 0.1), served.AnswerBegun("text/plain", slot))
+        replica.during(world.some(0, 0.1), served.ResultStreamStarted("text/plain", slot))
 
     def admit(self, room: int) -> None:
         self.room = room
@@ -642,7 +642,7 @@ class SimulatedStream:
         if replica._workers[self.slot] != self.worker or not replica.alive:
             return
         if self.at == len(self.data):
-            replica.later(0, served.Answered("text/plain", b"", self.slot))
+            replica.later(0, served.Returned("text/plain", b"", self.slot))
             replica.later(0.003, served.Died("exited with status 0", "said", self.slot))
         elif world.random.random() < world.failures / 3:
             replica.later(0, served.Raised("ValueError: no", "ValueError", "", self.slot))
@@ -654,7 +654,7 @@ class SimulatedStream:
         else:
             data = self.data[self.at : self.at + size]
             self.at += len(data)
-            replica.feed(served.AnswerPart(data, self.slot))
+            replica.feed(served.ResultChunk(data, self.slot))
             world.after(world.random.choice([0.0005, 0.003, 0.3]), self.go_on)
 
 
@@ -832,7 +832,7 @@ class SimulatedCaller:
                 id, world = part.id, self.world
                 assert part.at == len(world.received[id])
                 world.received[id] += part.body or b""
-                wanted = router_session.AnswerRead(id, part.at + self.calls[id].stream + 20)
+                wanted = router_session.ResultRead(id, part.at + self.calls[id].stream + 20)
                 world.after(world.some(0, 0.1), lambda: self.feed(wanted))
             case router_session.AdmitBody(id, _):
                 if id not in self._given:

@@ -70,7 +70,7 @@ class Agent:
             "try": self._begin_trial,
             "end_trial": lambda request: self._supervisor.end_trial(str(request["id"])),
         }
-        self._server = Server(state, self._selector, actions=actions, answer=self._status)
+        self._server = Server(state, self._selector, actions=actions, get_status=self._status)
         self._supervisor = Supervisor(state, self._selector)
         self._supervisor.serve_http(http)
         self._leftovers = LeftoverProcesses(state)
@@ -81,7 +81,7 @@ class Agent:
         )
         self._caddy = None
         if os.environ.get("FUNKER_HTTPS") == "1":
-            self._caddy = CaddyProcess(state, os.environ, self._gateway.answer_caddy())
+            self._caddy = CaddyProcess(state, os.environ, self._gateway.open_caddy_query_socket())
             self._controller.append(self._caddy)
 
     def introduce(self) -> None:

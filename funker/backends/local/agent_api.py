@@ -87,13 +87,13 @@ class Server:
         selector: selectors.BaseSelector,
         *,
         actions: Mapping[str, Callable[[Request], None]],
-        answer: Callable[[], Status],
+        get_status: Callable[[], Status],
     ) -> None:
         """`actions` maps a request's `do` to the handler that runs before the status is sent."""
         self._path = state.agent_socket
         self._selector = selector
         self._actions = actions
-        self._answer = answer
+        self._get_status = get_status
         self._connections: dict[int, _Connection] = {}
         with contextlib.suppress(FileNotFoundError):
             os.unlink(self._path)  # noqa: PTH108 - a stale socket from a killed agent
@@ -166,7 +166,7 @@ class Server:
                 self._reply(connection)
 
     def _reply(self, connection: _Connection) -> None:
-        connection.unsent += json.dumps(self._answer()).encode() + b"\n"
+        connection.unsent += json.dumps(self._get_status()).encode() + b"\n"
         try:
             self._flush(connection)
         except BlockingIOError:

@@ -132,7 +132,7 @@ def call(
                     f"call {call_message.id} of {full_name}, served by {replica or 'a replica'}"
                 )
             if result is not None:
-                results.print_answer(result.body or b"", result.content_type, output_format)
+                results.print_result(result.body or b"", result.content_type, output_format)
             return
         request_body.at_once()
         samples = _measured(

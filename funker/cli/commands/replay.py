@@ -12,7 +12,7 @@ from funker.admin import jobs_admin_api
 from funker.cli import foreground, options, output
 from funker.cli.commands.jobs.group import ask
 from funker.cli.output import Format
-from funker.cli.views.results import print_answer
+from funker.cli.views.results import print_result
 from funker.protocol.errors import FunctionNotFound
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ def replay(
         )
         with function.backend.transport(function.name) as transport:
             result = result_of(transport.run(call.replace(http=job["http"])))
-    print_answer(result.body or b"", result.content_type, output_format)
+    print_result(result.body or b"", result.content_type, output_format)
 
 
 def config_of(

@@ -14,7 +14,7 @@ from funker.cli.exit_codes import UsageError
 from funker.cli.foreground import Foreground
 from funker.cli.function_options import FunctionOptions
 from funker.cli.output import Format
-from funker.cli.views.results import print_answer
+from funker.cli.views.results import print_result
 
 if TYPE_CHECKING:
     from funker.cli.call_body import Payload
@@ -89,4 +89,4 @@ def _call(function: Foreground, request_body: Payload) -> None:
 
     with function.backend.transport(function.name) as transport:
         result = invoke(transport, function.name, request_body.body, request_body.content_type)
-    print_answer(result.body or b"", result.content_type, Format.TABLE)
+    print_result(result.body or b"", result.content_type, Format.TABLE)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from funker.protocol.messages import Call
 
 
-def print_answer(body: bytes, content_type: str, output_format: Format) -> None:
+def print_result(body: bytes, content_type: str, output_format: Format) -> None:
     if output_format in (Format.JSON, Format.YAML):
         output.data(as_data(as_value(body, content_type), output_format))
     elif not sys.stdout.isatty():
@@ -38,18 +38,18 @@ def print_parts(
     """
     from funker.client.call_encoding import result_of
     from funker.client.transport.stream import PartDecoder
-    from funker.client.transport.stream_reader import AnswerReader
+    from funker.client.transport.stream_reader import StreamReader
     from funker.protocol.flow_control import WINDOW
     from funker.protocol.framing import PartReader
 
     response = transport.begin(call.replace(stream=WINDOW), body=body)
-    if not isinstance(response, AnswerReader):
+    if not isinstance(response, StreamReader):
         result = result_of(response)
         if result.items:
             for value in json.loads(result.body or b"[]"):
                 _print_part(value, output_format, is_item=True)
         else:
-            print_answer(result.body or b"", result.content_type, output_format)
+            print_result(result.body or b"", result.content_type, output_format)
         return result.replica
     if output_format is Format.TABLE and not response.head.items and not sys.stdout.isatty():
         # Don't decode, since later chunks may not be text.

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 
-from funker.client.transport.stream_reader import AnswerReader, Outcome, Tell
+from funker.client.transport.stream_reader import Outcome, StreamReader, Tell
 from funker.protocol.messages import Part
 
 
-class LoopAnswerReader(AnswerReader):
+class AsyncStreamReader(StreamReader):
     """A `StreamReader` for `async for`. Bound to the transport's event loop."""
 
     #: If set, the iterator yields `b""` after this many seconds without a chunk.

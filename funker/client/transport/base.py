@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from funker.client.call_encoding import request, result_of
 from funker.client.transport.pending import WaitingRoom
 from funker.client.transport.router_session import Asked, BodyRead, CancelAsked, Event, Submitted
-from funker.client.transport.stream_reader import SIGNAL_S, AnswerReader, Outcome
+from funker.client.transport.stream_reader import SIGNAL_S, Outcome, StreamReader
 from funker.client.transport.upload import BodyPump
 from funker.protocol.errors import ProtocolError, RouterUnavailable
 from funker.protocol.messages import (
@@ -49,7 +49,7 @@ class Transport(Protocol):
         *,
         body: Iterable[bytes] | None = None,
         cancel: threading.Event | None = None,
-    ) -> Result | Error | AnswerReader:
+    ) -> Result | Error | StreamReader:
         """Make a call and wait for its outcome, or for the first chunk of a streamed result.
 
         `body` supplies the body of a call with `upload`. Exceptions from `body` propagate.
@@ -106,7 +106,7 @@ class BlockingTransport(RouterQueries, Transport):
         body: Iterable[bytes] | None = None,
         cancel: threading.Event | None = None,
         waits: bool = False,
-    ) -> Result | Error | AnswerReader:
+    ) -> Result | Error | StreamReader:
         """See `Transport.begin`. With `waits`, the call waits for a router until its deadline."""
         id = call.id
         pump = None
@@ -123,7 +123,7 @@ class BlockingTransport(RouterQueries, Transport):
             raise
         if pump is not None and pump.error is not None:
             raise pump.error
-        assert isinstance(outcome, Result | Error | AnswerReader)
+        assert isinstance(outcome, Result | Error | StreamReader)
         if isinstance(outcome, Error) and not outcome.id:  # a connection error has no call ID
             return outcome.replace(id=id, function=call.function)
         return outcome
@@ -158,7 +158,7 @@ class BlockingTransport(RouterQueries, Transport):
         event: Event | Ping,
         pump: BodyPump | None = None,
         cancel: threading.Event | None = None,
-    ) -> Outcome | AnswerReader:
+    ) -> Outcome | StreamReader:
         waiter = _ThreadWaiter()
         if (close_error := self._room.enter(key, waiter, pump)) is not None:
             return close_error
@@ -185,13 +185,13 @@ class _ThreadWaiter:
 
     __slots__ = ("done", "outcome")
 
-    outcome: Outcome | AnswerReader
+    outcome: Outcome | StreamReader
 
     def __init__(self) -> None:
         self.done = threading.Lock()
         self.done.acquire()
 
-    def end(self, outcome: Outcome | AnswerReader) -> None:
+    def end(self, outcome: Outcome | StreamReader) -> None:
         self.outcome = outcome
         self.done.release()
 

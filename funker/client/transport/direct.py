@@ -188,7 +188,7 @@ class _Links:
         self._poller = zmq.Poller()
         self._dealers: dict[str, zmq.Socket[bytes]] = {}
         self._monitors: dict[str, zmq.Socket[bytes]] = {}
-        self._answers: collections.deque[tuple[str, ...]] = collections.deque()
+        self._lookup_results: collections.deque[tuple[str, ...]] = collections.deque()
         # A socket pair instead of a ZeroMQ socket, because a lookup may outlive the call.
         self._wake, self._waker = socket.socketpair()
         self._poller.register(self._wake, zmq.POLLIN)
@@ -201,17 +201,17 @@ class _Links:
         name = next(filter(dns.addresses, self._own), self._function)
         address = self._direct.address
         addresses = _addresses(address or name)
-        self._answer(addresses)
+        self._post_addresses(addresses)
         # A single address may be a service's virtual IP, in which case `tasks.NAME` resolves to its
         # tasks. Try that name second, because Docker's DNS forwards unknown names to upstream
         # servers, which may be slow.
         if len(addresses) == 1 and not address:
             tasks = _addresses(f"tasks.{name}")
             if tasks and tasks != addresses:
-                self._answer(tasks)
+                self._post_addresses(tasks)
 
-    def _answer(self, addresses: tuple[str, ...]) -> None:
-        self._answers.append(addresses)
+    def _post_addresses(self, addresses: tuple[str, ...]) -> None:
+        self._lookup_results.append(addresses)
         with contextlib.suppress(OSError):  # the call has ended
             self._waker.send(b"x")
 
@@ -252,8 +252,8 @@ class _Links:
         ready = [sock for sock, _ in self._poller.poll(int(max(seconds, 0) * 1000) + 1)]
         if self._wake.fileno() in ready:
             self._wake.recv(64)
-            while self._answers:
-                events.append(direct_call.Resolved(self._answers.popleft()))
+            while self._lookup_results:
+                events.append(direct_call.Resolved(self._lookup_results.popleft()))
         # Read a replica's last messages before reporting its disconnection.
         for address, dealer in list(self._dealers.items()):
             if dealer in ready:

@@ -22,7 +22,7 @@ import zmq
 from funker.client.caller_settings import max_body, router_address, router_wait, way
 from funker.client.transport import pool
 from funker.client.transport.absent_router import call_to_wait
-from funker.client.transport.async_stream_reader import LoopAnswerReader
+from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.base import NEWS_S, json_value
 from funker.client.transport.direct_call import Tick
 from funker.client.transport.fallback import call_for_replicas, call_for_router, explained
@@ -39,7 +39,7 @@ from funker.client.transport.router_session import (
     Settled,
     Submitted,
 )
-from funker.client.transport.stream_reader import AnswerReader, Outcome
+from funker.client.transport.stream_reader import Outcome, StreamReader
 from funker.client.transport.threaded import SessionConnection
 from funker.client.transport.upload import pieces
 from funker.protocol.errors import CallError, FunkerError, RouterUnavailable
@@ -68,7 +68,7 @@ class LoopTransport:
     def __init__(self, router: str = "", *, keys: Keys | None = None) -> None:
         environ = {**os.environ, "FUNKER_ROUTER": router} if router else os.environ
         self._loop = asyncio.get_running_loop()
-        self._room = WaitingRoom(self._on, reader=LoopAnswerReader)
+        self._room = WaitingRoom(self._on, reader=AsyncStreamReader)
         self._numbers = itertools.count(1)
         # When the session needs its next `Tick`, and the timer that delivers it.
         self._due = math.inf
@@ -100,19 +100,19 @@ class LoopTransport:
         Raises `PayloadTooLarge` if the header is too large.
         """
         outcome = await self.begin(call)
-        assert not isinstance(outcome, LoopAnswerReader)
+        assert not isinstance(outcome, AsyncStreamReader)
         return outcome
 
     async def begin(
         self, call: Call, *, body: Chunks | None = None
-    ) -> Result | Error | LoopAnswerReader:
+    ) -> Result | Error | AsyncStreamReader:
         """Make a call and wait for its outcome, or for the first chunk of a streamed result.
 
         `body` supplies the body of a call with `upload`, which requires a router.
         """
         started = time.monotonic()
         outcome = await self.begin_routed(call, body=body)
-        if isinstance(outcome, LoopAnswerReader):
+        if isinstance(outcome, AsyncStreamReader):
             return outcome
         spent_s = time.monotonic() - started
         if (retry := call_to_wait(call, outcome, spent_s, router=self._address)) is not None:
@@ -129,12 +129,12 @@ class LoopTransport:
     async def run_routed(self, call: Call, *, waits: bool = False) -> Result | Error:
         """Like `run`, but without the direct fallback, so the router always checks permissions."""
         outcome = await self.begin_routed(call, waits=waits)
-        assert not isinstance(outcome, LoopAnswerReader)
+        assert not isinstance(outcome, AsyncStreamReader)
         return outcome
 
     async def begin_routed(
         self, call: Call, *, body: Chunks | None = None, waits: bool = False
-    ) -> Result | Error | LoopAnswerReader:
+    ) -> Result | Error | AsyncStreamReader:
         """Like `begin`, but without the direct fallback. Exceptions from `body` propagate."""
         id = call.id
         pump = None
@@ -145,7 +145,7 @@ class LoopTransport:
                 give_up=lambda: self._on(CancelAsked(id)),
             )
         try:
-            outcome: Result | Error | LoopAnswerReader
+            outcome: Result | Error | AsyncStreamReader
             outcome = await self._outcome(id, Submitted(call, waits), pump)
         except asyncio.CancelledError:
             self.cancel(id)
@@ -334,9 +334,9 @@ class _LoopWaiter:
     __slots__ = ("future",)
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self.future: asyncio.Future[Outcome | AnswerReader] = loop.create_future()
+        self.future: asyncio.Future[Outcome | StreamReader] = loop.create_future()
 
-    def end(self, outcome: Outcome | AnswerReader) -> None:
+    def end(self, outcome: Outcome | StreamReader) -> None:
         if not self.future.done():  # otherwise the coroutine was cancelled
             self.future.set_result(outcome)
 
@@ -417,11 +417,11 @@ _transports: dict[_Key, LoopTransport | None] = {}
 async def run(call: Call) -> Result | Error:
     """Make a call over the running event loop's shared connection."""
     outcome = await begin(call)
-    assert not isinstance(outcome, LoopAnswerReader)
+    assert not isinstance(outcome, AsyncStreamReader)
     return outcome
 
 
-async def begin(call: Call, *, body: Chunks | None = None) -> Result | Error | LoopAnswerReader:
+async def begin(call: Call, *, body: Chunks | None = None) -> Result | Error | AsyncStreamReader:
     """Like `run`, but return a reader as soon as a streamed result starts.
 
     `body` supplies the body of a call with `upload`.

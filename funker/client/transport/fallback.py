@@ -18,7 +18,7 @@ from funker.client.transport.base import RouterQueries, Transport
 from funker.client.transport.direct import Direct
 from funker.client.transport.direct_call import after
 from funker.client.transport.router_session import ROUTER_WAIT_S
-from funker.client.transport.stream_reader import AnswerReader
+from funker.client.transport.stream_reader import StreamReader
 from funker.client.transport.threaded import Routed
 from funker.protocol.key_files import client_keys
 from funker.protocol.key_permissions import is_reserved
@@ -40,14 +40,14 @@ class RoutedOrDirect(RouterQueries, Transport):
         *,
         body: Iterable[bytes] | None = None,
         cancel: threading.Event | None = None,
-    ) -> Result | Error | AnswerReader:
+    ) -> Result | Error | StreamReader:
         """See `Transport.begin`. All attempts share the call's ID, deadline and `cancel`.
 
         Uploads need a router. Raises `PayloadTooLarge` if the header is too large.
         """
         started = time.monotonic()
         outcome = self._routed.begin(call, body=body, cancel=cancel)
-        if isinstance(outcome, AnswerReader) or body is not None:
+        if isinstance(outcome, StreamReader) or body is not None:
             return outcome
         if (retry := call_for_replicas(call, outcome, time.monotonic() - started)) is None:
             return outcome

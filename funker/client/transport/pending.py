@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from funker.client.transport.router_session import AnswerRead, CancelAsked, Event
-from funker.client.transport.stream_reader import AnswerReader, Outcome
+from funker.client.transport.router_session import CancelAsked, Event, ResultRead
+from funker.client.transport.stream_reader import Outcome, StreamReader
 from funker.protocol.messages import Error, Part
 
 
 class Waiter(Protocol):
-    def end(self, outcome: Outcome | AnswerReader) -> None: ...
+    def end(self, outcome: Outcome | StreamReader) -> None: ...
 
 
 class Upload(Protocol):
@@ -35,14 +35,14 @@ class WaitingRoom:
     """
 
     def __init__(
-        self, tell: Callable[[Event], None], *, reader: type[AnswerReader] = AnswerReader
+        self, tell: Callable[[Event], None], *, reader: type[StreamReader] = StreamReader
     ) -> None:
         #: The error that closed the connection, or None while it is open.
         self.closed: Error | None = None
         self._tell = tell
         self._reader = reader
         self._waiters: dict[str | int, Waiter] = {}
-        self._readers: dict[str | int, AnswerReader] = {}
+        self._readers: dict[str | int, StreamReader] = {}
         self._uploads: dict[str | int, Upload] = {}
 
     def enter(self, key: str | int, waiter: Waiter, upload: Upload | None = None) -> Error | None:
@@ -97,4 +97,4 @@ class WaitingRoom:
 
     def _read_on(self, id: str, window_end: int | None) -> None:
         if self.closed is None:
-            self._tell(CancelAsked(id) if window_end is None else AnswerRead(id, window_end))
+            self._tell(CancelAsked(id) if window_end is None else ResultRead(id, window_end))

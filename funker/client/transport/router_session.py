@@ -132,7 +132,7 @@ class BodyRead(NamedTuple):
     last: bool
 
 
-class AnswerRead(NamedTuple):
+class ResultRead(NamedTuple):
     """The caller accepts the streamed result up to the byte offset `window_end`."""
 
     id: str
@@ -176,7 +176,7 @@ class Asked(NamedTuple):
 
 
 Event = (
-    Submitted | BodyRead | AnswerRead | Settled | Noted | Left | Asked | Heard
+    Submitted | BodyRead | ResultRead | Settled | Noted | Left | Asked | Heard
     | ConnectionChange | Unsendable | CancelAsked | Reported | Tick
 )  # fmt: skip
 
@@ -223,8 +223,20 @@ Action = SendToRouter | Deliver | AdmitBody | AskBack | EndCall | EndQuery | Rec
 
 class _PendingCall:
     __slots__ = (
-        "accepted_by", "answer", "body", "call", "cancelled", "check_at", "deadline", "left",
-        "missing_since", "number", "room", "routers", "sent", "was_late",
+        "accepted_by",
+        "body",
+        "call",
+        "cancelled",
+        "check_at",
+        "deadline",
+        "inflow",
+        "left",
+        "missing_since",
+        "number",
+        "room",
+        "routers",
+        "sent",
+        "was_late",
     )  # fmt: skip
 
     def __init__(self, call: Call, now: float) -> None:
@@ -247,7 +259,7 @@ class _PendingCall:
         # Whether the last timeout check fired late because this process was busy.
         self.was_late = False
         # The receiving side of a streamed result.
-        self.answer = Inflow()
+        self.inflow = Inflow()
         # The byte offset up to which the caller accepts the streamed result.
         self.room = call.stream
         # The body of an upload.
@@ -256,11 +268,11 @@ class _PendingCall:
     @property
     def is_under_way(self) -> bool:
         """Whether streaming has started in either direction, so the call can't be restarted."""
-        return self.answer.seen > 0 or (self.body is not None and self.body.room > 0)
+        return self.inflow.seen > 0 or (self.body is not None and self.body.room > 0)
 
     def is_of_another(self, replica: str) -> bool:
         """Whether the chunks so far came from another replica. Idempotent calls can run on two."""
-        return self.answer.seen > 0 and replica not in ("", self.accepted_by)
+        return self.inflow.seen > 0 and replica not in ("", self.accepted_by)
 
 
 class RouterSession:
@@ -272,11 +284,11 @@ class RouterSession:
         *,
         router: str = "the router",
         wait_s: float = ROUTER_WAIT_S,
-        max_answer: int = MAX_BODY,
+        max_result_bytes: int = MAX_BODY,
     ) -> None:
         """`max_result_bytes` applies to calls that do not set their own `max_answer`."""
         self._router = router
-        self._max_answer = max_answer
+        self._max_result_bytes = max_result_bytes
         # The router's maximum body size in bytes, from its PONG.
         self._max_body = math.inf
         self._wait = wait_s
@@ -379,7 +391,7 @@ class RouterSession:
             case BodyRead(id, data, last) if id in self._open:
                 if (body := self._open[id].body) is not None:
                     self._actions.append(SendToRouter(body.add(data, last=last)))
-            case AnswerRead(id, window_end) if id in self._open:
+            case ResultRead(id, window_end) if id in self._open:
                 self._open[id].room = max(self._open[id].room, window_end)
                 self._ask_for_more(self._open[id])
             case Settled(id):
@@ -425,8 +437,8 @@ class RouterSession:
 
     def _on_submitted(self, call: Call, waits: bool, now: float) -> None:
         self._wake_up(now)
-        if not call.max_answer and self._max_answer != MAX_BODY:
-            call = call.replace(max_answer=self._max_answer)
+        if not call.max_answer and self._max_result_bytes != MAX_BODY:
+            call = call.replace(max_answer=self._max_result_bytes)
         pending = self._open[call.id] = _PendingCall(call, now)
         if self._is_too_large(call):
             self._refuse_large()
@@ -517,7 +529,7 @@ class RouterSession:
                 pending = self._open[id]
                 pending.accepted_by = replica
                 pending.missing_since = None
-                if pending.answer.seen:  # an earlier MORE may have been lost
+                if pending.inflow.seen:  # an earlier MORE may have been lost
                     self._ask_for_more(pending)
             case More(id=id) if id in self._open:
                 self._on_more(self._open[id], message, now)
@@ -533,7 +545,7 @@ class RouterSession:
                 # The call has finished here but is still running remotely: a CANCEL was lost.
                 if self._attached and id not in self._unsettled and id not in self._acked:
                     self._actions.append(SendToRouter(Cancel(id=id)))
-            case Result(id=id, end=end) if id in self._open and end > self._open[id].answer.seen:
+            case Result(id=id, end=end) if id in self._open and end > self._open[id].inflow.seen:
                 if self._parts:
                     self._ask_for_lost(self._open[id])
                 else:
@@ -569,7 +581,7 @@ class RouterSession:
         A lease that hasn't started, for example because the web server is still starting, fails
         immediately, so that the caller can request another.
         """
-        if self._open[id].answer.seen:
+        if self._open[id].inflow.seen:
             self._actions.append(AskBack(id))
             return
         self._actions.append(SendToRouter(Cancel(id=id)))
@@ -577,8 +589,8 @@ class RouterSession:
 
     def _on_part(self, pending: _PendingCall, part: Part, now: float) -> None:
         was_streaming = pending.is_under_way
-        offset = pending.answer.seen
-        if (new_bytes := pending.answer.take(part)) is None:
+        offset = pending.inflow.seen
+        if (new_bytes := pending.inflow.take(part)) is None:
             self._ask_for_lost(pending)
         elif new_bytes:
             # Only the first chunk names the replica.
@@ -586,7 +598,7 @@ class RouterSession:
             if not was_streaming:
                 self._note_progress(pending, now)
             self._actions.append(Deliver(part.replace(at=offset, body=new_bytes)))
-            if pending.answer.seen >= pending.room:  # let the replica discard the delivered chunks
+            if pending.inflow.seen >= pending.room:  # let the replica discard the delivered chunks
                 self._ask_for_more(pending)
 
     def _on_more(self, pending: _PendingCall, more: More, now: float) -> None:
@@ -610,19 +622,19 @@ class RouterSession:
 
     def _ask_for_lost(self, pending: _PendingCall) -> None:
         """Request retransmission from the first missing chunk, once per gap."""
-        if pending.answer.is_new_gap():
+        if pending.inflow.is_new_gap():
             self._ask_for_more(pending, again=True)
 
     def _ask_for_more(self, pending: _PendingCall, *, again: bool = False) -> None:
         if self._attached:
             more = More(
-                id=pending.call.id, seen=pending.answer.seen, room=pending.room, again=again
+                id=pending.call.id, seen=pending.inflow.seen, room=pending.room, again=again
             )
             self._actions.append(SendToRouter(more))
 
     def _within_limit(self, result: Result, call: Call) -> Result | Error:
         size = len(result.body or b"")
-        limit = call.max_answer or self._max_answer
+        limit = call.max_answer or self._max_result_bytes
         if size <= limit:
             return result
         return Error(
@@ -752,7 +764,7 @@ class RouterSession:
                     missing_ms=max(0, round(missing_s * 1000)),  # since the silence began
                     routers=dict(pending.routers),
                     stream=pending.room if self._parts else 0,
-                    seen=pending.answer.seen or int(pending.is_under_way),
+                    seen=pending.inflow.seen or int(pending.is_under_way),
                 )
             )
         )
@@ -793,7 +805,9 @@ class RouterSession:
                 else:
                     self._check(pending, now)
         for number in [number for number, (_, at) in self._asked.items() if at <= now]:
-            self._give_up(number, self._no_router(now) if not self._attached else self._no_answer())
+            self._give_up(
+                number, self._no_router(now) if not self._attached else self._query_timeout_error()
+            )
         if self.idle:
             self._resend_at = float("inf")
             self._keep_in_touch(now)
@@ -848,7 +862,7 @@ class RouterSession:
         message = f"no router at {self._router} for {now - self._detached_since:.1f} s"
         return Error(code="router_unavailable", message=message, hint=HINT)
 
-    def _no_answer(self) -> Error:
+    def _query_timeout_error(self) -> Error:
         message = f"{self._router} didn't reply within {QUERY_S:g} s"
         return Error(code="router_unavailable", message=message, hint=HINT)
 

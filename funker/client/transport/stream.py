@@ -7,14 +7,14 @@ import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
-from funker.client.call_encoding import answer
-from funker.client.transport.stream_reader import AnswerReader
+from funker.client.call_encoding import decode_result
+from funker.client.transport.stream_reader import StreamReader
 from funker.protocol.errors import ProtocolError
 from funker.protocol.framing import PartReader
 from funker.protocol.messages import JSON, Error, Part, Result, media_type
 
 if TYPE_CHECKING:
-    from funker.client.transport.async_stream_reader import LoopAnswerReader
+    from funker.client.transport.async_stream_reader import AsyncStreamReader
 
 
 class PartDecoder:
@@ -60,8 +60,8 @@ class Stream:
 
     def __init__(
         self,
-        begin: Callable[[], Result | Error | AnswerReader],
-        begin_in_loop: Callable[[], Awaitable[Result | Error | LoopAnswerReader]],
+        begin: Callable[[], Result | Error | StreamReader],
+        begin_in_loop: Callable[[], Awaitable[Result | Error | AsyncStreamReader]],
     ) -> None:
         """Both callables make the call, and return when the result starts to arrive."""
         self._begin = begin
@@ -69,7 +69,7 @@ class Stream:
 
     def __iter__(self) -> Iterator[Any]:
         outcome = self._begin()
-        if not isinstance(outcome, AnswerReader):
+        if not isinstance(outcome, StreamReader):
             yield from _at_once(outcome)
             return
         decoder = PartDecoder(outcome.head)
@@ -97,7 +97,7 @@ class Stream:
 
 
 def _at_once(outcome: Result | Error) -> list[Any]:
-    value = answer(outcome)
+    value = decode_result(outcome)
     return value if isinstance(outcome, Result) and outcome.items else [value]
 
 

@@ -23,7 +23,7 @@ Tell = Callable[[int | None], None]
 Outcome = Result | Error | Reply | Pong
 
 
-class AnswerReader:
+class StreamReader:
     """The bytes of a streamed result. Iterate over the reader once, or `close` it.
 
     The transport creates the reader from the first chunk, and then passes every chunk to `put`,

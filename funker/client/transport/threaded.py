@@ -31,7 +31,7 @@ from funker.client.transport.router_session import (
     SendToRouter,
     Unsendable,
 )
-from funker.client.transport.stream_reader import SIGNAL_S, AnswerReader
+from funker.client.transport.stream_reader import SIGNAL_S, StreamReader
 from funker.protocol.connection import Connection
 from funker.protocol.debug_log import step_log
 from funker.protocol.errors import FunkerError, PayloadTooLarge, RouterUnavailable
@@ -60,7 +60,7 @@ class SessionConnection:
     ) -> None:
         self.connection = Connection(address, name=b"C" + os.urandom(16), keys=keys)
         self._session = RouterSession(
-            time.monotonic(), router=address, wait_s=wait_s, max_answer=max_body
+            time.monotonic(), router=address, wait_s=wait_s, max_result_bytes=max_body
         )
         self._room = room
         self._log_step = step_log("funker")
@@ -154,7 +154,7 @@ class Routed(BlockingTransport):
         body: Iterable[bytes] | None = None,
         cancel: threading.Event | None = None,
         waits: bool = False,
-    ) -> Result | Error | AnswerReader:
+    ) -> Result | Error | StreamReader:
         started = time.monotonic()
         outcome = super().begin(call, body=body, cancel=cancel, waits=waits)
         if not isinstance(outcome, Error):

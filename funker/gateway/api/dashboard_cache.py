@@ -16,7 +16,7 @@ from funker.protocol.messages import Call, Result
 _Key = tuple[str, bytes, str]
 
 
-class SharedAnswers:
+class DashboardCache:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._known: dict[_Key, tuple[float, Result]] = {}

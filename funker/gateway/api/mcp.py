@@ -12,7 +12,7 @@ from typing import Any
 
 from funker.client.call_encoding import request
 from funker.client.caller_settings import max_body
-from funker.client.transport.async_stream_reader import LoopAnswerReader
+from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.api.tool_list import ToolList
 from funker.gateway.http.cycle import Conversation
@@ -66,7 +66,7 @@ class Mcp:
                     # Cancel through the router, since another gateway process may own the call.
                     id = _call_id(credential, request_headers, message.params.get("requestId"))
                     self._router.report(Cancel(id=id))
-                await cycle.answer(202, [(b"content-length", b"0")], b"")
+                await cycle.respond(202, [(b"content-length", b"0")], b"")
                 return
             messages.check_version(message, request_headers)
             if (result := await self._result(message, credential, cycle)) is None:
@@ -76,7 +76,7 @@ class Mcp:
                 headers.append((_SESSION, secrets.token_hex(16).encode()))
         except Refused as refused:
             status = refused.status
-            payload = message.answer(error=refused.error)
+            payload = message.response(error=refused.error)
             if status == 405:
                 headers.append((b"allow", b"POST"))
         except CallError as error:
@@ -86,8 +86,8 @@ class Mcp:
                 status = 401
                 error_message = _NO_TOKEN
                 headers.append((b"www-authenticate", b'Bearer realm="funker"'))
-            payload = message.answer(error={"code": messages.INTERNAL, "message": error_message})
-        await cycle.answer(*text(status, json.dumps(payload), headers, kind=JSON))
+            payload = message.response(error={"code": messages.INTERNAL, "message": error_message})
+        await cycle.respond(*text(status, json.dumps(payload), headers, kind=JSON))
 
     def _check(self, method: str, request_headers: Mapping[bytes, bytes]) -> None:
         if method != "POST":  # checked before the token, or clients would start OAuth discovery
@@ -145,7 +145,7 @@ class _Running:
         heartbeat_task = asyncio.create_task(self._show_life(call.function))
         try:
             outcome = await router.begin_routed(call)
-            if isinstance(outcome, LoopAnswerReader):
+            if isinstance(outcome, AsyncStreamReader):
                 outcome = await self._whole(outcome)
         except CallError as error:
             outcome = Error(**error.fields())
@@ -157,7 +157,7 @@ class _Running:
         await self._conversation.end(_event(self._message.result(result)))
         return None
 
-    async def _whole(self, reader: LoopAnswerReader) -> Result:
+    async def _whole(self, reader: AsyncStreamReader) -> Result:
         """Collect a streamed result into one `Result`, reporting each chunk as progress."""
         chunk_reader = PartReader()
         chunks = []

@@ -37,7 +37,7 @@ class CertificateNames:
             return 503
         return 200 if name in self._functions.directory.hosts else 404
 
-    async def answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def handle(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Handle one request, and close the connection."""
         with contextlib.suppress(OSError, EOFError, TimeoutError, asyncio.LimitOverrunError):
             async with asyncio.timeout(_QUESTION_S):
@@ -49,12 +49,12 @@ class CertificateNames:
 
 
 @contextlib.asynccontextmanager
-async def answering(listener: socket.socket | None, refresher: FunctionList) -> AsyncIterator[None]:
+async def serving(listener: socket.socket | None, refresher: FunctionList) -> AsyncIterator[None]:
     """Serve Caddy's checks on `listener` inside the context. Does nothing if it is None."""
     if listener is None:
         yield
         return
-    server = await asyncio.start_server(CertificateNames(refresher).answer, sock=listener)
+    server = await asyncio.start_server(CertificateNames(refresher).handle, sock=listener)
     try:
         yield
     finally:

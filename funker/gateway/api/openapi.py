@@ -134,8 +134,8 @@ def _async_functions() -> dict[str, Any]:
 
 def _operation(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
     response: dict[str, Any] = {"description": "Done"}
-    if operation.answer is not None:
-        schema = _schema(operation.answer, schemas, mode="serialization")
+    if operation.response_type is not None:
+        schema = _schema(operation.response_type, schemas, mode="serialization")
         response["content"] = {"application/json": {"schema": schema}}
     elif operation.status == 200:
         response["content"] = {"application/x-ndjson": {"schema": {"type": "string"}}}

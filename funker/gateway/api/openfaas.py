@@ -105,7 +105,7 @@ class Operation(NamedTuple):
     path: str
     handler: Callable[[FleetCaller, Any, Request], Awaitable[object]]
     body: type[Body] | None = None
-    answer: Any = None
+    response_type: Any = None
     status: int = 200
     #: Query parameters and their JSON schemas.
     query: Sequence[tuple[str, Mapping[str, Any]]] = ()
@@ -355,20 +355,20 @@ _LOGS = [
     ("follow", {"type": "boolean"}),
 ]
 OPERATIONS = [
-    Operation("GET", "/system/functions", list_functions, answer=list[FunctionStatus]),
+    Operation("GET", "/system/functions", list_functions, response_type=list[FunctionStatus]),
     Operation("POST", "/system/functions", create_function, FunctionDeployment, status=202),
     Operation("PUT", "/system/functions", update_function, FunctionDeployment, status=202),
     Operation("DELETE", "/system/functions", delete_function, FunctionName, status=202),
-    Operation("GET", "/system/function/{name}", describe_function, answer=FunctionStatus),
+    Operation("GET", "/system/function/{name}", describe_function, response_type=FunctionStatus),
     Operation("POST", "/system/scale-function/{name}", scale_function, ScaleRequest, status=202),
-    Operation("GET", "/system/info", info, answer=dict[str, Any]),
-    Operation("GET", "/system/secrets", list_secrets, answer=list[SecretName]),
+    Operation("GET", "/system/info", info, response_type=dict[str, Any]),
+    Operation("GET", "/system/secrets", list_secrets, response_type=list[SecretName]),
     Operation("POST", "/system/secrets", create_secret, Secret, status=201),
     Operation("PUT", "/system/secrets", update_secret, Secret, status=202),
     Operation("DELETE", "/system/secrets", delete_secret, SecretName, status=202),
     Operation("GET", "/system/logs", logs, query=_LOGS),
-    Operation("GET", "/system/namespaces", namespaces, answer=list[str]),
-    Operation("GET", "/system/namespace/{namespace}", namespace, answer=dict[str, Any]),
+    Operation("GET", "/system/namespaces", namespaces, response_type=list[str]),
+    Operation("GET", "/system/namespace/{namespace}", namespace, response_type=dict[str, Any]),
 ]
 
 
@@ -401,7 +401,7 @@ def _endpoint(operation: Operation) -> Endpoint:
             return _failed(error)
         if isinstance(result, Response):
             return result
-        if operation.answer is None:
+        if operation.response_type is None:
             return Response(status_code=operation.status)
         return JSONResponse(_as_json(result), operation.status)
 

@@ -25,7 +25,7 @@ CODE_S = 10.0
 _OFFER = b"funker-sign-in"
 
 
-async def answer_for(request: Request, router: LoopTransport, sessions: Sessions) -> Response:
+async def handle_sign_in(request: Request, router: LoopTransport, sessions: Sessions) -> Response:
     """Handle a request for which `Request.is_sign_in_endpoint` is true."""
     if request.target.path.endswith("/sign-out"):
         page = html_pages.sign_in(request, 200, "You are signed out.")

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from funker.admin import dashboard_api
 from funker.client.transport.event_loop import LoopTransport
-from funker.gateway.api.builtin_calls import ANSWER_S
+from funker.gateway.api.builtin_calls import CALL_TIMEOUT_S
 from funker.mcp import tool_schema
 from funker.spec import signature as parameters
 
@@ -34,7 +34,7 @@ class ToolList:
         fetched_at, tools = self._kept.get(credential, (-KEPT_S, {}))
         if is_new or time.monotonic() > fetched_at + KEPT_S:
             request = dashboard_api.tools(bypass_cache=is_new)
-            call = request.call(deadline=ANSWER_S).replace(credential=credential)
+            call = request.call(deadline=CALL_TIMEOUT_S).replace(credential=credential)
             listed = [
                 _tool(**fields) for fields in request.result(await self._router.run_routed(call))
             ]

@@ -19,7 +19,7 @@ from typing import Any
 
 from funker.gateway.http.parser import Head, Refusal, RequestReader
 from funker.gateway.http.response import text
-from funker.gateway.http.serializer import AnswerFraming
+from funker.gateway.http.serializer import ResponseSerializer
 from funker.gateway.http.types import Header
 
 #: Timeout of an idle persistent connection. It exceeds that of proxies in front (up to 120 s in
@@ -41,7 +41,7 @@ MAX_AHEAD = 16
 _RESET = struct.pack("ii", 1, 0)
 
 
-class Answerer:
+class RequestHandler:
     """Handles one request. The event callbacks do nothing by default."""
 
     #: Whether the connection has been upgraded from HTTP to a WebSocket.
@@ -56,10 +56,10 @@ class Answerer:
     def on_disconnect(self) -> None:
         """Called when the client has disconnected."""
 
-    def pause_answer(self) -> None:
+    def pause_response(self) -> None:
         """Called when the write buffer is full because the client reads too slowly."""
 
-    def resume_answer(self) -> None:
+    def resume_response(self) -> None:
         """Called when the write buffer has drained."""
 
     def look(self, now: float) -> None:
@@ -76,7 +76,9 @@ class ServerState:
     immediately.
     """
 
-    def __init__(self, handler_for: Callable[[Received], Answerer], max_connections: int) -> None:
+    def __init__(
+        self, handler_for: Callable[[Received], RequestHandler], max_connections: int
+    ) -> None:
         self.handler_for = handler_for
         self.max_connections = max_connections
         self.connections: set[ClientConnection] = set()
@@ -97,7 +99,7 @@ class Received:
         "framing",
         "head",
         "held",
-        "is_answered",
+        "is_response_complete",
         "is_whole",
         "size",
     )
@@ -105,9 +107,9 @@ class Received:
     def __init__(self, head: Head, connection: ClientConnection) -> None:
         self.head = head
         self.connection = connection
-        self.framing = AnswerFraming(head)
+        self.framing = ResponseSerializer(head)
         self.is_whole = False
-        self.is_answered = False
+        self.is_response_complete = False
         #: Body bytes received so far.
         self.size = 0
         #: Body bytes that the handler hasn't taken yet.
@@ -147,7 +149,7 @@ class Received:
     def end(self, data: bytes) -> None:
         """Write the last bytes of the response, and proceed to the next request."""
         self.write(data + self.framing.end())
-        self.connection.on_answered(self)
+        self.connection.on_response_complete(self)
 
     @property
     def awaits_continue(self) -> bool:
@@ -171,7 +173,7 @@ class ClientConnection(asyncio.Protocol):
         # Requests without a complete response, oldest first.
         self._requests: deque[Received] = deque()
         # The handler of the oldest request.
-        self._answerer: Answerer | None = None
+        self._handler: RequestHandler | None = None
         # The most recent request, whose body may still be arriving.
         self._latest: Received | None = None
         self._refusal: Refusal | None = None
@@ -219,18 +221,18 @@ class ClientConnection(asyncio.Protocol):
     def connection_lost(self, _: Exception | None) -> None:
         self.server.connections.discard(self)
         self._requests.clear()
-        self._stop_answerer()
+        self._disconnect_handler()
 
     def pause_writing(self) -> None:
         self.is_slow = True
-        if self._answerer is not None:
-            self._answerer.pause_answer()
+        if self._handler is not None:
+            self._handler.pause_response()
 
     def resume_writing(self) -> None:
         self.is_slow = False
         self._send_by = math.inf
-        if self._answerer is not None:
-            self._answerer.resume_answer()
+        if self._handler is not None:
+            self._handler.resume_response()
 
     # Parser callbacks
 
@@ -239,7 +241,7 @@ class ClientConnection(asyncio.Protocol):
         self._is_used = True
         self._requests.append(request)
         if len(self._requests) == 1:
-            self.answer_with(self.server.handler_for(request))
+            self.start_handler(self.server.handler_for(request))
         elif len(self._requests) > MAX_AHEAD:
             self.transport.abort()
         else:
@@ -248,7 +250,7 @@ class ClientConnection(asyncio.Protocol):
     def on_body(self, data: bytes) -> None:
         request = self._latest
         assert request is not None
-        if not request.is_answered:
+        if not request.is_response_complete:
             request.add(data)
             self._on_more(request)
 
@@ -256,12 +258,12 @@ class ClientConnection(asyncio.Protocol):
         request = self._latest
         assert request is not None
         request.is_whole = True
-        if not request.is_answered:
+        if not request.is_response_complete:
             self._on_more(request)
 
     def _on_more(self, request: Received) -> None:
-        if self._answerer is not None and request is self._requests[0]:
-            self._answerer.on_body()
+        if self._handler is not None and request is self._requests[0]:
+            self._handler.on_body()
         self.update_reading()
 
     def update_reading(self) -> None:
@@ -277,23 +279,23 @@ class ClientConnection(asyncio.Protocol):
 
     # Responses
 
-    def answer_with(self, handler: Answerer) -> None:
+    def start_handler(self, handler: RequestHandler) -> None:
         """Start `handler` for the oldest request, replacing the current handler."""
-        self._answerer = handler
+        self._handler = handler
         handler.start()
 
-    def on_answered(self, request: Received) -> None:
+    def on_response_complete(self, request: Received) -> None:
         """Called when the response to the oldest request is complete."""
         self._requests.popleft()
-        request.is_answered = True
-        self._answerer = None
+        request.is_response_complete = True
+        self._handler = None
         request.take()
         if self.transport.is_closing():
             return
         if not request.framing.keeps_alive or self.server.is_closing:
             self._end()
         elif self._requests:
-            self.answer_with(self.server.handler_for(self._requests[0]))
+            self.start_handler(self.server.handler_for(self._requests[0]))
         elif self._refusal is not None:
             self._send_refusal(self._refusal)
         elif self._is_half_closed:
@@ -303,7 +305,7 @@ class ClientConnection(asyncio.Protocol):
     def break_off(self, request: Received) -> None:
         """Close the connection so that the client can tell that the response is incomplete."""
         self._requests.clear()
-        self._answerer = None
+        self._handler = None
         if request.framing.ends_with_connection:
             self.transport.get_extra_info("socket").setsockopt(
                 socket.SOL_SOCKET, socket.SO_LINGER, _RESET
@@ -315,11 +317,11 @@ class ClientConnection(asyncio.Protocol):
         self._refusal = error
         latest = self._latest
         if latest is not None and not latest.is_whole:  # the error is in its body
-            if latest.is_answered:
+            if latest.is_response_complete:
                 self.transport.close()
                 return
             if self._requests.pop() is latest and not self._requests:
-                self._stop_answerer()
+                self._disconnect_handler()
                 if latest.framing.is_begun:
                     self.break_off(latest)
                     return
@@ -328,13 +330,13 @@ class ClientConnection(asyncio.Protocol):
 
     def _send_refusal(self, error: Refusal) -> None:
         status, headers, body = text(error.status, str(error))
-        serializer = AnswerFraming(Head("GET", keeps_alive=False))
+        serializer = ResponseSerializer(Head("GET", keeps_alive=False))
         self.transport.write(serializer.begin(status, headers, date=self.server.date) + body)
         self._end()
 
-    def _stop_answerer(self) -> None:
-        handler = self._answerer
-        self._answerer = None
+    def _disconnect_handler(self) -> None:
+        handler = self._handler
+        self._handler = None
         if handler is not None:
             handler.on_disconnect()
 
@@ -354,22 +356,22 @@ class ClientConnection(asyncio.Protocol):
 
         A WebSocket is closed immediately, since its client can reconnect to another gateway.
         """
-        if self._answerer is None or self._answerer.is_tunnel:
+        if self._handler is None or self._handler.is_tunnel:
             self.transport.close()
 
     def stop(self) -> None:
         """End the current request with an error, because graceful shutdown has timed out."""
-        if self._answerer is not None:
-            self._answerer.stop()
+        if self._handler is not None:
+            self._handler.stop()
 
     def look(self, now: float) -> None:
         """Check timeouts, and close the connection if the client is disconnected or too slow."""
         if now > self._lingers_until:
             self.transport.abort()
             return
-        if self._answerer is not None:
-            self._answerer.look(now)
-        if self._answerer is not None and self._answerer.is_tunnel:
+        if self._handler is not None:
+            self._handler.look(now)
+        if self._handler is not None and self._handler.is_tunnel:
             return  # WebSockets have no timeouts
         if self._is_half_closed:
             self._look_for_client()

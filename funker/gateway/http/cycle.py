@@ -9,7 +9,7 @@ from urllib.parse import unquote
 
 from starlette.types import ASGIApp, Message
 
-from funker.gateway.http.connection import Answerer, Received
+from funker.gateway.http.connection import Received, RequestHandler
 from funker.gateway.http.response import text
 from funker.gateway.http.types import Header
 
@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 PART = 256 * 1024
 
 
-class Conversation(Answerer):
+class Conversation(RequestHandler):
     """Lets a coroutine read the request body and write the response: `begin`, `write`s, `end`.
 
     `handle` is cancelled if the client disconnects, or if graceful shutdown times out. The
@@ -27,7 +27,10 @@ class Conversation(Answerer):
     """
 
     def __init__(
-        self, incoming: Received, handle: Handle, reroute: Callable[[Received], Answerer | None]
+        self,
+        incoming: Received,
+        handle: Handle,
+        reroute: Callable[[Received], RequestHandler | None],
     ) -> None:
         self.head = incoming.head
         #: Names of headers to remove from the response.
@@ -56,10 +59,10 @@ class Conversation(Answerer):
         self.is_over = True
         self.stop()
 
-    def pause_answer(self) -> None:
+    def pause_response(self) -> None:
         self._is_writable.clear()
 
-    def resume_answer(self) -> None:
+    def resume_response(self) -> None:
         self._is_writable.set()
 
     def stop(self) -> None:
@@ -74,7 +77,7 @@ class Conversation(Answerer):
         except Exception:
             log.exception("%s %s failed", self.head.method, self.head.path.decode("latin-1"))
             if not (self.is_over or self._framing.is_begun):
-                await self.answer(*text(500, "Internal gateway error. See the gateway's log."))
+                await self.respond(*text(500, "Internal gateway error. See the gateway's log."))
         if not self.is_over:
             self.break_off()
 
@@ -90,7 +93,7 @@ class Conversation(Answerer):
             await self._news.wait()
         return incoming.take(), not incoming.is_whole
 
-    async def answer(self, status: int, headers: Sequence[Header], body: bytes) -> None:
+    async def respond(self, status: int, headers: Sequence[Header], body: bytes) -> None:
         """Send a complete response."""
         response_head = self._begin(status, headers)
         if len(body) <= PART:
@@ -122,7 +125,7 @@ class Conversation(Answerer):
         if (handler := self._reroute(self._received)) is None:
             return False
         self.is_over = True
-        self._received.connection.answer_with(handler)
+        self._received.connection.start_handler(handler)
         return True
 
     def _begin(self, status: int, headers: Sequence[Header]) -> bytes:

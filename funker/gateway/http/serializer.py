@@ -12,7 +12,7 @@ from funker.gateway.http.types import SWITCHING, Header
 VERSION = b"HTTP/1.1 "
 
 
-class AnswerFraming:
+class ResponseSerializer:
     """Serializes the response to one request: `begin`, any number of `chunk`s, `end`.
 
     Header names must be lowercase, and hop-by-hop headers must already be removed.

@@ -10,7 +10,7 @@ import asyncio
 import math
 import time
 
-from funker.gateway.http.connection import Answerer, Received
+from funker.gateway.http.connection import Received, RequestHandler
 from funker.gateway.proxy.leases import FunctionVisits, Visit
 from funker.gateway.request.function_request import Request
 from funker.gateway.response import html_pages
@@ -26,7 +26,7 @@ PAGE_S = 1.5
 _ASK_AGAIN = (DeadlineExceeded.code, Unauthorized.code, NO_VISITS)
 
 
-class WakingPage(Answerer):
+class WakingPage(RequestHandler):
     """Responds with the loading page in place of a request that is waiting for a lease."""
 
     def __init__(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from funker.gateway.http.connection import Answerer, Received
+from funker.gateway.http.connection import Received, RequestHandler
 from funker.gateway.http.cycle import Conversation, Handle
 from funker.gateway.proxy.leases import Visits
 from funker.gateway.proxy.proxy_request import Exchange
@@ -13,7 +13,7 @@ from funker.gateway.request.function_cache import Directory
 from funker.gateway.request.function_request import Request
 from funker.gateway.request.sessions import Sessions
 from funker.gateway.request.tracing import RequestTrace, Tracer
-from funker.gateway.response.intercepts import own_answer
+from funker.gateway.response.intercepts import intercept
 
 
 class Dispatcher:
@@ -35,10 +35,10 @@ class Dispatcher:
         self._directory = cache
         self._clients = clients
 
-    def handler_for(self, incoming: Received) -> Answerer:
+    def handler_for(self, incoming: Received) -> RequestHandler:
         return self._proxied(incoming) or self._to_app(incoming)
 
-    def _to_app(self, incoming: Received) -> Answerer:
+    def _to_app(self, incoming: Received) -> RequestHandler:
         return Conversation(incoming, self._app, self._proxied)
 
     def _proxied(self, incoming: Received) -> Exchange | None:
@@ -65,7 +65,7 @@ class Dispatcher:
             known=function,
             sessions=self._sessions,
         )
-        if request.is_at_door or own_answer(request) is not None:
+        if request.is_at_door or intercept(request) is not None:
             return None
         trace = RequestTrace(self._tracer, request) if self._tracer is not None else None
         return Exchange(incoming, request, self._visits, self._directory, trace, self._to_app)

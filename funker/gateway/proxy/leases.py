@@ -17,7 +17,7 @@ from collections import deque
 from typing import Protocol
 
 from funker.client.call_encoding import request
-from funker.client.transport.async_stream_reader import LoopAnswerReader
+from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.event_loop import LoopTransport, empty_until
 from funker.gateway.proxy.upstream import ServerAddress, ServerConnection, connect
 from funker.protocol.defaults import HELD_UP_S
@@ -108,23 +108,23 @@ class Visit:
         self.unused_since = 0.0
         self.is_over = False
         self.task: asyncio.Task[None] | None = None
-        self._answer: LoopAnswerReader | None = None
+        self._reader: AsyncStreamReader | None = None
         self._end = asyncio.Event()
         self._served = ServedRequests()
         self._slowest_ms = 0
 
     @property
     def is_asked_back(self) -> bool:
-        return self._answer is not None and self._answer.is_asked_back
+        return self._reader is not None and self._reader.is_asked_back
 
     async def run(self, router: LoopTransport) -> None:
         """Request the lease, and return when it has ended. Raises `CallError`."""
         outcome = await router.begin_routed(self.call, body=empty_until(self._end))
         if isinstance(outcome, Error):
             raise outcome.exception()
-        if not isinstance(outcome, LoopAnswerReader):
+        if not isinstance(outcome, AsyncStreamReader):
             raise ProtocolError("the replica didn't send the address of its web server")
-        self._answer = outcome
+        self._reader = outcome
         chunk_reader = PartReader()
         async for data in outcome:
             for grant in chunk_reader.parts(data):
@@ -157,8 +157,8 @@ class Visit:
         """Cancel the lease of an unresponsive upstream, which makes the replica check on it."""
         self.drop_connection(is_idle=False)
         self.end()
-        if self._answer is not None:
-            self._answer.close()
+        if self._reader is not None:
+            self._reader.close()
 
     async def leave_lost_server(self) -> None:
         """Abort the connection if the upstream has become unreachable.

@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from funker.gateway.http.connection import AHEAD, Answerer, Received
+from funker.gateway.http.connection import AHEAD, Received, RequestHandler
 from funker.gateway.http.types import SWITCHING, Header
 from funker.gateway.proxy.cold_start_page import PAGE_S, WakingPage
 from funker.gateway.proxy.upstream import ServerConnection, connect
@@ -52,7 +52,7 @@ def _new_label() -> str:
     return _labels.pop()
 
 
-class Exchange(Answerer):
+class Exchange(RequestHandler):
     """Proxies one request. Implements `LeaseWaiter` and `UpstreamCallbacks`."""
 
     def __init__(
@@ -62,7 +62,7 @@ class Exchange(Answerer):
         leases: Visits,
         cache: Directory,
         trace: RequestTrace | None,
-        as_call: Callable[[Received], Answerer],
+        as_call: Callable[[Received], RequestHandler],
     ) -> None:
         """`as_call` returns the fallback handler for replicas that accept calls but no leases."""
         self._as_call = as_call
@@ -80,7 +80,7 @@ class Exchange(Answerer):
         # The overall deadline from the client's `X-Timeout` header.
         self._latest = self._due if timeout is not None else math.inf
         self._is_chunked = b"transfer-encoding" in request.sent
-        self._answer_size = 0
+        self._response_size = 0
         self._status = 0
         # Whether the complete request has been sent upstream.
         self._is_sent = False
@@ -116,12 +116,12 @@ class Exchange(Answerer):
         """Handle the failure to get a lease."""
         self.is_waiting = False
         if error.code == NO_VISITS:
-            self._connection.answer_with(self._as_call(self._received))
+            self._connection.start_handler(self._as_call(self._received))
             return
         self._request.label = error.id or self._request.label
         if error.code == DeadlineExceeded.code and self._is_starting():
             error = error.replace(message=f"the app is starting: {error.message}", hint=_STARTING)
-        self._answer_error(error)
+        self._send_error(error)
 
     def _is_starting(self) -> bool:
         """Whether the app is in a cold start: it has no replicas, as opposed to only busy ones."""
@@ -135,7 +135,7 @@ class Exchange(Answerer):
             return False
         start_s = self._directory.known(request.target).status.start_s
         self.is_waiting = False
-        self._connection.answer_with(WakingPage(self._received, request, self._function, start_s))
+        self._connection.start_handler(WakingPage(self._received, request, self._function, start_s))
         # Only after the page has queued, or the pending lease request would be cancelled.
         self._function.leave()
         if self._trace is not None:
@@ -170,7 +170,7 @@ class Exchange(Answerer):
             self, self._head() + self._more(), may_switch=bool(self._received.head.upgrade)
         )
         if self._connection.is_slow:  # the previous response still fills the write buffer
-            self.pause_answer()
+            self.pause_response()
 
     def _head(self) -> bytes:
         request = self._request
@@ -243,7 +243,7 @@ class Exchange(Answerer):
             self.on_end()
 
     def on_part(self, data: bytes) -> None:
-        self._answer_size += len(data)
+        self._response_size += len(data)
         self._extend()
         self._out.append(self._framing.part(data))
 
@@ -277,11 +277,11 @@ class Exchange(Answerer):
 
     # Backpressure
 
-    def pause_answer(self) -> None:
+    def pause_response(self) -> None:
         if self._server is not None:
             self._server.transport.pause_reading()
 
-    def resume_answer(self) -> None:
+    def resume_response(self) -> None:
         if self._server is not None:
             self._server.transport.resume_reading()
 
@@ -323,7 +323,7 @@ class Exchange(Answerer):
         message = "the gateway is shutting down"
         if self.is_waiting:
             self._stop_waiting()
-            self._answer_error(Error(code=code, message=message))
+            self._send_error(Error(code=code, message=message))
         elif self._framing.is_begun:
             self._break_off(code, message)
         elif self._server is not None:
@@ -344,7 +344,7 @@ class Exchange(Answerer):
         self._is_over = True
         self.flush()
         self._return_visit()
-        self._connection.on_answered(self._received)
+        self._connection.on_response_complete(self._received)
 
     def _break_off(self, code: str, message: str) -> None:
         self._is_over = True
@@ -354,9 +354,9 @@ class Exchange(Answerer):
 
     def _fail(self, code: str, message: str) -> None:
         self._return_visit(code, message)
-        self._answer_error(Error(code=code, message=message))
+        self._send_error(Error(code=code, message=message))
 
-    def _answer_error(self, error: Error) -> None:
+    def _send_error(self, error: Error) -> None:
         status, headers, body = respond(self._request, error, time.time_ns())
         if self._trace is not None:
             self._trace.end(status, 0, error.code, error.message)
@@ -375,7 +375,7 @@ class Exchange(Answerer):
             upstream.owner = None
             upstream.transport.resume_reading()  # in case a slow client had paused it
             took_ms = round((now - self._began) * 1000)
-            sizes = self._received.size, self._answer_size
+            sizes = self._received.size, self._response_size
             waited_ms = round((self._admitted - self._began) * 1000)
             if self._trace is not None and (self._status or code == CANCELLED):
                 self._trace.end(self._status, took_ms, code, message)

@@ -28,7 +28,7 @@ class ServerAddress(NamedTuple):
     key: bytes
 
 
-class Answered(Protocol):
+class UpstreamCallbacks(Protocol):
     """Receives the events of an `UpstreamConnection`. Header names are lowercase."""
 
     def on_head(self, status: int, reason: bytes, headers: list[Header]) -> None: ...
@@ -45,7 +45,7 @@ class ServerConnection(asyncio.Protocol):
     transport: Any
 
     def __init__(self, key: bytes) -> None:
-        self.owner: Answered | None = None
+        self.owner: UpstreamCallbacks | None = None
         #: When the last response ended.
         self.unused_since = 0.0
         #: Whether the connection has been upgraded from HTTP to a WebSocket.
@@ -76,7 +76,7 @@ class ServerConnection(asyncio.Protocol):
             return False
         return self._keeps_alive and not self.transport.get_write_buffer_size()
 
-    def begin(self, owner: Answered, data: bytes, *, may_switch: bool) -> None:
+    def begin(self, owner: UpstreamCallbacks, data: bytes, *, may_switch: bool) -> None:
         """Send a request, or its first bytes. `may_switch` is true for a WebSocket handshake."""
         self.owner = owner
         self._is_whole = False

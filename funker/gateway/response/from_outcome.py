@@ -37,7 +37,7 @@ _NO_TOKEN = (
 )
 
 #: Response headers that the gateway controls. A function's values are dropped.
-_NOT_ANSWERED = frozenset(name.decode() for name in HOP_BY_HOP) | {"content-length"}
+_RESERVED_HEADERS = frozenset(name.decode() for name in HOP_BY_HOP) | {"content-length"}
 
 #: Marks a response for OpenFaaS clients as coming from the gateway, not from the function.
 _INTERNAL = (b"x-openfaas-internal", b"proxy")
@@ -67,7 +67,7 @@ def respond(
         if isinstance(outcome, Error):
             response = _error_response(request, outcome, tracebacks)
         else:
-            response = _answer_response(outcome, is_head=request.is_head)
+            response = _result_response(outcome, is_head=request.is_head)
     except ProtocolError as error:
         response = _error_response(request, Error(**error.fields()), tracebacks)
     return response._replace(headers=for_client(response.headers, request, now))
@@ -124,7 +124,7 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
     return refusal(status, fields, headers, is_plain=request.wants_text)
 
 
-def _answer_response(result: Result | Part, *, is_head: bool) -> Response:
+def _result_response(result: Result | Part, *, is_head: bool) -> Response:
     """Create the response for a result. Raises `ProtocolError` for an invalid status or header.
 
     For HEAD and for streams, the function's own content length is used.
@@ -141,7 +141,7 @@ def _answer_response(result: Result | Part, *, is_head: bool) -> Response:
     for name, value in function_headers:
         if not (_is_header_name(name) and _is_header_value(value)):
             raise ProtocolError(f"the function returned an invalid header: {name!r}")
-        if name not in _NOT_ANSWERED:
+        if name not in _RESERVED_HEADERS:
             headers.append((name.encode(), value.encode("latin-1")))
     if status in (204, 304):  # no body is allowed
         return Response(status, headers, b"")

@@ -21,7 +21,7 @@ _is_monitor = functools.lru_cache(256)(_MONITORS.search)
 _NO_STORE: Header = (b"cache-control", b"no-store")
 
 
-def own_answer(request: Request) -> Response | None:
+def intercept(request: Request) -> Response | None:
     """Return the gateway's response, or None if the request must reach the function."""
     function = request.known
     if request.method == "OPTIONS":

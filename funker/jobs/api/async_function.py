@@ -18,7 +18,7 @@ from urllib.parse import parse_qs
 
 from funker.jobs.api.context import Jobs, KeyReused, NoSuchJob
 from funker.jobs.api.job_requests import WAIT_S, Cancel
-from funker.jobs.api.responses import http_answer, json_answer
+from funker.jobs.api.responses import http_response, json_response
 from funker.jobs.queue import serialize
 from funker.jobs.queue.store import FINAL, NewJob
 from funker.protocol.errors import CallError, FunkerError, QueueFull
@@ -63,14 +63,14 @@ class AsyncFunctions:
                 case "GET" | "HEAD" if path == "result":
                     return await self._result(call, name, http["query"])
                 case "GET" | "HEAD" if not slash:
-                    return json_answer(
+                    return json_response(
                         200, serialize.describe(await self._jobs.find(name, call.caller))
                     )
                 case "DELETE" if not slash:
-                    return json_answer(202, await Cancel(id=name).answer(self._jobs, call))
+                    return json_response(202, await Cancel(id=name).handle(self._jobs, call))
             allowed = "GET" if path == "result" else "POST" if path else "GET, POST, DELETE"
             refusal = {"error": "not_allowed", "message": f"{http['method']} is not supported here"}
-            return json_answer(405, refusal | {"hint": ""}, allow=allowed)
+            return json_response(405, refusal | {"hint": ""}, allow=allowed)
         except CallError:
             raise
         except FunkerError as error:
@@ -83,7 +83,7 @@ class AsyncFunctions:
                 status = 422
                 code = "key_reused"
             error_fields = {"error": code, "message": error.message, "hint": error.hint}
-            return json_answer(status, error_fields)
+            return json_response(status, error_fields)
 
     async def _submit(self, call: Call, function: str, path: str) -> Result:
         assert call.http is not None
@@ -110,7 +110,7 @@ class AsyncFunctions:
         label = request_headers.get("x-call-id", call.id)
         headers = {"location": f"/async-function/{id}"} if id else {}
         headers["x-call-id"] = id if id and label == call.id else label
-        return http_answer(202, b"", TEXT, **headers)
+        return http_response(202, b"", TEXT, **headers)
 
     async def _make_room(self, size: int) -> None:
         """Charge `size` bytes to the anonymous quota. Raises `QueueFull` if they don't fit."""
@@ -136,7 +136,7 @@ class AsyncFunctions:
         finally:
             self._waiting -= 1
         if job.state not in FINAL:
-            return json_answer(
+            return json_response(
                 202, serialize.describe(job), **{"retry-after": "1", STATE: job.state}
             )
         outcome = serialize.outcome(job, job)

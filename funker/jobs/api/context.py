@@ -139,7 +139,7 @@ class Jobs:
 class JobsRequest(Request):
     """Base class of the requests to `funker.jobs`. The fields are the request's parameters."""
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         """Execute the request and return its result. Raises `FunkerError`."""
         raise NotImplementedError
 

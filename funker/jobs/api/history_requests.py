@@ -45,7 +45,7 @@ class Calls(JobsRequest):
     slowest: bool = False
     limit: int = Field(default=20, ge=1, le=1000)
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         query = HistoryQuery(**self.model_dump(exclude={"function"}))
         return await jobs.history.find(
             query, function=self.function, grants=await jobs.history.grants(call.caller)
@@ -61,7 +61,7 @@ class Tree(JobsRequest):
     do = "tree"
     id: str = Field(pattern="^[0-9a-f]{32}$")
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         records = await jobs.history.tree(self.id, grants=await jobs.history.grants(call.caller))
         return [record.to_json() for record in records]
 
@@ -74,7 +74,7 @@ class Replay(OneJob):
 
     do = "replay"
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         grants = await jobs.history.grants(call.caller)
         record = await jobs.history.find_one(self.id, grants=grants)
         job_id = self.id if record is None else (record.source or "").partition(":")[2]

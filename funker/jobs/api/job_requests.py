@@ -102,7 +102,7 @@ class Submit(JobsRequest):
             raise SpecError("concurrency_limit", "requires a concurrency key", hint=hint)
         return request
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         if self.delay and self.at:
             raise SpecError("at", "there is also a delay", hint="Set only one of them.")
         now = time.time()
@@ -143,7 +143,7 @@ class Ls(JobsRequest):
     search: str = Field(default="", max_length=500)
     limit: int = Field(default=100, ge=1, le=1000)
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         caller = None if await jobs.sees_all(call.caller) else call.caller
         state = self.state or ""
         matches = await jobs.store_thread.run(
@@ -163,7 +163,7 @@ class Status(OneJob):
 
     do = "status"
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         return serialize.describe(await jobs.find(self.id, call.caller), jobs.runner.stopped)
 
 
@@ -172,7 +172,7 @@ class Inspect(OneJob):
 
     do = "inspect"
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         job = await jobs.find(self.id, call.caller)
         job_input = serialize.content(job.body, job.content_type)
         http = {"http": json.loads(job.http)} if job.http else {}
@@ -187,7 +187,7 @@ class Result(OneJob):
     do = "result"
     wait: float = Field(default=0.0, ge=0, le=WAIT_S)
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         job = await jobs.ended(self.id, call.caller, self.wait)
         return {"id": job.id, "state": job.state, **serialize.result(job)}
 
@@ -197,7 +197,7 @@ class Cancel(OneJob):
 
     do = "cancel"
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         job = await jobs.find(self.id, call.caller)
         if job.state not in FINAL:
             now = time.time()
@@ -222,7 +222,7 @@ class CancelWaiting(JobsRequest):
     do = "cancel_waiting"
     functions: tuple[str, ...] = Field(max_length=1000)
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         caller = None if await jobs.sees_all(call.caller) else call.caller
 
         def cancel(store: Store) -> list[str]:
@@ -281,7 +281,7 @@ class Retry(_ManyJobs):
 
     do = "retry"
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         # Adopt only jobs listed in `ids`. Doing so for a whole `function` would also run unreviewed
         # jobs that a revoked key submitted.
         listed = await _named(jobs, self.ids, call.caller)
@@ -311,7 +311,7 @@ class Transfer(JobsRequest):
     from_key: str = ""
     to_key: str = ""
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         if not await jobs.sees_all(call.caller):
             hint = f"Use the command line, or a key with `--call funker.jobs,{FLEET}`."
             raise FunkerError(f"the key {call.caller} may not transfer jobs", hint=hint)
@@ -359,7 +359,7 @@ class Dependents(JobsRequest):
     do = "dependents"
     key: str = Field(min_length=1)
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         if self.key != call.caller and not await jobs.sees_all(call.caller):
             raise FunkerError(f"the key {call.caller} may not see the jobs of {self.key}")
 
@@ -376,7 +376,7 @@ class Rm(_ManyJobs):
 
     do = "rm"
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         return {
             "removed": sum(await _in_batches(jobs, await self._chosen(jobs, call), Store.remove))
         }
@@ -393,7 +393,7 @@ class Publish(JobsRequest):
     #: The environment whose subscribers receive the events. Defaults to the caller's.
     environment: str = ""
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         return await jobs.triggers.publish(self.events, call, environment=self.environment)
 
 
@@ -403,7 +403,7 @@ class Schedules(JobsRequest):
     do = "schedules"
     function: str = ""
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         grants = await jobs.history.grants(call.caller)
         return [
             schedule
@@ -420,7 +420,7 @@ class Count(JobsRequest):
     do = "count"
     function: str = ""
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         caller = None if await jobs.sees_all(call.caller) else call.caller
         return await jobs.store_thread.run(
             lambda store: store.count(function=self.function, caller=caller)
@@ -436,7 +436,7 @@ class Failures(JobsRequest):
     do = "failures"
     function: str = ""
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         caller = None if await jobs.sees_all(call.caller) else call.caller
         failed_jobs = await jobs.store_thread.run(
             lambda store: [

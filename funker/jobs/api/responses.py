@@ -11,13 +11,13 @@ from funker.protocol.messages import JSON, Call, Result
 SHORT = 1200
 
 
-def http_answer(status: int, body: bytes, content_type: str, **headers: str) -> Result:
+def http_response(status: int, body: bytes, content_type: str, **headers: str) -> Result:
     http = {"status": status, "headers": [[*header] for header in headers.items()]}
     return Result(id="", content_type=content_type, http=http, body=body)
 
 
-def json_answer(status: int, value: object, **headers: str) -> Result:
-    return http_answer(status, json.dumps(value).encode() + b"\n", JSON, **headers)
+def json_response(status: int, value: object, **headers: str) -> Result:
+    return http_response(status, json.dumps(value).encode() + b"\n", JSON, **headers)
 
 
 def accepts_gzip(call: Call) -> bool:
@@ -39,4 +39,4 @@ def as_result(value: object, *, compress: bool, good_for_s: int = 0) -> Result:
     if compress and len(body) > SHORT:
         headers |= {"content-encoding": "gzip", "vary": "accept-encoding"}
         body = gzip.compress(body, compresslevel=1, mtime=0)
-    return http_answer(200, body, JSON, **headers)
+    return http_response(200, body, JSON, **headers)

@@ -35,7 +35,7 @@ class OfHandler(JobsRequest):
 
     id: str
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         def work(store: Store) -> dict[str, Any]:
             job = store.locked(self.id)
             is_current = job and job.state == State.RUNNING and retries.call_id(job) == call.parent
@@ -109,7 +109,7 @@ class Answer(JobsRequest):
     body: Base64Bytes | None = None
     content_type: str = Field(default=JSON, pattern="^[ -~]{1,255}$")
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         def work(store: Store, id: str, *, is_allowed: bool) -> tuple[Job, dict[str, Any]] | None:
             job = store.locked(id)
             if job is None or not (is_allowed or is_handler(job, call)):
@@ -134,7 +134,7 @@ class Answer(JobsRequest):
         content_type, body = (
             encode_value(self.value) if self.body is None else (self.content_type, self.body)
         )
-        step, is_new = steps.answer(
+        step, is_new = steps.complete(
             store, job, now, name=self.name, content_type=content_type, body=body
         )
         return {**step.to_json(), "is_new": is_new, "job_state": job.state}
@@ -146,7 +146,7 @@ class Steps(JobsRequest):
     do = "steps"
     id: str
 
-    async def answer(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: Jobs, call: Call) -> object:
         job = await jobs.find(self.id, call.caller, or_of=call.caller)
         return [
             step.to_json()

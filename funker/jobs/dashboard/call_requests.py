@@ -34,7 +34,7 @@ class Calls(PageRequest):
     after: str = Field(default="", pattern="^([0-9a-f]{32})?$")
     limit: int = Field(default=20, ge=1, le=200)
 
-    async def answer(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: Page, viewer: Asker) -> object:
         filters = self.model_dump(exclude={"function"})
         history_page = await context.history.find(
             HistoryQuery(**filters), function=self.function, grants=viewer.grants
@@ -71,7 +71,7 @@ class OneCall(PageRequest):
     do = "call"
     id: str = Field(pattern="^[0-9a-f]{4,32}$")
 
-    async def answer(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: Page, viewer: Asker) -> object:
         deadline = time.monotonic() + STORED_S
         sample = None
         while True:

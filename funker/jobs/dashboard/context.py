@@ -49,7 +49,7 @@ class Page:
         #: Encoded function lists of the latest snapshot, by snapshot time, grants and use of gzip.
         self.lists: dict[tuple[float, tuple[str, ...], bool], Result] = {}
         #: Results of `funker.fleet` with their fetch times, by operation, function and version.
-        self._answers: dict[tuple[str, str, int | None], tuple[float, Any]] = {}
+        self._fleet_cache: dict[tuple[str, str, int | None], tuple[float, Any]] = {}
 
     async def fleet(
         self, request: BuiltinRequest[T], *, version: int | None = 0, is_new: bool = False
@@ -62,10 +62,10 @@ class Page:
         key = (request.operation, request.get("name", ""), version)
         now = time.monotonic()
         result: T | None
-        fetched_at, result = self._answers.get(key, (-math.inf, None))
+        fetched_at, result = self._fleet_cache.get(key, (-math.inf, None))
         if is_new:  # concurrent requests share the next result
             await asyncio.sleep(fetched_at + NEW_S - now)
-            fetched_at, result = self._answers.get(key, (-math.inf, None))
+            fetched_at, result = self._fleet_cache.get(key, (-math.inf, None))
         if now < fetched_at + (0 if is_new else KNOWN_S):
             return result
         now = time.monotonic()
@@ -73,8 +73,10 @@ class Page:
             result = request.result(await self._router.run_routed(request.call(deadline=FLEET_S)))
         except CallError:
             result = None
-        unexpired = {key: entry for key, entry in self._answers.items() if now < entry[0] + KNOWN_S}
-        self._answers = {**unexpired, key: (now, result)}
+        unexpired = {
+            key: entry for key, entry in self._fleet_cache.items() if now < entry[0] + KNOWN_S
+        }
+        self._fleet_cache = {**unexpired, key: (now, result)}
         return result
 
 
@@ -91,6 +93,6 @@ class Asker(NamedTuple):
 
 
 class PageRequest(Request):
-    async def answer(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: Page, viewer: Asker) -> object:
         """Execute the request and return its result. Raises `FunkerError`."""
         raise NotImplementedError

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from funker.jobs.api.responses import accepts_gzip, as_result, json_answer
+from funker.jobs.api.responses import accepts_gzip, as_result, json_response
 from funker.jobs.dashboard.call_requests import Calls, NoSuchCall, OneCall
 from funker.jobs.dashboard.context import Asker, Page, PageRequest
 from funker.jobs.dashboard.sign_in import Invite, InviteToApp
@@ -32,10 +32,10 @@ async def handle(context: Page, call: Call) -> object:
     grants = await context.history.grants(call.caller)
     viewer = Asker(call.caller, tuple(grants), accepts_gzip(call))
     try:
-        result = await request_class(**fields).answer(context, viewer)
+        result = await request_class(**fields).handle(context, viewer)
     except NoSuchCall as error:
         if call.http is None:
             raise
         error_fields = {"error": "not_found", "message": error.message, "hint": error.hint}
-        return json_answer(404, error_fields)
+        return json_response(404, error_fields)
     return result if isinstance(result, Result) else as_result(result, compress=viewer.gzip)

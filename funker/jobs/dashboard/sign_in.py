@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from funker.jobs.api.responses import json_answer
+from funker.jobs.api.responses import json_response
 from funker.jobs.dashboard import sign_in_codes
 from funker.jobs.dashboard.context import Asker, Page, PageRequest
 from funker.protocol.errors import (
@@ -29,7 +29,7 @@ class Invite(PageRequest):
     do = "invite"
     token: str = Field(min_length=1, max_length=200, repr=False)
 
-    async def answer(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: Page, viewer: Asker) -> object:
         if self.token.startswith(FOR_APP):
             raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
         code = await context.store_thread.run(lambda store: sign_in_codes.add(store, self.token))
@@ -45,7 +45,7 @@ class InviteToApp(PageRequest):
     #: The code's lifetime in seconds.
     lasts: float = Field(gt=0, le=30 * 86_400)
 
-    async def answer(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: Page, viewer: Asker) -> object:
         if viewer.name not in ("", CONTROL):
             raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
         secret = FOR_APP + self.credential
@@ -64,4 +64,4 @@ async def handle_sign_in(context: Page, call: Call) -> object:
     if token is not None:
         return {"token": token}
     refusal = {"error": "refused", "message": "this link has already been used, or has expired"}
-    return json_answer(403, refusal | {"hint": "Run `funker open` to get a new one."})
+    return json_response(403, refusal | {"hint": "Run `funker open` to get a new one."})

@@ -33,7 +33,7 @@ class Me(PageRequest):
 
     do = "me"
 
-    async def answer(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: Page, viewer: Asker) -> object:
         is_admin = viewer.sees(FLEET)
         info = await context.fleet(fleet_api.info())
         return {
@@ -55,7 +55,7 @@ class Functions(PageRequest):
     #: Bypass the cached snapshot, which can be 2 seconds old. Dashboards don't need this.
     new: bool = False
 
-    async def answer(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: Page, viewer: Asker) -> object:
         snapshot = await context.states.read(is_new=self.new)
         can_see = viewer.sees
         key = (snapshot.at, viewer.grants, viewer.gzip)
@@ -86,7 +86,7 @@ class Function(PageRequest):
     name: str
     minutes: int = Field(default=60, ge=1, le=7 * 24 * 60)
 
-    async def answer(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: Page, viewer: Asker) -> object:
         snapshot = await context.states.read()
         can_see = viewer.sees
         name = self.name

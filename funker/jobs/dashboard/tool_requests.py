@@ -19,7 +19,7 @@ class Tools(PageRequest):
     do = "tools"
     new: bool = False
 
-    async def answer(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: Page, viewer: Asker) -> object:
         if (functions := await context.fleet(fleet_api.ls(), is_new=self.new)) is None:
             raise RouterUnavailable(
                 "the reconciler is not responding", hint="`funker up` starts it."

@@ -31,7 +31,7 @@ MAX_PER_HOST = 8
 #: How long a request waits for one of its host's slots.
 SLOT_WAIT_S = 2.0
 #: Timeout of a request, including DNS resolution.
-ANSWER_S = 20.0
+REQUEST_TIMEOUT_S = 20.0
 #: Connect timeout for each of a host's addresses except the last.
 CONNECT_S = 4.0
 
@@ -57,10 +57,12 @@ class CallbackSender:
         is_anonymous = not call.caller
         async with self._slot("" if is_anonymous else url.host):
             try:
-                async with asyncio.timeout(ANSWER_S):
+                async with asyncio.timeout(REQUEST_TIMEOUT_S):
                     status = await self._post(url, call, is_anonymous=is_anonymous)
             except TimeoutError:
-                raise FunctionError(f"{url.host} didn't respond within {ANSWER_S:g} s") from None
+                raise FunctionError(
+                    f"{url.host} didn't respond within {REQUEST_TIMEOUT_S:g} s"
+                ) from None
             except (OSError, ssl.CertificateError) as error:
                 raise FunctionError(f"{url.host} can't be reached: {error}") from None
             except h11.ProtocolError as error:

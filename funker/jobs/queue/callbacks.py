@@ -106,7 +106,7 @@ def create(job: Job, ended: Ended, now: float, *, max_body: int = MAX_BODY) -> l
     ]
     headers = [
         *callback_headers,
-        *_answer_headers(outcome, without={name.lower() for name, _ in callback_headers}),
+        *_forwarded_headers(outcome, without={name.lower() for name, _ in callback_headers}),
     ]
     request = {"method": "POST", "path": job.callback, "query": "", "headers": headers}
     return [
@@ -122,7 +122,7 @@ def create(job: Job, ended: Ended, now: float, *, max_body: int = MAX_BODY) -> l
     ]
 
 
-def _answer_headers(outcome: Result | Error, *, without: set[str]) -> list[tuple[str, str]]:
+def _forwarded_headers(outcome: Result | Error, *, without: set[str]) -> list[tuple[str, str]]:
     if isinstance(outcome, Error) or not outcome.http:
         return []
     remaining_bytes = MAX_HEADERS

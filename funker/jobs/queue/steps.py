@@ -159,7 +159,7 @@ def _time(until: float | str, now: float) -> float:
     raise SpecError("until", f"{until!r} is not a duration, time or schedule", hint=hint)
 
 
-def answer(
+def complete(
     store: Store, job: Job, now: float, *, name: str, content_type: str, body: bytes
 ) -> tuple[Step, bool]:
     """Store a step's result, unless the step has already finished.

@@ -58,7 +58,7 @@ class TriggeredJobs:
         self.environments = Environments()
         # When the last status query to the router started, and the task that runs it.
         self._asked_at = -math.inf
-        self._answer: asyncio.Task[None]
+        self._query_task: asyncio.Task[None]
         self._has_functions = asyncio.Event()
         self._changed = asyncio.Event()
 
@@ -171,8 +171,8 @@ class TriggeredJobs:
         """Query the router for new functions, because the long poll's updates are rate-limited."""
         if time.monotonic() >= self._asked_at + FRESH_S:
             self._asked_at = time.monotonic()
-            self._answer = asyncio.create_task(self._ask())
-        await asyncio.shield(self._answer)
+            self._query_task = asyncio.create_task(self._ask())
+        await asyncio.shield(self._query_task)
         await self._has_functions.wait()
 
     async def _ask(self) -> None:

@@ -67,6 +67,6 @@ class FleetRequest(Request):
     #: Whether the request is allowed only with `funker up --remote-deploy`.
     is_deployers: ClassVar[bool] = False
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         """Handle the request. Runs in a worker thread. Raises `FunkerError`."""
         raise NotImplementedError

@@ -39,7 +39,7 @@ class Deploy(DeployOptions, FleetRequest):
         current = fleet.backend.deployed().get(self.config.name)
         return with_operators(self.config, current, fleet.backend.secrets(of_deployers=True))
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         name = self.config.name
         config = self.allowed(fleet)
         deployed = fleet.backend.functions()
@@ -84,7 +84,7 @@ class Begin(FleetRequest):
     left_out: tuple[str, ...] = ()
     by: str = ""
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         from funker.deploy.deployer import Deployer
 
         requests = [self.kind(**fields | {"by": self.by}) for fields in self.deploys]
@@ -137,7 +137,7 @@ class RmPreview(FleetRequest):
     keep: tuple[str, ...] = ()
     by: str = ""
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         fleet.require_previews(self.by, self.environment)
         for name, deploy in [*fleet.deploys.latest.items()]:
             if deploy.request.project == self.environment and name not in self.keep:

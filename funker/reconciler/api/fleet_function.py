@@ -79,7 +79,7 @@ class FleetFunction:
             fields["by"] = call.caller
         request = request_type(**fields)
         return await asyncio.get_running_loop().run_in_executor(
-            self._threads, request.answer, self.context
+            self._threads, request.handle, self.context
         )
 
 

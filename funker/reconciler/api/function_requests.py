@@ -38,7 +38,7 @@ class Info(FleetRequest):
 
     do = "info"
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         return {
             "version": __version__,
             "program": program_version(),
@@ -53,7 +53,7 @@ class Ls(FleetRequest):
 
     do = "ls"
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         return [described(function, fleet.deploys.latest) for function in fleet.functions()]
 
 
@@ -66,7 +66,7 @@ class Inspect(_OfOne):
 
     do = "inspect"
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         function = fleet.find(self.name)
         config = {}
         with contextlib.suppress(FunctionNotFound):  # its first deploy may be in progress
@@ -83,7 +83,7 @@ class Logs(_OfOne):
     #: If set, return only the lines of this replica.
     instance: str = ""
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         name = fleet.find(self.name).name
         until = self.since or datetime.now(UTC)
         since = None if self.since is None else self.since.timestamp()
@@ -106,7 +106,7 @@ class Nodes(FleetRequest):
 
     do = "nodes"
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         return [asdict(node) for node in fleet.backend.nodes()]
 
 
@@ -120,7 +120,7 @@ class Scale(_OfOne):
     replicas: int = Field(ge=0, le=10_000)
     auto: bool = False
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         function = fleet.find(self.name)
         replicas = self.replicas
         if function.spec.scale is not None:
@@ -140,7 +140,7 @@ class Versions(_OfOne):
 
     do = "versions"
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         versions = fleet.backend.versions(fleet.find(self.name).name)
         rolled_back = given_up(versions)
         return [
@@ -158,7 +158,7 @@ class Rollback(_OfOne):
     message: str = Field(default="", max_length=MAX_MESSAGE)
     by: str = ""
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         backend = fleet.backend
         name = fleet.find(self.name).name
         target = rollback_target(name, backend.versions(name), self.version)
@@ -176,7 +176,7 @@ class Rm(_OfOne):
     do = "rm"
     is_deployers = True
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         name = fleet.find(self.name).name
         fleet.deploys.withdraw(name)
         labels = {function.name: function.labels for function in fleet.backend.functions()}

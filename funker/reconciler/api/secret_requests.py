@@ -17,7 +17,7 @@ class Secrets(FleetRequest):
     do = "secrets"
     is_deployers = True
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         return fleet.backend.secrets()
 
 
@@ -30,7 +30,7 @@ class SecretSet(FleetRequest):
     value: str = Field(repr=False)
     replace: bool = False
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         check_secret_name(self.name)
         try:
             value = base64.b64decode(self.value, validate=True)
@@ -47,6 +47,6 @@ class SecretRm(FleetRequest):
     is_deployers = True
     name: str
 
-    def answer(self, fleet: FleetContext) -> object:
+    def handle(self, fleet: FleetContext) -> object:
         fleet.backend.remove_secret(self.name)
         return {}

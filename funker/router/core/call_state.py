@@ -104,7 +104,7 @@ NEXT: Mapping[Phase, frozenset[Phase]] = {
     Phase.SENT: frozenset(
         {
             Phase.RUNNING,
-            Phase.ANSWERED,
+            Phase.COMPLETED,
             Phase.QUEUED,
             Phase.RETRYING,
             Phase.ASKED,
@@ -112,10 +112,10 @@ NEXT: Mapping[Phase, frozenset[Phase]] = {
         }
     ),
     Phase.ASKED: frozenset(
-        {Phase.RUNNING, Phase.ANSWERED, Phase.QUEUED, Phase.RETRYING, Phase.RECOVERING}
+        {Phase.RUNNING, Phase.COMPLETED, Phase.QUEUED, Phase.RETRYING, Phase.RECOVERING}
     ),
-    Phase.RUNNING: frozenset({Phase.ANSWERED, Phase.RETRYING}),
-    Phase.ANSWERED: frozenset(),
+    Phase.RUNNING: frozenset({Phase.COMPLETED, Phase.RETRYING}),
+    Phase.COMPLETED: frozenset(),
 }
 
 
@@ -221,9 +221,9 @@ class CallStates:
                 call.caller.stalled[call.id] = call
         if resend.seen:  # the caller has received chunks of the result through another router
             self._mark_streaming(call, now)
-        if call.phase is Phase.ANSWERED and call.error is not None:
+        if call.phase is Phase.COMPLETED and call.error is not None:
             self.actions.append(Send(peer, call.error))
-        elif call.phase is Phase.ANSWERED and call.replica is None:
+        elif call.phase is Phase.COMPLETED and call.replica is None:
             self.actions.append(Send(peer, _replica_lost(call, "the result is lost")))
         elif call.replica is not None:
             if resend.routers.keys() - {self._epoch}:
@@ -247,7 +247,7 @@ class CallStates:
             self._access.refused += 1
             return
         call.cancelled = True
-        if call.phase is Phase.ANSWERED:
+        if call.phase is Phase.COMPLETED:
             return
         if call.replica is None:
             self._end_cancelled(call, now)
@@ -292,7 +292,7 @@ class CallStates:
         if peer != caller and not (call.is_patient and self._access.is_same_owner(peer, caller)):
             return
         if call.replica is not None:
-            if call.phase is not Phase.ANSWERED:  # the outcome came from another replica or router
+            if call.phase is not Phase.COMPLETED:  # the outcome came from another replica or router
                 self._tell_replica_cancel(call)
             forward_ack(call.replica, id)
         self._close(call, now)
@@ -303,7 +303,7 @@ class CallStates:
         If the replica is silent as well, this router may be partitioned from both. It then only
         forgets the call, because the caller and the replica may come back.
         """
-        is_completed = call.phase is Phase.ANSWERED
+        is_completed = call.phase is Phase.COMPLETED
         if not is_completed:
             gone = Error(code="cancelled", message="its caller is gone")
             self._log(call, gone, now)
@@ -524,7 +524,7 @@ class CallStates:
         if call.message.visit:
             self._visits.note(call)
         call.message = call.message.replace(seen=1)
-        if not (call.cancelled or call.message.firm) and call.phase is not Phase.ANSWERED:
+        if not (call.cancelled or call.message.firm) and call.phase is not Phase.COMPLETED:
             call.deadline = now + LONGEST_STREAM_S
             call.give_up_at = call.deadline + GRACE_S
             self._deadlines.set(call.id, call.deadline)
@@ -590,7 +590,7 @@ class CallStates:
         refused: bool,
     ) -> None:
         """Handle an outcome from the replica that holds the call. It may be a duplicate."""
-        if call.phase is Phase.ANSWERED:
+        if call.phase is Phase.COMPLETED:
             self.actions.append(Send(call.caller.peer, call.error or frames))
             return
         assert call.replica is not None
@@ -604,7 +604,7 @@ class CallStates:
             replica.calls.pop(call.id, None)
             self.actions.append(Send(replica.peer, Ack(id=call.id)))
         else:
-            self._answer(call, error, frames, replica, now)
+            self._complete(call, error, frames, replica, now)
         self._after_outcome(replica, now, refused=refused)
 
     def _count_unauthorized(self, peer: bytes, call: OpenCall) -> None:
@@ -612,7 +612,7 @@ class CallStates:
         if not self._access.may_serve(peer, call.function):
             self._access.refused += 1
 
-    def _answer(
+    def _complete(
         self,
         call: OpenCall,
         error: Error | None,
@@ -626,8 +626,8 @@ class CallStates:
         else:
             self.actions.append(Send(call.caller.peer, frames))
         if replica.ready.once:
-            self.actions.append(NoteHandout(call.id, replica.peer, answered=True))
-        enter(call, Phase.ANSWERED)
+            self.actions.append(NoteHandout(call.id, replica.peer, completed=True))
+        enter(call, Phase.COMPLETED)
         call.error = error
         if call.message.seen and not call.is_patient:
             # The replica retains the outcome for this long.
@@ -675,14 +675,14 @@ class CallStates:
 
     def on_replica_lost(self, call: OpenCall, now: float) -> None:
         call.replica = None
-        if call.phase is Phase.ANSWERED:
-            self._answer_is_lost(call)
+        if call.phase is Phase.COMPLETED:
+            self._report_stream_lost(call)
             return  # the outcome was already sent to the caller, which may still resend the call
         error = _replica_lost(call, "the call may have run")
         if not self._try_again(call, error, now):
             self._end(call, _last_error(call, error), now)
 
-    def _answer_is_lost(self, call: OpenCall) -> None:
+    def _report_stream_lost(self, call: OpenCall) -> None:
         """Notify a streaming caller that chunks may have been lost with the replica."""
         if call.message.seen and call.error is None:
             call.error = _replica_lost(call, "the streamed result may be incomplete")
@@ -830,7 +830,7 @@ class CallStates:
             if replica.peer in call.failed_by:
                 self.actions.append(Send(replica.peer, Ack(id=id)))
                 return
-            if call.phase is Phase.ANSWERED:
+            if call.phase is Phase.COMPLETED:
                 call.replica = replica.peer
                 replica.calls[id] = call
             else:
@@ -838,7 +838,7 @@ class CallStates:
             self._ask_for_outcome(call, now)
         elif call.replica == replica.peer:
             replica.calls[id] = call
-            if call.phase is not Phase.ANSWERED:
+            if call.phase is not Phase.COMPLETED:
                 self._replicas.add_running(replica, id)
             self._ask_for_outcome(call, now)
 
@@ -849,9 +849,9 @@ class CallStates:
 
         `reconnected` means that the connection is new, so earlier queries will get no response.
         """
-        if call.phase is Phase.ANSWERED:
+        if call.phase is Phase.COMPLETED:
             call.replica = None
-            self._answer_is_lost(call)
+            self._report_stream_lost(call)
             return
         if call.phase is Phase.ASKED and call.sent_at is None:
             # Another router dispatched the call, and may have made the replica discard it.
@@ -903,7 +903,7 @@ class CallStates:
                 self._end(call, self._scheduler.expired_error(call, now), now)
             case _ if now < call.give_up_at:
                 self._deadlines.set(call.id, call.give_up_at)
-            case Phase.ANSWERED:
+            case Phase.COMPLETED:
                 # The caller didn't acknowledge the outcome in time.
                 if call.replica is not None:
                     self.actions.append(Send(call.replica, Ack(id=call.id)))
@@ -1050,7 +1050,7 @@ def _cannot_stream(call: OpenCall) -> Error:
 
 def _may_come_from_other_router(call: OpenCall, peer: bytes) -> bool:
     """Return whether another router may have dispatched the call to this peer."""
-    is_unassigned = call.replica is None and call.phase is not Phase.ANSWERED
+    is_unassigned = call.replica is None and call.phase is not Phase.COMPLETED
     return is_unassigned and peer not in call.failed_by
 
 

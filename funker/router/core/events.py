@@ -92,7 +92,7 @@ class NoteHandout(NamedTuple):
     #: A replica's routing id, or the `peer` of `NOT_DISPATCHED` or `ABANDONED`.
     peer: bytes
     #: The outcome is being forwarded. The replica accepts no other call until it is acknowledged.
-    answered: bool = False
+    completed: bool = False
 
 
 Action = Send | LogCall | CountCalls | LogOutput | NoteHandout

@@ -113,7 +113,7 @@ def _record(lease: _Visit, request: Receipt) -> CallRecord:
         source="http",
         image=lease.image,
         body_size=request.body_size,
-        answer_size=request.answer_size,
+        answer_size=request.response_size,
         cold_ms=min(lease.cold_ms, request.waited_ms) or None,
     )
 

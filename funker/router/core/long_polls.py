@@ -38,18 +38,18 @@ class Question(NamedTuple):
 
 
 class _Topic:
-    __slots__ = ("answered_at", "questions", "version")
+    __slots__ = ("questions", "replied_at", "version")
 
     def __init__(self, version: int) -> None:
         self.version = version
-        self.answered_at = float("-inf")
+        self.replied_at = float("-inf")
         self.questions: list[Question] = []
 
     def due_at(self) -> float:
         if not self.questions:
-            return self.answered_at + FORGET_S
+            return self.replied_at + FORGET_S
         if any(poll.query.seen != self.version for poll in self.questions):
-            return self.answered_at + PAUSE_S
+            return self.replied_at + PAUSE_S
         return min(poll.until for poll in self.questions)
 
 
@@ -86,11 +86,11 @@ class LongPolls:
                 topic.version = next(self._versions)
                 self.due_at = min(self.due_at, topic.due_at())
 
-    def answerable(self, now: float) -> list[tuple[Question, int]]:
+    def pop_ready(self, now: float) -> list[tuple[Question, int]]:
         """Remove and return the queries that are due for a reply, each with the reply's version."""
         ready = []
         for key, topic in list(self._topics.items()):
-            may_reply = now >= topic.answered_at + PAUSE_S
+            may_reply = now >= topic.replied_at + PAUSE_S
             waiting = []
             for poll in topic.questions:
                 has_changed = poll.query.seen != topic.version
@@ -100,8 +100,8 @@ class LongPolls:
                     waiting.append(poll)
             if len(waiting) < len(topic.questions):
                 topic.questions = waiting
-                topic.answered_at = now
-            elif not waiting and now >= topic.answered_at + FORGET_S:
+                topic.replied_at = now
+            elif not waiting and now >= topic.replied_at + FORGET_S:
                 del self._topics[key]
         self._waiting -= len(ready)
         self.due_at = min((topic.due_at() for topic in self._topics.values()), default=float("inf"))

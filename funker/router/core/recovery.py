@@ -39,7 +39,7 @@ LOOK_S = 0.25
 KEPT_S = HOLD_S - 5
 #: How long a caller has to reclaim an outcome that a previous router already forwarded. Short,
 #: because most callers have received it and exited, and a one-shot replica stays blocked meanwhile.
-ANSWERED_S = 5.0
+FORWARDED_OUTCOME_RETENTION_S = 5.0
 #: Stale entries are pruned when awaited replicas outnumber open calls by more than this.
 STALE = 64
 
@@ -161,8 +161,8 @@ class Recovery:
     def patience_s(self, id: str, replica: Replica) -> float:
         """Return how many seconds a replica may hold a call that no caller has claimed."""
         ready = replica.ready
-        if ready.once and not ready.keep_ms and self._handouts.is_answered(id):
-            return ANSWERED_S
+        if ready.once and not ready.keep_ms and self._handouts.is_completed(id):
+            return FORWARDED_OUTCOME_RETENTION_S
         return max(KEPT_S, min(ready.keep_ms / 1000, KEEP_MAX_S))
 
     def wait_for(self, peer: bytes, id: str) -> None:
@@ -178,4 +178,4 @@ class Recovery:
 
 def _would_have_it(dispatch: Handout, now: float) -> bool:
     """Return whether the replica would still hold the call, had the call reached it."""
-    return not dispatch.answered and now <= dispatch.at + KEPT_S
+    return not dispatch.completed and now <= dispatch.at + KEPT_S

@@ -39,7 +39,7 @@ OLDER_S = 6.0
 class ControlPort(Enum):
     """The state of another router's control port, which only an active router opens."""
 
-    ANSWERS = "the router has replied to a query since the last probe"
+    RESPONDING = "the router has replied to a query since the last probe"
     LISTENS = "the port accepts connections, but no reply has arrived yet"
     CLOSED = "the node refuses the connection: the router is a standby, or is gone"
     SILENT = "no reply: the node is dead or cut off, or packets were lost"
@@ -70,7 +70,7 @@ class Standby:
         self._looked_at = now
         self._mute_s += elapsed_s
         self._silent_s += elapsed_s
-        if ControlPort.ANSWERS in ports:
+        if ControlPort.RESPONDING in ports:
             self._mute_s = self._silent_s = 0.0
             return False
         if ControlPort.LISTENS in ports:

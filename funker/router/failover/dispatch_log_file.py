@@ -69,14 +69,14 @@ class HandoutRing:
         self._read: dict[str, _Notes] = {}
         self._fetched: dict[str, tuple[RemoteNotes, _Notes]] = {}
 
-    def note(self, id: str, peer: bytes, stamp: int, *, answered: bool = False) -> None:
+    def note(self, id: str, peer: bytes, stamp: int, *, completed: bool = False) -> None:
         """Record that the router is about to send the call to `peer`.
 
         With `completed`, the router is about to forward the outcome instead. The peer of
         `NOT_DISPATCHED` records that the call is queued again.
         """
         offset = _size(self._count % ENTRIES)
-        _ENTRY.pack_into(self._map, offset, id.encode(), peer, time.monotonic(), stamp, answered)
+        _ENTRY.pack_into(self._map, offset, id.encode(), peer, time.monotonic(), stamp, completed)
         self._count += 1
         _COUNT.pack_into(self._map, 0, self._count)
 
@@ -98,10 +98,10 @@ class HandoutRing:
         latest = max(dispatched, key=lambda entry: entry.at, default=NOT_HANDED_OUT)
         return latest if latest.peer else NOT_HANDED_OUT
 
-    def is_answered(self, id: str) -> bool:
+    def is_completed(self, id: str) -> bool:
         log = self._notes(self._previous, 0.0)
         entry = log.find(id, 0) if log is not None else None
-        return entry is not None and entry.answered
+        return entry is not None and entry.completed
 
     def _notes(self, epoch: str, after: float) -> _Notes | None:
         if not _is_epoch(epoch):

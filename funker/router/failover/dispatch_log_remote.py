@@ -85,7 +85,7 @@ class RemoteHandouts:
         """Fetch a router's log. Return None if no reachable anchor has it."""
         requested_at = time.monotonic()
         query = Query(number=0, what=HANDOUTS, id=epoch)
-        body = self._first_answer(context, query)
+        body = self._first_reply(context, query)
         if not body:
             return None
         (clock,) = CLOCK.unpack_from(body)
@@ -97,7 +97,7 @@ class RemoteHandouts:
             *_, addresses = socket.gethostbyname_ex(host)
             yield from (f"tcp://{address}:{port}" for address in addresses)
 
-    def _first_answer(self, context: zmq.Context[zmq.Socket[bytes]], query: Query) -> bytes:
+    def _first_reply(self, context: zmq.Context[zmq.Socket[bytes]], query: Query) -> bytes:
         """Query all anchors. Return the first nonempty reply body, or empty bytes if none comes."""
         deadline = time.monotonic() + PATIENCE_S
         poller = zmq.Poller()

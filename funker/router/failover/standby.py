@@ -58,13 +58,13 @@ class View(NamedTuple):
     #: This router's address. Empty if the probe didn't reveal it.
     own: str = ""
     #: The active routers that have replied since the previous probe.
-    answers: tuple[ServingRouter, ...] = ()
+    active_routers: tuple[ServingRouter, ...] = ()
 
     @property
     def serving(self) -> str:
         """The address of an active router. Empty if the probe found none."""
         by_port = {port: address for address, port in self.ports.items()}
-        return by_port.get(ControlPort.ANSWERS) or by_port.get(ControlPort.LISTENS) or ""
+        return by_port.get(ControlPort.RESPONDING) or by_port.get(ControlPort.LISTENS) or ""
 
     @property
     def ahead(self) -> int:
@@ -107,7 +107,7 @@ class OtherRouters:
             if address not in self._links:
                 self._links[address] = _ControlLink(self._context, address, self._keys)
             body = self._links[address].ask(STANDING)
-            ports[address] = ControlPort.LISTENS if body is None else ControlPort.ANSWERS
+            ports[address] = ControlPort.LISTENS if body is None else ControlPort.RESPONDING
             if body is not None:
                 active_routers.append(_serving_router(**json.loads(body)))
         return View(ports, local_address, tuple(active_routers))
@@ -128,7 +128,7 @@ class _ControlLink:
     ) -> None:
         # When each pending query was sent.
         self._asked_at: dict[str, float] = {}
-        self._answers: dict[str, bytes] = {}
+        self._replies: dict[str, bytes] = {}
         self._socket = context.socket(zmq.DEALER)
         secure(self._socket, keys.as_client if keys else None)
         self._socket.connect(f"tcp://{address}:{CONTROL_PORT}")
@@ -138,12 +138,12 @@ class _ControlLink:
         for message in incoming(self._socket):
             if isinstance(message, Reply) and message.number < len(_QUESTIONS):
                 self._asked_at.pop(_QUESTIONS[message.number], None)
-                self._answers[_QUESTIONS[message.number]] = message.body or b""
+                self._replies[_QUESTIONS[message.number]] = message.body or b""
         now = time.monotonic()
         if now >= self._asked_at.get(what, float("-inf")) + _REPEAT_S:
             self._asked_at[what] = now
             self._socket.send_multipart(encode(Query(number=_QUESTIONS.index(what), what=what)))
-        return self._answers.pop(what, None)
+        return self._replies.pop(what, None)
 
     def close(self) -> None:
         self._socket.close(linger=0)
@@ -194,7 +194,7 @@ def watch_for_rivals(
 
     def watch() -> None:
         while True:
-            active_routers = others.look().answers
+            active_routers = others.look().active_routers
             this = _serving_router(*standing())
             if should_leave(this, [other for other in active_routers if other.epoch != this.epoch]):
                 break

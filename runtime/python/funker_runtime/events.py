@@ -54,7 +54,7 @@ class PeerDisconnected(Event):
     peer: bytes
 
 
-class Answered(Event):
+class Returned(Event):
     """The handler returned a result. An oversized result has a `size` and an empty body.
 
     `http` holds the response status and headers. `process`, here and in the events below, is the
@@ -71,7 +71,7 @@ class Answered(Event):
     process: Figures = {}  # noqa: RUF012 - frozen
 
 
-class AnswerBegun(Event):
+class ResultStreamStarted(Event):
     """The worker has started to stream its result. The fields are those of a PART."""
 
     content_type: str
@@ -82,7 +82,7 @@ class AnswerBegun(Event):
     source: int = -1
 
 
-class AnswerPart(Event):
+class ResultChunk(Event):
     """A chunk of a streamed result."""
 
     data: bytes
@@ -171,7 +171,7 @@ class Start(Record):
     slot: int = 0
 
 
-class AdmitAnswer(Record):
+class ExtendWindow(Record):
     """Extend the flow control window: read the streamed result up to byte offset `room`."""
 
     room: int
@@ -219,5 +219,5 @@ class Exit(Record):
 
 
 Action = (
-    Send | Start | AdmitAnswer | GiveBody | EndStreams | Release | Kill | Reconnect | Note | Exit
+    Send | Start | ExtendWindow | GiveBody | EndStreams | Release | Kill | Reconnect | Note | Exit
 )

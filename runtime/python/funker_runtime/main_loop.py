@@ -28,13 +28,11 @@ from funker_runtime import health
 from funker_runtime.events import (
     ROUTER,
     Action,
-    AdmitAnswer,
-    AnswerBegun,
-    Answered,
     Died,
     EndStreams,
     Event,
     Exit,
+    ExtendWindow,
     GiveBody,
     Kill,
     Loaded,
@@ -43,6 +41,8 @@ from funker_runtime.events import (
     Received,
     Reconnect,
     Release,
+    ResultStreamStarted,
+    Returned,
     RouterConnected,
     Send,
     Start,
@@ -58,7 +58,7 @@ if TYPE_CHECKING:
     from funker_runtime.isolation.base import Workers
     from funker_runtime.parent_pipe import Lifeline
     from funker_runtime.router_connection import RouterConnection
-    from funker_runtime.streams import AnswerStreams, BodyStreams
+    from funker_runtime.streams import BodyStreams, ResultStreams
 
 #: How long sent messages may take to flush before the process exits.
 LINGER_MS = 1000
@@ -101,7 +101,7 @@ class Front:
 
             self._router = RouterConnection(settings.router, keys=client_keys(os.environ))
         # Created on the first streamed result and the first streamed body, respectively.
-        self._answer_streams: AnswerStreams | None = None
+        self._result_streams: ResultStreams | None = None
         self._body_streams: BodyStreams | None = None
         self._poller = zmq.Poller()
         for source in (self._socket, self._signals):
@@ -127,8 +127,8 @@ class Front:
         wakeup = min(self._replica.wakeup(), self._workers.wakeup())
         if self._router is not None:
             wakeup = min(wakeup, self._router.wakeup())
-        if self._answer_streams is not None:
-            wakeup = min(wakeup, self._answer_streams.wakeup())
+        if self._result_streams is not None:
+            wakeup = min(wakeup, self._result_streams.wakeup())
         ready = dict(self._poller.poll(int(min(max(wakeup - now, 0.0), 3600.0) * 1000) + 1))
         if self._signals in ready:
             os.read(self._signals, 64)
@@ -137,12 +137,12 @@ class Front:
             self._poller.unregister(self._lifeline.fd)
             self._lifeline = None
             self._happened(Terminate(orphaned=True))
-        for streams in (self._answer_streams, self._body_streams):
+        for streams in (self._result_streams, self._body_streams):
             for stream_event in streams.events() if streams is not None else ():
                 self._happened(stream_event)
         for event in self._workers.events(ready):
-            if type(event) is Died and self._answer_streams is not None:
-                for chunk in self._answer_streams.rest(event.slot):
+            if type(event) is Died and self._result_streams is not None:
+                for chunk in self._result_streams.rest(event.slot):
                     self._happened(chunk)
             self._happened(event)
         if self._socket in ready:
@@ -158,8 +158,8 @@ class Front:
             self._loaded = True
             gc.freeze()  # objects created so far live as long as the process
             gc.enable()
-        if type(event) is AnswerBegun:
-            self._stream_answer(event)
+        if type(event) is ResultStreamStarted:
+            self._start_result_stream(event)
         if self._log_step is not None:
             self._log_step(event)
         for action in self._replica.on(event, time.monotonic()):
@@ -169,13 +169,13 @@ class Front:
         if not self._reported:
             self._report()
 
-    def _stream_answer(self, started: AnswerBegun) -> None:
-        if self._answer_streams is None:
-            from funker_runtime.streams import AnswerStreams  # most replicas never need it
+    def _start_result_stream(self, started: ResultStreamStarted) -> None:
+        if self._result_streams is None:
+            from funker_runtime.streams import ResultStreams  # most replicas never need it
 
             self._give_memory_back()
-            self._answer_streams = AnswerStreams(self._poller)
-        self._answer_streams.begin(started.slot, started.source)
+            self._result_streams = ResultStreams(self._poller)
+        self._result_streams.begin(started.slot, started.source)
 
     def _start(self, call: Call, slot: int) -> None:
         if not call.upload:
@@ -189,13 +189,13 @@ class Front:
         self._workers.start(call, slot, self._body_streams.begin(slot))
 
     def _give_memory_back(self) -> None:
-        if self._answer_streams is None and self._body_streams is None:
+        if self._result_streams is None and self._body_streams is None:
             from funker.util import malloc_trim
 
             malloc_trim.give_back()
 
     def _close_streams(self, slot: int) -> None:
-        for streams in (self._answer_streams, self._body_streams):
+        for streams in (self._result_streams, self._body_streams):
             if streams is not None:
                 streams.close(slot)
 
@@ -222,8 +222,8 @@ class Front:
                 self._start(call, slot)
             case Release(slot):
                 self._workers.release(slot)
-            case AdmitAnswer(room, slot) if self._answer_streams is not None:
-                self._answer_streams.admit(slot, room)
+            case ExtendWindow(room, slot) if self._result_streams is not None:
+                self._result_streams.admit(slot, room)
             case GiveBody(data, last, slot) if self._body_streams is not None:
                 self._body_streams.feed(slot, data, last=last)
             case EndStreams(slot):
@@ -308,7 +308,7 @@ def _rehearse() -> None:
         RouterConnected(),
         Loaded(),
         Received(ROUTER, decode(encode(call))),
-        Answered(call.content_type, b"{}"),
+        Returned(call.content_type, b"{}"),
         Received(ROUTER, decode(encode(Ack(id=id)))),
     ):
         for action in dummy.on(event, 0.0):

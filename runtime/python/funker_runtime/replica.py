@@ -55,15 +55,12 @@ from funker.protocol.messages import (
 from funker_runtime.events import (
     ROUTER,
     Action,
-    AdmitAnswer,
-    AnswerBegun,
-    Answered,
-    AnswerPart,
     BodyTaken,
     Died,
     EndStreams,
     Event,
     Exit,
+    ExtendWindow,
     GiveBody,
     Kill,
     Loaded,
@@ -74,6 +71,9 @@ from funker_runtime.events import (
     Raised,
     Received,
     Reconnect,
+    ResultChunk,
+    ResultStreamStarted,
+    Returned,
     RouterConnected,
     Send,
     SharedProcessCrashed,
@@ -186,12 +186,12 @@ class Replica:
         match event:
             case Received(peer, message):
                 self._on_message(peer, message, now)
-            case Answered(slot=slot):
-                self._on_answer(self._slots[slot], event, now)
-            case AnswerBegun(slot=slot):
-                self._on_answer_begun(self._slots[slot], event)
-            case AnswerPart(data, slot):
-                self._on_answer_part(self._slots[slot].run, data, now)
+            case Returned(slot=slot):
+                self._on_result(self._slots[slot], event, now)
+            case ResultStreamStarted(slot=slot):
+                self._on_result_stream_started(self._slots[slot], event)
+            case ResultChunk(data, slot):
+                self._on_result_chunk(self._slots[slot].run, data, now)
             case BodyTaken(size, slot):
                 self._on_body_taken(self._slots[slot].run, size, now)
             case Loaded(slot=slot):
@@ -292,7 +292,7 @@ class Replica:
                     if self._stage is State.IDLE and run is not None and run.outcome is not None:
                         self._forget_outcome(run, now)
             case More(id=id) if id in self._runs:
-                self._on_answer_read(self._runs[id], message, now)
+                self._on_more(self._runs[id], message, now)
             case Part(id=id) if id in self._runs:
                 self._on_body_part(self._runs[id], message, now)
             case Pong() if peer == ROUTER:
@@ -419,7 +419,7 @@ class Replica:
         elif slot.run is not None:
             self._start(slot, slot.run, now)
 
-    def _on_answer_begun(self, slot: Slot, started: AnswerBegun) -> None:
+    def _on_result_stream_started(self, slot: Slot, started: ResultStreamStarted) -> None:
         run = slot.run
         if run is None or run.started_at is None or not run.is_undecided:
             return
@@ -436,16 +436,16 @@ class Replica:
             items=started.items,
         )
         run.stream = Outflow(first_chunk, run.call.stream)
-        self._actions.append(AdmitAnswer(run.stream.room, slot.number))
+        self._actions.append(ExtendWindow(run.stream.room, slot.number))
 
-    def _on_answer_part(self, run: Run | None, data: bytes, now: float) -> None:
+    def _on_result_chunk(self, run: Run | None, data: bytes, now: float) -> None:
         if run is None or run.stream is None or run.outcome is not None:
             return
         chunk = run.stream.add(data)
         run.part_crossed(now)
         self._send(run.caller, chunk)
 
-    def _on_answer_read(self, run: Run, more: More, now: float) -> None:
+    def _on_more(self, run: Run, more: More, now: float) -> None:
         """Handle MORE: the caller has consumed more of the streamed result."""
         if run.stream is None:
             return
@@ -454,7 +454,7 @@ class Replica:
             self._repeat_messages(run)
         if has_grown and run.is_undecided and run.slot is not None:
             run.part_crossed(now)
-            self._actions.append(AdmitAnswer(more.room, run.slot.number))
+            self._actions.append(ExtendWindow(more.room, run.slot.number))
 
     def _on_body_part(self, run: Run, chunk: Part, now: float) -> None:
         """Handle PART: the caller has sent a chunk of the request body."""
@@ -492,7 +492,7 @@ class Replica:
         if run.outcome is not None:
             self._send(run.caller, run.outcome)
 
-    def _on_answer(self, slot: Slot, returned: Answered, now: float) -> None:
+    def _on_result(self, slot: Slot, returned: Returned, now: float) -> None:
         run = slot.run
         if run is None or run.started_at is None or not run.is_undecided:
             return
@@ -512,7 +512,7 @@ class Replica:
                 end=run.stream.sent if run.stream is not None else 0,
                 body=returned.body,
             )
-        slot.answer(run, now)
+        slot.on_result(run, now)
         self._finish(run, outcome, now)
 
     def _fail_call(self, run: Run, error: Error, now: float) -> None:
@@ -555,9 +555,9 @@ class Replica:
             process = {**death.process, **error.process}
             tail = death.output_tail
             self._finish(run, error.replace(output_tail=tail, process=process), now)
-        elif slot.answered is not None:
-            self._send_output(slot.answered, death.output_tail)
-            slot.answered = None
+        elif slot.finished_run is not None:
+            self._send_output(slot.finished_run, death.output_tail)
+            slot.finished_run = None
 
     def _on_idle_death(self, death: Died | PoolDied, uptime_s: float) -> None:
         """Report the death of a process that wasn't running a call."""

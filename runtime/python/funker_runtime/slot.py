@@ -173,8 +173,18 @@ class Run:
 class Slot:
     """Capacity for one call at a time, and the worker that runs it."""
 
-    __slots__ = ("answered", "end_by", "is_late", "number", "once", "parked_at", "refill_by",
-                 "release_at", "run", "worker")  # fmt: skip
+    __slots__ = (
+        "end_by",
+        "finished_run",
+        "is_late",
+        "number",
+        "once",
+        "parked_at",
+        "refill_by",
+        "release_at",
+        "run",
+        "worker",
+    )  # fmt: skip
 
     def __init__(self, number: int, *, once: bool, now: float) -> None:
         self.number = number
@@ -188,7 +198,7 @@ class Slot:
         #: The current call, which has no outcome yet.
         self.run: Run | None = None
         #: The call that has returned a result while its worker is still exiting.
-        self.answered: Run | None = None
+        self.finished_run: Run | None = None
         #: When to allow the worker to exit after a result. NEVER if done or not needed.
         self.release_at = NEVER
         #: When to kill a worker that hasn't exited.
@@ -213,7 +223,7 @@ class Slot:
         """Record that a worker is idle, either a new one or the same one after a call."""
         self.worker = Worker.PARKED
         self.parked_at = now
-        self.answered = None
+        self.finished_run = None
         self.refill_by = NEVER
         self.end_by = NEVER
         self.is_late = False
@@ -225,9 +235,9 @@ class Slot:
         self.worker = Worker.BUSY
         return Start(self.run.call, self.number)
 
-    def answer(self, run: Run, now: float) -> None:
+    def on_result(self, run: Run, now: float) -> None:
         """Record that the worker has returned a result and is about to exit."""
-        self.answered = run
+        self.finished_run = run
         if self.once:
             self.release_at = now + RELEASE_S
 

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 
 import zmq
 
-from funker_runtime.events import AnswerPart, BodyTaken
+from funker_runtime.events import BodyTaken, ResultChunk
 
 #: Maximum bytes per read.
 READ = 128 * 1024
@@ -25,7 +25,7 @@ _SMALL = 16 * 1024
 _NEVER = float("inf")
 
 
-class AnswerStreams:
+class ResultStreams:
     """Reads streamed results, up to each caller's flow control window.
 
     Beyond the window, the socket buffer fills up and applies backpressure to the worker. At the end
@@ -35,36 +35,36 @@ class AnswerStreams:
     def __init__(self, poller: zmq.Poller) -> None:
         self._epoll = select.epoll()
         poller.register(self._epoll.fileno(), zmq.POLLIN)
-        self._answers: dict[int, _Answer] = {}
+        self._streams: dict[int, _ResultStream] = {}
 
     def begin(self, slot: int, fd: int) -> None:
         """Add a slot's result stream. Reading starts with `extend_window`."""
         self.close(slot)
-        self._answers[slot] = _Answer(slot, fd)
+        self._streams[slot] = _ResultStream(slot, fd)
 
     def admit(self, slot: int, window_end: int) -> None:
         """Allow reading the result up to byte offset `window_end`."""
-        if (stream := self._answers.get(slot)) is not None:
+        if (stream := self._streams.get(slot)) is not None:
             stream.room = window_end
             if stream.rests_until == _NEVER:
                 self._watch(stream)
 
     def close(self, slot: int) -> None:
-        if (stream := self._answers.pop(slot, None)) is not None:
+        if (stream := self._streams.pop(slot, None)) is not None:
             stream.socket.close()  # also removes it from the epoll
 
     def wakeup(self) -> float:
-        return min((stream.rests_until for stream in self._answers.values()), default=_NEVER)
+        return min((stream.rests_until for stream in self._streams.values()), default=_NEVER)
 
-    def events(self) -> list[AnswerPart]:
+    def events(self) -> list[ResultChunk]:
         now = time.monotonic()
         chunks = []
-        for stream in self._answers.values():
+        for stream in self._streams.values():
             if stream.rests_until <= now:
                 stream.rests_until = _NEVER
                 self._watch(stream)
         ready = {fd for fd, _ in self._epoll.poll(0)}
-        readable = [stream for stream in self._answers.values() if stream.socket.fileno() in ready]
+        readable = [stream for stream in self._streams.values() if stream.socket.fileno() in ready]
         for stream in readable:
             if (chunk := self._read(stream)) is None:
                 continue
@@ -74,13 +74,13 @@ class AnswerStreams:
             self._watch(stream)
         return chunks
 
-    def rest(self, slot: int) -> Iterator[AnswerPart]:
+    def rest(self, slot: int) -> Iterator[ResultChunk]:
         """Yield the chunks that are left in a dead worker's socket."""
-        stream = self._answers.get(slot)
+        stream = self._streams.get(slot)
         while stream is not None and stream.read < stream.room and (chunk := self._read(stream)):
             yield chunk
 
-    def _read(self, stream: _Answer) -> AnswerPart | None:
+    def _read(self, stream: _ResultStream) -> ResultChunk | None:
         """Read a chunk, or return None if there is none. Closes the socket at EOF."""
         try:
             limit = min(READ, stream.room - stream.read)
@@ -93,9 +93,9 @@ class AnswerStreams:
             self.close(stream.slot)
             return None
         stream.read += len(data)
-        return AnswerPart(data, stream.slot)
+        return ResultChunk(data, stream.slot)
 
-    def _watch(self, stream: _Answer) -> None:
+    def _watch(self, stream: _ResultStream) -> None:
         """Poll the socket only while the window is open and reading isn't paused."""
         watched = stream.read < stream.room and stream.rests_until == _NEVER
         if watched != stream.is_watched:
@@ -106,7 +106,7 @@ class AnswerStreams:
                 self._epoll.unregister(stream.socket)
 
 
-class _Answer:
+class _ResultStream:
     def __init__(self, slot: int, fd: int) -> None:
         self.slot = slot
         self.socket = socket.socket(fileno=fd)

@@ -89,9 +89,9 @@ def test_a_stopped_controller_and_a_deploy_to_a_wrong_address_fail_early(
 
 @pytest.mark.parametrize("router_address", ["remote"], indirect=True)
 def test_the_timeout_for_a_result_limits_the_wait_for_a_router(router_address, monkeypatch):
-    monkeypatch.setattr(jobs, "LATE_ANSWER_S", 0.1)
+    monkeypatch.setattr(jobs, "TIMEOUT_GRACE_S", 0.1)
     with pytest.raises(funker.RouterUnavailable):
-        result_of(lambda: funker.Job("any").result(timeout=0.1), within=jobs.ANSWER_S / 2)
+        result_of(lambda: funker.Job("any").result(timeout=0.1), within=jobs.REQUEST_TIMEOUT_S / 2)
 
 
 def test_an_upload_that_waited_for_the_next_router_is_complete(pool, hub, impatient, monkeypatch):

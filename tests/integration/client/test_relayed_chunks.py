@@ -15,7 +15,7 @@ import pytest
 from funker.backends.swarm.relay.client import RelayClient
 from funker.client.call_encoding import request
 from funker.client.transport.stream import PartDecoder
-from funker.client.transport.stream_reader import AnswerReader
+from funker.client.transport.stream_reader import StreamReader
 from funker.protocol.errors import FunctionError, ReplicaLost
 from funker.protocol.flow_control import WINDOW
 from funker.protocol.messages import BYTES, Error, Result
@@ -92,7 +92,7 @@ def relay(process):
 def begun(relay, function, **given):
     call = request(function, str(given).replace("'", '"').replace("True", "true").encode())
     reader = relay.begin(call.replace(stream=WINDOW))
-    assert isinstance(reader, AnswerReader)
+    assert isinstance(reader, StreamReader)
     return reader
 
 

@@ -76,7 +76,7 @@ async def test_the_request_contains_the_function_s_answer() -> None:
 async def test_a_hostile_server_only_causes_an_error(
     monkeypatch: pytest.MonkeyPatch, answer: bytes, goes_on: bool, says: str
 ) -> None:
-    monkeypatch.setattr(callback_sender, "ANSWER_S", 0.3 if "within" in says else 20.0)
+    monkeypatch.setattr(callback_sender, "REQUEST_TIMEOUT_S", 0.3 if "within" in says else 20.0)
     async with server(answer, goes_on=goes_on) as (port, heads):
         with pytest.raises(FunctionError, match=says):
             await callback_sender.CallbackSender(AllowedHosts())(a_call(f"http://127.0.0.1:{port}"))
@@ -133,7 +133,7 @@ async def test_the_next_address_of_a_host_is_tried(
     monkeypatch: pytest.MonkeyPatch, first: str
 ) -> None:
     monkeypatch.setattr(callback_sender, "CONNECT_S", 0.2, raising=False)
-    monkeypatch.setattr(callback_sender, "ANSWER_S", 5.0)
+    monkeypatch.setattr(callback_sender, "REQUEST_TIMEOUT_S", 5.0)
     async with server(b"HTTP/1.1 200 OK\r\n\r\n") as (port, heads):
         found = [
             (socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port))

@@ -12,7 +12,6 @@ from funker.protocol.heartbeat import BYE_S, HOLD_S
 from funker.protocol.messages import Accept, Ack, Busy, Bye, Call, Cancel, Error, Ping, Pong, Result
 from funker_runtime.events import (
     Action,
-    Answered,
     Died,
     Event,
     Exit,
@@ -24,6 +23,7 @@ from funker_runtime.events import (
     Raised,
     Received,
     Release,
+    Returned,
     Send,
     Start,
     Terminate,
@@ -63,7 +63,7 @@ class Life:
         if state in (State.RUNNING, State.HOLDING, State.LEAVING):
             self.sees(Received(ANN, self.call))
         if state in (State.HOLDING, State.LEAVING):
-            self.sees(Answered("application/json", b"3"))
+            self.sees(Returned("application/json", b"3"))
         if state is State.LEAVING:
             self.sees(Received(ANN, Ack(id=self.call.id)))
         assert self.state is state
@@ -364,20 +364,20 @@ def test_in_running_another_id_is_answered_busy_and_a_ping_too() -> None:
 def test_in_running_an_answer_goes_to_the_caller_with_its_time() -> None:
     life = Life(State.RUNNING)
     life.waits(0.25)
-    assert life.sees(Answered("application/json", b"3")) == [answer(run=250)]
+    assert life.sees(Returned("application/json", b"3")) == [answer(run=250)]
     assert life.state is State.HOLDING
 
 
 def test_an_answer_over_the_limit_is_an_error_and_one_at_the_limit_is_sent() -> None:
     life = Life(State.RUNNING)
-    [refusal] = life.sees(Answered("application/json", b"x" * (MAX_BODY + 1)))
+    [refusal] = life.sees(Returned("application/json", b"x" * (MAX_BODY + 1)))
     hint = refusal.message.hint
     assert "`funker call --stream`" in hint
     message = "the answer has 101 bytes, the limit is 100"
     assert refusal == error("payload_too_large", message, hint=hint)
     assert life.state is State.HOLDING
     life = Life(State.RUNNING)
-    assert life.sees(Answered("application/json", b"x" * MAX_BODY)) == [answer(b"x" * MAX_BODY)]
+    assert life.sees(Returned("application/json", b"x" * MAX_BODY)) == [answer(b"x" * MAX_BODY)]
 
 
 def test_a_handler_that_raises_is_reported_when_its_last_output_is_in() -> None:
@@ -441,7 +441,7 @@ def test_the_earlier_of_time_out_and_deadline_kills_the_handler(
     life = Life(State.RUNNING, call=a_call(**fields))
     assert Kill() not in life.waits(after - 0.001)
     assert Kill() in life.waits(0.001)
-    assert life.sees(Answered("application/json", b"3")) == []  # too late
+    assert life.sees(Returned("application/json", b"3")) == []  # too late
     assert life.sees(Died("was killed by SIGKILL", "tail")) == [
         error(code, message, output_tail="tail")
     ]
@@ -488,7 +488,7 @@ def test_in_running_a_caller_that_is_gone_has_some_time_to_come_back() -> None:
     assert life.waits(GONE_S - JUST) == []  # without a peer for signs of life
     assert life.hears(a_call(resend=True), peer=BOB) == [accept(BOB)]
     assert Kill() not in life.waits(2 * GONE_S)
-    assert life.sees(Answered("application/json", b"3"))[0].peer == BOB  # type: ignore[union-attr]
+    assert life.sees(Returned("application/json", b"3"))[0].peer == BOB  # type: ignore[union-attr]
 
 
 def test_in_running_a_caller_that_stays_away_cancels_its_call() -> None:
@@ -514,14 +514,14 @@ def test_a_connection_that_is_gone_after_the_caller_has_come_back_doesnt_matter(
 def test_of_two_callers_with_the_same_id_the_later_gets_the_outcome() -> None:
     life = Life(State.RUNNING)
     assert life.hears(a_call(), peer=BOB) == [accept(BOB)]
-    assert life.sees(Answered("application/json", b"3")) == [answer(peer=BOB)]
+    assert life.sees(Returned("application/json", b"3")) == [answer(peer=BOB)]
 
 
 def test_in_running_sigterm_interrupts_nothing() -> None:
     life = Life(State.RUNNING)
     assert life.sees(Terminate()) == []
     assert life.state is State.RUNNING
-    assert life.sees(Answered("application/json", b"3")) == [answer()]
+    assert life.sees(Returned("application/json", b"3")) == [answer()]
     assert life.sees(Terminate()) == []
     assert life.state is State.HOLDING
     assert life.sees(Died("exited with status 0", "")) == []
@@ -582,7 +582,7 @@ def test_in_holding_an_outcome_that_nobody_acknowledges_is_kept_for_its_time() -
 def test_a_call_sets_how_long_the_replica_keeps_its_outcome() -> None:
     life = Life(State.IDLE)
     life.hears(a_call(keep_ms=100_000))
-    life.sees(Answered("application/json", b"3"))
+    life.sees(Returned("application/json", b"3"))
     life.sees(Died("exited with status 0", ""))
     assert without_beats(life.waits(100 - JUST)) == []
     assert without_beats(life.waits(JUST)) == [Exit(0)]
@@ -591,7 +591,7 @@ def test_a_call_sets_how_long_the_replica_keeps_its_outcome() -> None:
 def test_nobody_needs_the_outcome_of_a_visit_for_long() -> None:
     life = Life(State.IDLE)
     life.hears(a_call(visit=True, keep_ms=100_000))
-    life.sees(Answered("application/json", b"3"))
+    life.sees(Returned("application/json", b"3"))
     life.sees(Died("exited with status 0", ""))
     assert without_beats(life.waits(GONE_S - JUST)) == []
     assert without_beats(life.waits(JUST)) == [Exit(0)]

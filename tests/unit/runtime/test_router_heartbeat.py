@@ -30,7 +30,6 @@ from funker.protocol.messages import (
 from funker_runtime.events import (
     ROUTER,
     Action,
-    Answered,
     Died,
     Event,
     Exit,
@@ -41,6 +40,7 @@ from funker_runtime.events import (
     Received,
     Reconnect,
     Release,
+    Returned,
     RouterConnected,
     Send,
     Start,
@@ -74,7 +74,7 @@ class Life:
             self.waits(ACCEPT_S)
             self.hears(Ack(id=SESSION))
         if state is State.HOLDING:
-            self.sees(Answered("application/json", b"3"))
+            self.sees(Returned("application/json", b"3"))
         assert self.replica.state is state
 
     def sees(self, event: Event) -> list[Action]:
@@ -269,7 +269,7 @@ def test_of_a_short_call_the_router_hears_the_outcome_alone() -> None:
     life.hears(a_call())
     life.waits(ACCEPT_S - JUST)
     answer = Result(id=ID, replica="add.1", times={"run": 2}, body=b"3")
-    assert life.sees(Answered("application/json", b"3")) == [Send(ROUTER, answer)]
+    assert life.sees(Returned("application/json", b"3")) == [Send(ROUTER, answer)]
     assert life.waits(RELEASE_S) == [Release()]
 
 
@@ -312,7 +312,7 @@ def test_a_question_is_answered_with_accept_and_then_with_the_outcome() -> None:
     life = Life(State.RUNNING)
     question = a_call(resend=True, body=None)
     assert life.hears(question) == [Send(ROUTER, Accept(id=ID, replica="add.1"))]
-    life.sees(Answered("application/json", b"3"))
+    life.sees(Returned("application/json", b"3"))
     assert life.hears(question) == [ANSWER]
 
 
@@ -327,7 +327,7 @@ def test_a_router_that_is_gone_doesnt_stop_the_call() -> None:
     life.sees(PeerDisconnected(ROUTER))
     assert Kill() not in life.waits(30)
     assert life.replica.state is State.RUNNING
-    assert life.sees(Answered("application/json", b"3"))[0] == Send(
+    assert life.sees(Returned("application/json", b"3"))[0] == Send(
         ROUTER, Result(id=ID, replica="add.1", times={"run": 30_002}, body=b"3")
     )
     life.sees(PeerDisconnected(ROUTER))
@@ -382,7 +382,7 @@ def test_the_output_of_a_call_follows_the_answer(output: str, told: bool) -> Non
 def test_a_direct_callers_output_is_not_for_the_router() -> None:
     life = Life()
     life.hears(a_call(), peer=ANN)
-    life.sees(Answered("application/json", b"3"))
+    life.sees(Returned("application/json", b"3"))
     assert life.sees(Died("exited with status 0", "hello\n")) == []
 
 
@@ -487,7 +487,7 @@ def test_leaving_doesnt_wait_for_a_router_after_a_long_outage() -> None:
 def test_sigterm_during_a_call_sends_nothing_to_the_caller() -> None:
     life = Life(State.RUNNING)
     assert life.sees(Terminate()) == []
-    assert life.sees(Answered("application/json", b"3")) == [ANSWER]
+    assert life.sees(Returned("application/json", b"3")) == [ANSWER]
 
 
 def test_a_replica_that_leaves_doesnt_join_again() -> None:

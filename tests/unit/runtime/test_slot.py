@@ -30,15 +30,12 @@ from funker.protocol.messages import (
 from funker_runtime.events import (
     ROUTER,
     Action,
-    AdmitAnswer,
-    AnswerBegun,
-    Answered,
-    AnswerPart,
     BodyTaken,
     Died,
     EndStreams,
     Event,
     Exit,
+    ExtendWindow,
     GiveBody,
     Kill,
     Loaded,
@@ -48,6 +45,9 @@ from funker_runtime.events import (
     PoolDied,
     Raised,
     Received,
+    ResultChunk,
+    ResultStreamStarted,
+    Returned,
     RouterConnected,
     Send,
     Start,
@@ -183,7 +183,7 @@ def test_each_free_slot_takes_a_call_and_the_next_call_is_answered_busy() -> Non
 def test_a_call_that_comes_while_the_next_worker_is_on_its_way_starts_with_it() -> None:
     life = Life(1)
     life.runs(ONE)
-    assert life.sees(Answered("application/json", b"3")) == [answer(ONE)]
+    assert life.sees(Returned("application/json", b"3")) == [answer(ONE)]
     assert life.hears(a_call(TWO)) == []
     assert life.hears(a_call(TWO, resend=True)) == []  # neither accepted nor refused yet
     assert life.sees(Died("exited with status 0", "")) == []
@@ -193,7 +193,7 @@ def test_a_call_that_comes_while_the_next_worker_is_on_its_way_starts_with_it() 
 def test_a_call_goes_to_a_waiting_worker_first() -> None:
     life = Life()
     life.runs(ONE)
-    life.sees(Answered("application/json", b"3"))
+    life.sees(Returned("application/json", b"3"))
     assert life.hears(a_call(TWO))[0] == Start(a_call(TWO), 1)
 
 
@@ -202,7 +202,7 @@ def test_each_call_has_a_worker_of_its_own() -> None:
     for number in range(10):
         id = f"{number:032x}"
         assert life.hears(a_call(id)) == [Start(a_call(id), 0), accept(id)]
-        assert life.sees(Answered("application/json", b"3")) == [answer(id)]
+        assert life.sees(Returned("application/json", b"3")) == [answer(id)]
         assert life.sees(*ended()) == []
         assert life.hears(Ack(id=id)) == []
     assert life.state is State.IDLE
@@ -211,12 +211,12 @@ def test_each_call_has_a_worker_of_its_own() -> None:
 def test_outcomes_are_held_beside_other_calls_until_they_are_acknowledged() -> None:
     life = Life(1)
     life.runs(ONE)
-    life.sees(Answered("application/json", b"3"), *ended())
+    life.sees(Returned("application/json", b"3"), *ended())
     life.runs(TWO)
     assert life.hears(a_call(ONE, resend=True, body=None), peer=BOB) == [answer(ONE, BOB)]
     life.hears(Ack(id=ONE))
     assert life.hears(a_call(ONE, resend=True, body=None)) == [lost(ONE)]
-    assert life.sees(Answered("application/json", b"3"), *ended()) == [answer(TWO)]
+    assert life.sees(Returned("application/json", b"3"), *ended()) == [answer(TWO)]
     assert life.waits(HOLD_S) == []
     assert life.hears(a_call(TWO, resend=True, body=None)) == [lost(TWO)]
 
@@ -225,7 +225,7 @@ def test_no_more_outcomes_are_held_than_so_many() -> None:
     life = Life(1)
     for number in range(MAX_HELD):
         life.runs(f"{number:032x}")
-        life.sees(Answered("application/json", b"3"), *ended())
+        life.sees(Returned("application/json", b"3"), *ended())
     one_more = "f" * 32
     assert life.hears(a_call(one_more)) == [busy(one_more)]
     life.hears(Ack(id="0" * 32))
@@ -274,7 +274,7 @@ def test_a_caller_that_is_gone_cancels_its_own_call_only() -> None:
 def test_a_worker_that_has_answered_and_stays_is_killed() -> None:
     life = Life(1)
     life.runs(ONE)
-    life.sees(Answered("application/json", b"3"))
+    life.sees(Returned("application/json", b"3"))
     assert life.waits(DEATH_S - JUST) == []
     assert life.waits(2 * JUST) == [Kill()]
     life.runs(TWO)
@@ -284,10 +284,10 @@ def test_a_worker_that_has_answered_and_stays_is_killed() -> None:
 def test_the_next_worker_isnt_killed_for_the_one_before() -> None:
     life = Life(2)
     life.runs(ONE, TWO)
-    life.sees(Answered("application/json", b"3"))
+    life.sees(Returned("application/json", b"3"))
     life.now += 2 * DEATH_S
     # All this happened earlier, unread: the first slot has another worker already.
-    told = life.sees(Answered("application/json", b"3", slot=1), *ended(), Tick())
+    told = life.sees(Returned("application/json", b"3", slot=1), *ended(), Tick())
     assert Kill(0) not in told
 
 
@@ -297,7 +297,7 @@ def test_the_next_worker_isnt_killed_for_the_one_before() -> None:
 def test_a_call_isnt_accepted_if_no_worker_comes_for_it() -> None:
     life = Life(1)
     life.runs(ONE)
-    life.sees(Answered("application/json", b"3"), Died("exited with status 0", ""))
+    life.sees(Returned("application/json", b"3"), Died("exited with status 0", ""))
     life.runs(TWO)
     assert life.waits(REFILL_S) == [busy(TWO)]
     assert life.hears(a_call(TWO)) == [busy(TWO)]  # nor another call
@@ -323,7 +323,7 @@ def test_a_call_that_waits_for_its_worker_may_end_without_it(
 ) -> None:
     life = Life(1)
     life.runs(ONE)
-    life.sees(Answered("application/json", b"3"))
+    life.sees(Returned("application/json", b"3"))
     patience = 500 if isinstance(then, Tick) else None
     assert life.hears(a_call(TWO, deadline_ms=patience), peer=BOB) == []
     actions = life.sees(then) + life.waits(GONE_S)
@@ -349,14 +349,14 @@ def test_ready_names_the_slots_and_the_held_calls() -> None:
     assert life.sees(Loaded(0, "enforced")) == []
     life.runs(ONE, TWO, peer=ROUTER)
     assert life.hears(Pong(number=0, epoch="e", known=False), peer=ROUTER) == [ready(0, ONE, TWO)]
-    life.sees(Answered("application/json", b"3", 1))
+    life.sees(Returned("application/json", b"3", 1))
     assert life.hears(Pong(number=0, epoch="f"), peer=ROUTER) == [ready(1, ONE, TWO)]
 
 
 def test_a_call_that_waits_for_its_worker_isnt_held_yet() -> None:
     life = Life(1, linked=True)
     life.runs(ONE, peer=ROUTER)
-    life.sees(Answered("application/json", b"3"))
+    life.sees(Returned("application/json", b"3"))
     life.runs(TWO, peer=ROUTER)
     (said,) = life.hears(Pong(number=0, epoch="e", known=False), peer=ROUTER)
     assert (said.message.free, said.message.held) == (0, (ONE,))  # type: ignore[union-attr]
@@ -372,7 +372,7 @@ def test_a_call_of_the_router_is_no_reason_for_a_bye_and_a_direct_one_neither() 
 def test_the_output_of_a_call_follows_the_answer_while_the_next_call_waits() -> None:
     life = Life(1, linked=True)
     life.runs(ONE, peer=ROUTER)
-    life.sees(Answered("application/json", b"3"))
+    life.sees(Returned("application/json", b"3"))
     life.runs(TWO, peer=ROUTER)
     assert life.sees(Died("exited with status 0", "hello\n")) == [
         Send(ROUTER, Output(id=ONE, text="hello\n"))
@@ -389,7 +389,7 @@ def test_after_sigterm_running_calls_end_and_no_more_start() -> None:
     assert life.sees(Terminate()) == [bye(ONE)]
     assert life.hears(a_call(TWO), peer=ROUTER) == [busy(TWO, ROUTER)]
     life.hears(Ack(id=SESSION), peer=ROUTER)
-    assert life.sees(Answered("application/json", b"3")) == [answer(ONE, ROUTER)]
+    assert life.sees(Returned("application/json", b"3")) == [answer(ONE, ROUTER)]
     assert life.state is State.HOLDING
     assert life.hears(Ack(id=ONE), peer=ROUTER) == []
     assert life.sees(Died("exited with status 0", "")) == [Exit(0)]
@@ -398,12 +398,12 @@ def test_after_sigterm_running_calls_end_and_no_more_start() -> None:
 def test_sigterm_lets_a_call_run_that_waits_for_its_worker() -> None:
     life = Life(1)
     life.runs(ONE)
-    life.sees(Answered("application/json", b"3"))
+    life.sees(Returned("application/json", b"3"))
     life.runs(TWO)
     life.sees(Terminate())
     assert life.sees(*ended()) == [Start(a_call(TWO), 0), accept(TWO)]
     life.hears(Ack(id=ONE))
-    life.sees(Answered("application/json", b"3"))
+    life.sees(Returned("application/json", b"3"))
     life.hears(Ack(id=TWO))
     assert life.sees(Died("exited with status 0", "")) == [Exit(0)]
 
@@ -422,7 +422,7 @@ def test_sigterm_ends_an_idle_replica_after_the_acknowledgement() -> None:
 def test_without_a_zygote_the_replica_finishes_its_calls_and_exits_with_1() -> None:
     life = Life(1, linked=True)
     life.runs(ONE, peer=ROUTER)
-    life.sees(Answered("application/json", b"3"))
+    life.sees(Returned("application/json", b"3"))
     life.runs(TWO, peer=ROUTER)
     assert life.sees(PoolDied("was killed by SIGKILL", "")) == [bye(ONE, TWO), busy(TWO, ROUTER)]
     life.hears(Ack(id=SESSION), peer=ROUTER)
@@ -477,7 +477,7 @@ def test_a_replica_never_denies_a_call_that_has_run() -> None:
     """One router acknowledged the outcome, and another asks for the call."""
     life = Life(slots=1)
     life.runs(ONE)
-    life.sees(Answered("application/json", b"3"), Died("exited with status 0", ""), Loaded())
+    life.sees(Returned("application/json", b"3"), Died("exited with status 0", ""), Loaded())
     life.hears(Ack(id=ONE))
     assert life.hears(a_call(ONE, resend=True, body=None), peer=BOB) == [lost(ONE, BOB)]
     assert life.hears(a_call(ONE), peer=BOB) == [lost(ONE, BOB)]
@@ -488,7 +488,7 @@ def test_a_replica_remembers_the_last_calls() -> None:
     ids = [f"{number:032x}" for number in range(REMEMBERED + 1)]
     for id in ids:
         life.runs(id)
-        life.sees(Answered("application/json", b"3"), Died("exited with status 0", ""), Loaded())
+        life.sees(Returned("application/json", b"3"), Died("exited with status 0", ""), Loaded())
         life.hears(Ack(id=id))
     answers = [life.hears(a_call(id, resend=True, body=None)) for id in (ids[0], ids[1])]
     ((denied,), (given_up,)) = answers
@@ -504,37 +504,37 @@ def streaming(**fields: Any) -> Life:
     """The call has streamed three bytes, with room for ten."""
     life = Life()
     life.hears(a_call(ONE, stream=10, **fields))
-    assert life.sees(AnswerBegun("text/plain")) == [AdmitAnswer(10)]
+    assert life.sees(ResultStreamStarted("text/plain")) == [ExtendWindow(10)]
     first = Part(id=ONE, content_type="text/plain", replica="add.1", body=b"abc")
-    assert life.sees(AnswerPart(b"abc")) == [Send(ANN, first)]
+    assert life.sees(ResultChunk(b"abc")) == [Send(ANN, first)]
     return life
 
 
 def test_a_streamed_answer_ends_with_its_length() -> None:
     life = streaming()
-    assert life.sees(AnswerPart(b"d")) == [Send(ANN, Part(id=ONE, at=3, body=b"d"))]
+    assert life.sees(ResultChunk(b"d")) == [Send(ANN, Part(id=ONE, at=3, body=b"d"))]
     result = Result(id=ONE, replica="add.1", times={"run": 0}, end=4, body=b"")
-    told = life.sees(Answered("application/json", b""))
+    told = life.sees(Returned("application/json", b""))
     assert told == [EndStreams(), Send(ANN, result)]
 
 
 def test_more_is_admitted_as_the_caller_takes_it() -> None:
     life = streaming()
-    assert life.hears(More(id=ONE, seen=3, room=20)) == [AdmitAnswer(20)]
+    assert life.hears(More(id=ONE, seen=3, room=20)) == [ExtendWindow(20)]
     assert life.hears(More(id=ONE, seen=3, room=20)) == []
     assert life.hears(More(id=TWO, room=20)) == [], "of a call that isn't here"
 
 
 def test_a_repeated_call_gets_all_messages_again_and_starts_nothing() -> None:
     life = streaming()
-    life.sees(AnswerPart(b"d"))
+    life.sees(ResultChunk(b"d"))
     life.hears(More(id=ONE, seen=3, room=10))
     again = a_call(ONE, resend=True, stream=10, seen=3)
     assert life.hears(again, peer=BOB) == [
         accept(ONE, BOB),
         Send(BOB, Part(id=ONE, at=3, body=b"d")),
     ]
-    life.sees(Answered("application/json", b""))
+    life.sees(Returned("application/json", b""))
     part, result = life.hears(More(id=ONE, seen=3, room=10, again=True), peer=BOB)
     assert part == Send(BOB, Part(id=ONE, at=3, body=b"d"))
     assert isinstance(result, Send)
@@ -545,7 +545,7 @@ def test_the_time_out_is_for_the_next_part_and_the_deadline_for_the_first() -> N
     life = streaming(deadline_ms=30_000)
     for _ in range(5):
         assert life.waits(59) == []
-        life.sees(AnswerPart(b"x"))
+        life.sees(ResultChunk(b"x"))
     assert life.waits(59) == []
     assert life.waits(1) == [Kill(0)]
     (_, told) = life.sees(Died("was killed by SIGKILL", ""))
@@ -558,13 +558,13 @@ def test_a_whole_answer_may_take_any_time() -> None:
     life = streaming()
     while life.now < 1000 + 2 * MAX_STREAM_S:
         assert life.waits(59) == []
-        life.sees(AnswerPart(b""))
+        life.sees(ResultChunk(b""))
 
 
 def test_a_caller_that_reads_nothing_is_given_up_after_the_holding_time() -> None:
     life = Life()
     life.hears(a_call(ONE, stream=3, timeout_ms=1000))
-    life.sees(AnswerBegun("text/plain"), AnswerPart(b"abc"))
+    life.sees(ResultStreamStarted("text/plain"), ResultChunk(b"abc"))
     assert life.waits(HOLD_S - 1) == []
     assert life.waits(1) == [Kill(0)]
     told = life.sees(Died("was killed by SIGKILL", ""))[-1]
@@ -590,4 +590,4 @@ def test_a_large_body_is_asked_for_and_given_to_the_worker() -> None:
 def test_a_worker_is_killed_for_streaming_without_a_request() -> None:
     life = Life()
     life.hears(a_call(ONE))
-    assert life.sees(AnswerBegun("text/plain")) == [Kill(0)]
+    assert life.sees(ResultStreamStarted("text/plain")) == [Kill(0)]

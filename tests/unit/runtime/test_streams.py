@@ -8,15 +8,15 @@ import pytest
 import zmq
 
 from funker_runtime import streams as front_streams
-from funker_runtime.events import AnswerPart
-from funker_runtime.streams import READ, AnswerStreams
+from funker_runtime.events import ResultChunk
+from funker_runtime.streams import READ, ResultStreams
 
 
 @pytest.fixture
 def worker():
     """The worker's end of the answer in slot 3, and the front's streams."""
     ours, fronts = socket.socketpair()
-    streams = AnswerStreams(zmq.Poller())
+    streams = ResultStreams(zmq.Poller())
     streams.begin(3, fronts.detach())
     yield ours, streams
     ours.close()
@@ -28,7 +28,7 @@ def test_the_front_reads_what_a_dead_worker_has_left(worker, monkeypatch):
     ours, streams = worker
     streams.admit(3, 10 * READ)
     ours.sendall(b"first")
-    assert streams.events() == [AnswerPart(b"first", 3)]
+    assert streams.events() == [ResultChunk(b"first", 3)]
     data = b"x" * (READ + 10)
     ours.sendall(data)
     ours.close()
@@ -42,5 +42,5 @@ def test_the_front_reads_only_as_far_as_the_caller_has_room(worker):
     ours.sendall(b"abcdef")
     assert list(streams.rest(3)) == []
     streams.admit(3, 4)
-    assert list(streams.rest(3)) == [AnswerPart(b"abcd", 3)]
+    assert list(streams.rest(3)) == [ResultChunk(b"abcd", 3)]
     assert list(streams.rest(4)) == []

@@ -200,7 +200,7 @@ class GatewayProcess(ServingProcess):
         self._socket: socket.socket | None = None
         self._questions: socket.socket | None = None
 
-    def answer_caddy(self) -> str:
+    def open_caddy_query_socket(self) -> str:
         """Open the socket for Caddy's on-demand TLS queries to the gateway. Return its address."""
         listener = self._questions = socket.create_server(("127.0.0.1", 0))
         variables = {

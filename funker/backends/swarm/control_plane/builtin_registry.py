@@ -61,7 +61,7 @@ def up(engine: Engine, base: str, before: Sequence[Service]) -> list[str]:
         services = components.parts(engine)
         for component in PARTS:
             readiness.started(engine, services[component])
-        _wait_until_it_answers(engine)
+        _wait_until_ready(engine)
     return lines
 
 
@@ -90,7 +90,7 @@ def _placement(engine: Engine, current: Service | None) -> str:
     return f"node.id=={engine.api.info()['Swarm']['NodeID']}"
 
 
-def _wait_until_it_answers(engine: Engine) -> None:
+def _wait_until_ready(engine: Engine) -> None:
     announce("waiting for the registry to respond")
     deadline = time.monotonic() + _PATIENCE
     while True:

@@ -113,7 +113,7 @@ def works(engine: Engine, service: Service, *, since: float) -> bool:
             age = status.snapshot_age_s if status else None
             return age is not None and age < elapsed
         case "jobs":
-            return jobs_answer(engine, _JOBS_CHECK_S)
+            return job_service_responds(engine, _JOBS_CHECK_S)
         case _:
             return True
 
@@ -143,7 +143,7 @@ def all_gateways(engine: Engine) -> None:
             time.sleep(POLL)
 
 
-def jobs_answer(engine: Engine, timeout_s: float) -> bool:
+def job_service_responds(engine: Engine, timeout_s: float) -> bool:
     """Return whether the job service responds within the timeout."""
     deadline = time.monotonic() + timeout_s
     while (remaining := deadline - time.monotonic()) > 0:

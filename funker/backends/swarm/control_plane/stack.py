@@ -132,7 +132,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
             readiness.wait(engine, but=[*unneeded, "jobs"] if are_jobs_blocked else unneeded)
         lines += _remove_caddy(engine, before, specs)
         _keep(engine, settings)
-        if not readiness.jobs_answer(engine, _BRIEFLY_S if are_jobs_blocked else _JOBS_S):
+        if not readiness.job_service_responds(engine, _BRIEFLY_S if are_jobs_blocked else _JOBS_S):
             raise jobs_node.problem(engine) or readiness.silent_jobs(engine)
         readiness.all_gateways(engine)
     lines += auth.changes

@@ -19,11 +19,11 @@ from funker.backends.errors import NoController
 from funker.client.transport.base import BlockingTransport
 from funker.client.transport.direct_call import patience
 from funker.client.transport.router_session import (
-    AnswerRead,
     Asked,
     BodyRead,
     CancelAsked,
     Event,
+    ResultRead,
     Submitted,
 )
 from funker.protocol.errors import ProtocolError, RouterUnavailable
@@ -47,7 +47,7 @@ from funker.rpc.relay import Unpacker, pack
 #: How long after a call's deadline to keep waiting for its outcome from the relay.
 _PATIENCE = 5.0
 #: Timeout for the reply to a PING or QUERY. A busy engine can be slow to start the relay.
-_ANSWER_PATIENCE = 30.0
+_REPLY_TIMEOUT_S = 30.0
 #: How long the relay gets to cancel its calls and exit once its stdin is closed.
 _LEAVE = 3.0
 #: How much of the end of the relay's stderr is included in errors.
@@ -116,9 +116,9 @@ class RelayClient(BlockingTransport):
             case Submitted(call) if not call.upload or call.firm:
                 return patience(call) + _PATIENCE
             case Asked(query):
-                return _ANSWER_PATIENCE + query.wait_ms / 1000
+                return _REPLY_TIMEOUT_S + query.wait_ms / 1000
             case Ping():
-                return _ANSWER_PATIENCE
+                return _REPLY_TIMEOUT_S
         return super()._patience_s(event)
 
     def _tell(self, event: Event | Ping) -> None:
@@ -129,7 +129,7 @@ class RelayClient(BlockingTransport):
                 self._send(id, Cancel(id=id))
             case BodyRead(id, data, last):
                 self._send(id, Part(id=id, last=last, body=data))
-            case AnswerRead(id, window):
+            case ResultRead(id, window):
                 self._send(id, More(id=id, room=window))
             case Asked(query):
                 self._send(query.number, query)

@@ -15,7 +15,7 @@ from funker.cli.call_body import NOTHING
 from funker.cli.commands.call import payload, transport
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, as_json, as_yaml, columns_of, render, render_one
-from funker.cli.views.results import print_answer
+from funker.cli.views.results import print_result
 from funker.client import jobs_api
 from funker.client.builtin_request import BuiltinRequest
 from funker.protocol.errors import FunctionError
@@ -286,7 +286,7 @@ def result(
     value = job.result(seconds)
     is_text = isinstance(value, str)  # printed as `funker call` prints a text response
     content_type, body = (TEXT, value.encode()) if is_text else encode_value(value)
-    print_answer(body, content_type, output_format)
+    print_result(body, content_type, output_format)
 
 
 @app.command()

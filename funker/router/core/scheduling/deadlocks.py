@@ -66,7 +66,7 @@ class Chains(NamedTuple):
         while call is not None and call.id not in chain:
             chain[call.id] = call
             children = self.made.get(call.id, {}).values() if call.phase in _IN_SLOT else ()
-            call = next((child for child in children if child.phase is not Phase.ANSWERED), None)
+            call = next((child for child in children if child.phase is not Phase.COMPLETED), None)
         return list(chain.values())
 
 

@@ -19,7 +19,7 @@ class Handout(NamedTuple):
 
     peer: bytes
     at: float
-    answered: bool = False
+    completed: bool = False
 
 
 #: No replica holds the call.
@@ -37,7 +37,7 @@ class Handouts(Protocol):
         before that time may be incomplete, and aren't used.
         """
 
-    def is_answered(self, id: str) -> bool:
+    def is_completed(self, id: str) -> bool:
         """Return whether the previous router is known to have forwarded a one-shot's outcome."""
 
 
@@ -45,5 +45,5 @@ class Unrecorded:
     def find(self, routers: Mapping[str, int], id: str, after: float) -> Handout | None:  # noqa: ARG002
         return None if routers else NOT_HANDED_OUT
 
-    def is_answered(self, id: str) -> bool:  # noqa: ARG002
+    def is_completed(self, id: str) -> bool:  # noqa: ARG002
         return False

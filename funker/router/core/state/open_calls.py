@@ -34,7 +34,7 @@ class Phase(Enum):
     SENT = "sent"
     ASKED = "asked"
     RUNNING = "running"
-    ANSWERED = "answered"
+    COMPLETED = "answered"
 
     __hash__ = object.__hash__  # Enum's own hash is slow Python code
 

@@ -18,9 +18,9 @@ from funker.router.core.long_polls import WAIT_S, Question
 #: Approximate limit on the total size of the buffered rows.
 BYTES = 32 << 20
 #: Approximate limit on the size of one reply.
-ANSWER_BYTES = 256 << 10
+MAX_REPLY_BYTES = 256 << 10
 #: Maximum number of rows in one reply.
-ANSWER_ROWS = 256
+MAX_REPLY_ROWS = 256
 #: New rows are held back for one to two of these intervals, so that a call's output can arrive.
 SETTLE_S = 0.5
 #: Maximum number of pending long polls. Further queries get an immediate reply.
@@ -92,7 +92,7 @@ class Handover:
         self._questions.append(Question(peer, query, deadline))
         return True
 
-    def answerable(self, now: float) -> list[Question]:
+    def pop_ready(self, now: float) -> list[Question]:
         """Remove and return the queries due for a reply. Call this every `SETTLE_INTERVAL_S`."""
         end = self._first + len(self._rows)
         self._settled = end if self.is_ending else self._settling
@@ -105,18 +105,18 @@ class Handover:
         self._questions = [poll for poll in self._questions if poll.until > now]
         return ready
 
-    def answer(self, *, at_once: bool = False) -> tuple[dict[str, object], int]:
+    def next_batch(self, *, at_once: bool = False) -> tuple[dict[str, object], int]:
         """Return a reply body with the oldest rows, and the sequence number of its last row.
 
         `at_once` means that the client doesn't wait for rows to settle.
         """
         rows = []
         size = 0
-        for row in islice(self._rows, min(self._settled - self._first, ANSWER_ROWS)):
+        for row in islice(self._rows, min(self._settled - self._first, MAX_REPLY_ROWS)):
             rows.append(row.values())
             row.is_told = True
             size += row.size
-            if size > ANSWER_BYTES:
+            if size > MAX_REPLY_BYTES:
                 break
         body = {
             "dropped": self.dropped,

@@ -65,7 +65,7 @@ class RawContents(NamedTuple):
     query: str
     body: bytes
     body_type: str
-    answer: bytes = b""
+    result: bytes = b""
     traceback: str = ""
 
 
@@ -76,7 +76,7 @@ class ContentsRow(Row):
         self.record = record
         self.header = header
         self.contents = sample
-        size = len(sample.body) + len(sample.answer) + len(sample.traceback)
+        size = len(sample.body) + len(sample.result) + len(sample.traceback)
         super().__init__(at, _ENTRY + size)
 
     def values(self) -> CallContents:
@@ -89,8 +89,8 @@ class ContentsRow(Row):
             raw.query,
             beginning(raw.body),
             raw.body_type,
-            beginning(raw.answer),
-            str(header.get("content_type", JSON)) if raw.answer else "",
+            beginning(raw.result),
+            str(header.get("content_type", JSON)) if raw.result else "",
             middle_cut(raw.traceback),
         )
 

@@ -18,7 +18,7 @@ from funker.protocol.messages import BYTES, JSON, TEXT, media_type
 from funker.util import fast_json
 from funker_runtime.codec.errors import TooLarge, permanent
 from funker_runtime.codec.json_body import is_json
-from funker_runtime.codec.results import BYTES_LIKE, Answer, check, text_type
+from funker_runtime.codec.results import BYTES_LIKE, EncodedResult, check, text_type
 from funker_runtime.codec.stream_cancel import await_stop
 
 #: Content types with one JSON value per line.
@@ -61,16 +61,16 @@ class Delivery:
                 await asyncio.get_running_loop().sock_sendall(out, framed(piece))
         return self._keeps(chunk)
 
-    def end(self) -> Answer:
+    def end(self) -> EncodedResult:
         """Wait until the main process has read all chunks. Return the head and buffered body."""
         if self._socket is not None:
             self._socket.setblocking(True)
             with contextlib.suppress(OSError), self._socket:
                 self._socket.shutdown(socket.SHUT_WR)
                 self._socket.recv(1)
-        return self._remaining_answer()
+        return self._final_result()
 
-    async def ended(self) -> Answer:
+    async def ended(self) -> EncodedResult:
         """Like `end`, but for an event loop."""
         if self._socket is not None:
             import asyncio
@@ -78,7 +78,7 @@ class Delivery:
             with contextlib.suppress(OSError), self._socket:
                 self._socket.shutdown(socket.SHUT_WR)
                 await asyncio.get_running_loop().sock_recv(self._socket, 1)
-        return self._remaining_answer()
+        return self._final_result()
 
     def _pieces(self, chunk: bytes) -> list[bytes]:
         """Split text or bytes to the maximum body size. Raises `TooLarge` for a large JSON item."""
@@ -111,7 +111,7 @@ class Delivery:
         # A streamed result has no limit on its total size.
         return self._size <= self._max_body
 
-    def _remaining_answer(self) -> Answer:
+    def _final_result(self) -> EncodedResult:
         if self._head.get("items") and self._socket is None:
             return self._head, b"[%s]" % b",".join(self._parts)
         return self._head, b"".join(self._parts)
@@ -168,7 +168,7 @@ class _PartEncoder:
             self._head["items"] = True
 
 
-def deliver(chunks: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any]) -> Answer:
+def deliver(chunks: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any]) -> EncodedResult:
     """Send a result's chunks as the handler produces them. Raises the handler's exceptions."""
     encoder = _PartEncoder(call, head, chunks)
     writer = encoder.delivery
@@ -189,7 +189,7 @@ def deliver(chunks: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any]
 
 async def deliver_async(
     chunks: Iterator[Any] | AsyncIterator[Any], head: dict[str, Any], call: Mapping[str, Any]
-) -> Answer:
+) -> EncodedResult:
     """Like `stream`, but for an event loop."""
     encoder = _PartEncoder(call, head, chunks)
     writer = encoder.delivery

@@ -30,7 +30,7 @@ _BEGINNING = 256
 BYTES_LIKE = (bytes, bytearray, memoryview)
 
 #: A result's head (`content_type`, and optionally `http` with status and headers) and its body.
-Answer = tuple[dict[str, Any], bytes]
+EncodedResult = tuple[dict[str, Any], bytes]
 
 
 def encode(result: object) -> tuple[dict[str, Any], Any]:

@@ -16,8 +16,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from funker.util import fast_json
-from funker_runtime.codec.results import Answer
-from funker_runtime.handlers.javascript_handler import JavaScript, answer_or_error
+from funker_runtime.codec.results import EncodedResult
+from funker_runtime.handlers.javascript_handler import JavaScript, result_or_error
 from funker_runtime.invocation import output_by_call
 
 #: Maximum size of a message without its body. Generous, because exceeding it fails all calls.
@@ -52,23 +52,23 @@ class SharedJavaScript(JavaScript):
         self._reading.add_done_callback(lambda _: loop.call_later(_TOLD_S, self.mirror_end))
         loop.call_later(_REST_S, self.mirror_end)
 
-    async def respond(self, call: Mapping[str, Any], body: bytes) -> Answer:
+    async def respond(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Raises `ForeignError` for the handler's error."""
         call_number = next(self._numbers)
         replies = _Replies()
         self._waiting[call_number] = replies, output_by_call.current.get()
         try:
-            return await self._answer(call, body, call_number, replies)
+            return await self._run_call(call, body, call_number, replies)
         finally:
             del self._waiting[call_number]
 
-    async def _answer(
+    async def _run_call(
         self, call: Mapping[str, Any], body: bytes, call_number: int, replies: _Replies
-    ) -> Answer:
+    ) -> EncodedResult:
         self._write({"call": self.call_message(call, body), "id": call_number}, body)
         message, data = await self._next(call_number, replies)
         if "part" not in message:
-            return answer_or_error(message, data)
+            return result_or_error(message, data)
         from funker_runtime.codec.result_stream import Delivery
 
         writer = Delivery(call, message["part"])
@@ -80,7 +80,7 @@ class SharedJavaScript(JavaScript):
                 raise
             message, data = await self._next(call_number, replies)
         result = await writer.ended()
-        return result if "ended" in message else answer_or_error(message, data)
+        return result if "ended" in message else result_or_error(message, data)
 
     async def _next(self, call_number: int, replies: _Replies) -> tuple[dict[str, Any], bytes]:
         """Return the next message for a call. If cancelled, stop the call first."""

@@ -36,7 +36,7 @@ from funker_runtime.codec.arguments import FORM, MULTIPART, argument
 from funker_runtime.codec.errors import ForeignError
 from funker_runtime.codec.json_body import is_json
 from funker_runtime.codec.parameters import Parameters
-from funker_runtime.codec.results import Answer
+from funker_runtime.codec.results import EncodedResult
 from funker_runtime.handlers.child_process import CompanionProcess
 from funker_runtime.handlers.command import executable
 from funker_runtime.sdk.http import Headers, request_of
@@ -79,12 +79,12 @@ class JavaScript(CompanionProcess):
             raise ForeignError(message["failed"])
         self._is_loaded = True
 
-    def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
+    def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Raises `ForeignError` for the handler's error."""
         self._send({"call": self.call_message(call, body)}, body)
         message, data = self._receive()
         if "part" not in message:
-            return answer_or_error(message, data)
+            return result_or_error(message, data)
         from funker_runtime.codec.result_stream import Delivery
 
         writer = Delivery(call, message["part"])
@@ -92,7 +92,7 @@ class JavaScript(CompanionProcess):
             self._send({"more": writer.write(data)})
             message, data = self._receive()
         result = writer.end()
-        return result if "ended" in message else answer_or_error(message, data)
+        return result if "ended" in message else result_or_error(message, data)
 
     def call_message(self, call: Mapping[str, Any], body: bytes) -> dict[str, Any]:
         argument_spec: dict[str, Any] = {"json": True}
@@ -148,7 +148,7 @@ class JavaScript(CompanionProcess):
             os.waitpid(self._pid, 0)
 
 
-def answer_or_error(message: dict[str, Any], body: bytes) -> Answer:
+def result_or_error(message: dict[str, Any], body: bytes) -> EncodedResult:
     """Return the result in a final message. Raises `ForeignError` if it reports an error."""
     if "error" in message:
         raise ForeignError(message["error"])

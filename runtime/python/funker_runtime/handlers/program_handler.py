@@ -47,7 +47,7 @@ from funker.protocol.messages import BYTES, JSON
 from funker_runtime import linux
 from funker_runtime.codec import cgi
 from funker_runtime.codec.errors import permanent
-from funker_runtime.codec.results import Answer, guess_type, type_of_beginning
+from funker_runtime.codec.results import EncodedResult, guess_type, type_of_beginning
 from funker_runtime.handlers.command import executable, located
 from funker_runtime.handlers.loader import HandlerError
 from funker_runtime.invocation.handler import RawHandler
@@ -110,7 +110,7 @@ class Program(RawHandler):
             child_stdin, stdin = os.pipe()
             self._waiting = self._spawn(child_stdin, {}, stdin)
 
-    def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
+    def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Raises `ExitStatus` or `NotStarted`. A program's fatal signal also kills this worker."""
         if self._takes_json and "source" not in call:
             call, body = _as_json(call, body)

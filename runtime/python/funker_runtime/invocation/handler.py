@@ -10,7 +10,7 @@ from funker.protocol.messages import JSON, PAUSE
 from funker_runtime.codec.arguments import argument, is_form
 from funker_runtime.codec.json_body import from_json
 from funker_runtime.codec.parameters import Parameters, parameters_of
-from funker_runtime.codec.results import Answer, encode
+from funker_runtime.codec.results import EncodedResult, encode
 
 if TYPE_CHECKING:
     import socket
@@ -59,11 +59,11 @@ class RawHandler:
         """Return the peak memory of the handler's subprocess, in bytes."""
         return 0
 
-    def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
+    def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Run a call and return its result. Raises the function's error."""
         raise NotImplementedError
 
-    async def respond(self, call: Mapping[str, Any], body: bytes) -> Answer:
+    async def respond(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Like `handle`, but concurrently with other calls."""
         raise NotImplementedError
 
@@ -71,11 +71,11 @@ class RawHandler:
 class CallableHandler(RawHandler):
     """Base class for Python functions that take more than plain arguments."""
 
-    def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
-        return to_answer(self.run(call, body), call)
+    def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
+        return to_result(self.run(call, body), call)
 
-    async def respond(self, call: Mapping[str, Any], body: bytes) -> Answer:
-        return await to_answer_async(self.run(call, body), call)
+    async def respond(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
+        return await to_result_async(self.run(call, body), call)
 
     def run(self, call: Mapping[str, Any], body: bytes) -> Any:
         """Call the function."""
@@ -107,7 +107,7 @@ class Paused(BaseException):
     """Unwinds a suspended job's handler in a long-lived process. Catching it has no effect."""
 
 
-def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> Answer:
+def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedResult:
     """Run the handler on a call's body. A coroutine is run to completion.
 
     `call` is the call's header. It must have `content_type`, and `http` for an HTTP request. Raises
@@ -121,17 +121,17 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> Answer:
     job = call_context.begin(call)
     try:
         if isinstance(handler, RawHandler):
-            result = handler.answer(call, body)
+            result = handler.handle(call, body)
         else:
-            result = to_answer(_call_function(handler, call, body), call)
+            result = to_result(_call_function(handler, call, body), call)
     except BaseException as error:
-        if isinstance(error, KeyboardInterrupt) or (paused := pause_answer(job)) is None:
+        if isinstance(error, KeyboardInterrupt) or (paused := pause_result(job)) is None:
             raise
         return paused
-    return result if job is None else pause_answer(job) or result
+    return result if job is None else pause_result(job) or result
 
 
-async def respond(handler: Handler, call: Mapping[str, Any], body: bytes) -> Answer:
+async def respond(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedResult:
     """Like `invoke`, for a handler that `is_async`."""
     if "source" in call and not _reads_stream(handler, call):
         import asyncio
@@ -144,15 +144,15 @@ async def respond(handler: Handler, call: Mapping[str, Any], body: bytes) -> Ans
         if isinstance(handler, RawHandler):
             result = await handler.respond(call, body)
         else:
-            result = await to_answer_async(_call_function(handler, call, body), call)
+            result = await to_result_async(_call_function(handler, call, body), call)
     except BaseException:
-        if (paused := pause_answer(job)) is None:
+        if (paused := pause_result(job)) is None:
             raise
         return paused
-    return pause_answer(job) or result
+    return pause_result(job) or result
 
 
-def pause_answer(job: call_context.RunningJob | None) -> Answer | None:
+def pause_result(job: call_context.RunningJob | None) -> EncodedResult | None:
     """Return the result of a suspended job, which overrides whatever its handler returns or raises.
 
     Returns None for all other calls.
@@ -185,7 +185,7 @@ def _call_function(handler: Callable[..., Any], call: Mapping[str, Any], body: b
     return handler(**value) if isinstance(value, dict) else handler(value)
 
 
-def to_answer(returned: Any, call: Mapping[str, Any]) -> Answer:
+def to_result(returned: Any, call: Mapping[str, Any]) -> EncodedResult:
     """Encode a handler's return value, awaiting it first if needed. Raises `TypeError`."""
     if not hasattr(returned, "__await__"):
         head, body = encode(returned)
@@ -197,10 +197,10 @@ def to_answer(returned: Any, call: Mapping[str, Any]) -> Answer:
             return result_stream.deliver(body, head, call)
     from funker_runtime.invocation import event_loop
 
-    return event_loop.finish(to_answer_async(returned, call))
+    return event_loop.finish(to_result_async(returned, call))
 
 
-async def to_answer_async(returned: Any, call: Mapping[str, Any]) -> Answer:
+async def to_result_async(returned: Any, call: Mapping[str, Any]) -> EncodedResult:
     """Like `to_answer`, in the running event loop."""
     head, body = encode(await returned if hasattr(returned, "__await__") else returned)
     if type(body) is bytes:

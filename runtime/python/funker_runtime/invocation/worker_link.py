@@ -15,7 +15,7 @@ from funker.protocol.messages import Call
 from funker.util import fast_json
 from funker_runtime import linux
 from funker_runtime.codec import error_report
-from funker_runtime.codec.results import Answer, check
+from funker_runtime.codec.results import EncodedResult, check
 
 #: Maximum size of a message. A SEQPACKET message must fit the socket buffer (about 200 KiB).
 MAX_CONTROL = 96 * 1024
@@ -115,7 +115,7 @@ def call_header(call: Call) -> dict[str, Any]:
     return header
 
 
-def answer_message(result: Answer, max_body: int) -> tuple[dict[str, Any], bytes | None]:
+def result_message(result: EncodedResult, max_body: int) -> tuple[dict[str, Any], bytes | None]:
     """Return the message for a result, and its body unless that is too large.
 
     Raises `ValueError` for an invalid status or header.

@@ -117,10 +117,10 @@ class _Calls:
         """Acknowledge a stop. Without this, the main process considers this process hung."""
         worker_link.send(self._link, {"slot": message["slot"], "heard": message["stop"]})
 
-    def _answered(self, call: dict[str, Any], body: bytes | None) -> Outcome:
+    def _invoke(self, call: dict[str, Any], body: bytes | None) -> Outcome:
         try:
             result = invoke(self._function, call, worker_link.require_body(body))
-            return worker_link.answer_message(result, self._max_body)
+            return worker_link.result_message(result, self._max_body)
         except Exception as error:  # noqa: BLE001 - a handler can raise anything
             return {"error": error_report.describe(error)}, None
 
@@ -154,7 +154,7 @@ class OneByOne(_Calls):
         cpu_start = worker.computed()
         try:
             self._running = call["id"]
-            outcome, result_body = self._answered(call, body)
+            outcome, result_body = self._invoke(call, body)
             self._running = ""
         except Stopped:
             outcome = {"stopped": True}
@@ -243,7 +243,7 @@ class Threads(_Calls):
 
     def _outcome(self, call: dict[str, Any], body: bytes | None) -> Outcome:
         try:
-            return self._answered(call, body)
+            return self._invoke(call, body)
         except Stopped:
             raise
         except BaseException as error:  # noqa: BLE001 - sys.exit() ends only this call
@@ -321,7 +321,7 @@ class Loop(_Calls):
     async def _outcome(self, call: dict[str, Any], body: bytes | None) -> Outcome:
         try:
             result = await respond(self._function, call, worker_link.require_body(body))
-            return worker_link.answer_message(result, self._max_body)
+            return worker_link.result_message(result, self._max_body)
         except asyncio.CancelledError as error:
             if _is_stopped():
                 raise

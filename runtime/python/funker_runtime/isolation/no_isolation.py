@@ -34,12 +34,12 @@ import zmq
 from funker.protocol.messages import text_of_end
 from funker_runtime import linux
 from funker_runtime.events import (
-    AnswerBegun,
-    Answered,
     Died,
     Event,
     Loaded,
     PoolDied,
+    ResultStreamStarted,
+    Returned,
     SharedProcessCrashed,
 )
 from funker_runtime.invocation import worker_link
@@ -232,7 +232,7 @@ class NoIsolation:
         running = process.calls[slot]
         if "begun" in message:
             started = event_from(message, body, slot, self._log.note)
-            assert type(started) is AnswerBegun
+            assert type(started) is ResultStreamStarted
             if running.is_given_up:
                 os.close(started.source)
             else:
@@ -243,7 +243,7 @@ class NoIsolation:
             log_message = functools.partial(self._log.note, call=running.id, after=after)
             event = event_from(message, body, slot, log_message)
             events.append(event)
-            running.is_answered = isinstance(event, Answered)
+            running.has_result = isinstance(event, Returned)
         if running.output is not None:
             self._log.run_in_thread(running.output.end)
         elif self._slots == 1 and not process.output.is_quiet():
@@ -280,7 +280,7 @@ class NoIsolation:
         if self._slots == 1:
             process.output.clear()
         if not running.is_given_up:
-            if tail or not running.is_answered or running.stopped_at < NEVER:
+            if tail or not running.has_result or running.stopped_at < NEVER:
                 events.append(Died("was stopped", tail, slot))
             self._fill(slot, events)
         else:

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 import zmq
 
 from funker_runtime import linux
-from funker_runtime.events import AnswerBegun, Died, Event, Loaded, PoolDied
+from funker_runtime.events import Died, Event, Loaded, PoolDied, ResultStreamStarted
 from funker_runtime.invocation import worker_link
 from funker_runtime.isolation.worker_events import (
     OUTPUT_S,
@@ -210,7 +210,7 @@ class ProcessIsolation:
                 return False
             assert slot_worker.output is not None
             events.append(event_from(message, body, slot_worker.number, slot_worker.output.note))
-            if type(events[-1]) is AnswerBegun:
+            if type(events[-1]) is ResultStreamStarted:
                 return True
         except BlockingIOError:
             return False

@@ -20,8 +20,15 @@ NEVER = float("inf")
 
 class RunningCall:
     __slots__ = (
-        "id", "is_answered", "is_given_up", "is_heard", "output", "started_at", "stop_by",
-        "stopped_at", "tail",
+        "has_result",
+        "id",
+        "is_given_up",
+        "is_heard",
+        "output",
+        "started_at",
+        "stop_by",
+        "stopped_at",
+        "tail",
     )  # fmt: skip
 
     def __init__(self, id: str, started_at: float) -> None:
@@ -37,7 +44,7 @@ class RunningCall:
         self.is_heard = False
         #: Whether the call has ended for its caller, although the handler may still be running.
         self.is_given_up = False
-        self.is_answered = False
+        self.has_result = False
 
 
 class SharedProcess:

@@ -32,9 +32,9 @@ from funker_runtime import linux
 from funker_runtime.codec import error_report
 from funker_runtime.invocation.handler import Handler, RawHandler, invoke
 from funker_runtime.invocation.worker_link import (
-    answer_message,
     receive,
     require_body,
+    result_message,
     send,
     send_outcome,
 )
@@ -132,7 +132,7 @@ def run_call(
     try:
         if not rehearsal and "funker_runtime.sdk.hooks" in sys.modules:
             sys.modules["funker_runtime.sdk.hooks"].run()
-        outcome, result_body = answer_message(
+        outcome, result_body = result_message(
             invoke(function, message["call"], require_body(body)), max_body
         )
     except Exception as error:  # noqa: BLE001 - a handler can raise anything

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from funker_runtime.codec import results
-from funker_runtime.events import AnswerBegun, Answered, Event, LoadFailed, Raised
+from funker_runtime.events import Event, LoadFailed, Raised, ResultStreamStarted, Returned
 
 #: How long to wait for a dead worker's last output. Bounded because the log may be blocked.
 OUTPUT_S = 0.2
@@ -40,7 +40,7 @@ def event_from(
             if body is None:  # no descriptor was available to receive the body
                 raise ValueError("a worker's result was lost: this process has too many open files")
             items = head.get("items") is True
-            return Answered(content_type, body, slot, 0, head.get("http"), items, process)
+            return Returned(content_type, body, slot, 0, head.get("http"), items, process)
     elif type(head := message.get("begun")) is dict:
         if type(content_type := head.get("content_type")) is str and len(content_type) < 1024:
             results.check(head)
@@ -50,9 +50,9 @@ def event_from(
                 os.close(source)
                 raise ValueError("a worker streams its result, but sent a file instead of a socket")
             has_items = head.get("items") is True
-            return AnswerBegun(content_type, slot, head.get("http"), has_items, source)
+            return ResultStreamStarted(content_type, slot, head.get("http"), has_items, source)
     elif type(size := message.get("oversized")) is int:
-        return Answered("", b"", slot, size, process=process)
+        return Returned("", b"", slot, size, process=process)
     elif type(error := message.get("error")) is dict:
         text, exception_type, traceback = map(error.get, ("message", "exception_type", "traceback"))
         if type(text) is str and type(exception_type) is str and type(traceback) is str:

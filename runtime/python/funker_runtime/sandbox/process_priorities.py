@@ -19,7 +19,7 @@ from funker_runtime.sandbox.seccomp import PROCESS_SECOND
 #: and six arguments.
 _QUESTION = struct.Struct("=QII iIQ6Q")
 #: struct seccomp_notif_resp: the notification's id, the return value, the error and flags.
-_ANSWER = struct.Struct("=QqiI")
+_RESPONSE = struct.Struct("=QqiI")
 _RECEIVE = 0xC0502100
 _SEND = 0xC0182101
 #: SECCOMP_USER_NOTIF_FLAG_CONTINUE: let the kernel execute the system call.
@@ -35,7 +35,7 @@ def judge(listener: int) -> None:
         pid_index = 1 if number in PROCESS_SECOND else 0
         process = arguments[pid_index] & 0xFFFFFFFF
         error = 0 if _is_own(caller_pid, process) else -errno.EPERM
-        response = _ANSWER.pack(id, 0, error, 0 if error else _CONTINUE)
+        response = _RESPONSE.pack(id, 0, error, 0 if error else _CONTINUE)
         fcntl.ioctl(listener, _SEND, response)
     except FileNotFoundError:
         pass  # the calling process has died

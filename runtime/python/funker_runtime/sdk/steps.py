@@ -297,7 +297,7 @@ def _asked(request: BuiltinRequest[Any]) -> Flow:
 
 def _value(record: Fields, name: str) -> Any:
     if record["state"] == "done":
-        return jobs.answered(record)
+        return jobs.decode_job_result(record)
     message, exception_type, trace = (
         record["failure"].get(key, "") for key in ("message", "exception_type", "traceback")
     )
@@ -325,10 +325,10 @@ def _exit_if_isolated(run: _Run) -> None:
     """Send the suspended call's result and exit, unless the process serves other calls."""
     outlet: tuple[Any, int | None, int] = run.call.get("outlet") or (None, 0, 0)
     link, slot, max_body = outlet
-    if slot is None and (result := handler.pause_answer(run.job)):
+    if slot is None and (result := handler.pause_result(run.job)):
         with contextlib.suppress(OSError, ValueError):  # the handler may have closed it
             sys.stdout.flush()
-        worker_link.send_outcome(link, *worker_link.answer_message(result, max_body))
+        worker_link.send_outcome(link, *worker_link.result_message(result, max_body))
         os._exit(0)
 
 

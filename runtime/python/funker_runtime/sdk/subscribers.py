@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
-from funker_runtime.codec.results import Answer
+from funker_runtime.codec.results import EncodedResult
 from funker_runtime.invocation.handler import Handler, RawHandler, invoke, is_async, respond
 from funker_runtime.sdk.wrapping import prepared
 
@@ -43,10 +43,10 @@ class EventHandler(RawHandler):
             is_async(function) for function in (handler, *subscribers) if function is not None
         )
 
-    def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
+    def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         return invoke(self._chosen(call), call, body)
 
-    async def respond(self, call: Mapping[str, Any], body: bytes) -> Answer:
+    async def respond(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         return await respond(self._chosen(call), call, body)
 
     def _chosen(self, call: Mapping[str, Any]) -> Handler:

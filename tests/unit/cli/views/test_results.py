@@ -9,14 +9,14 @@ import pytest
 from funker.cli.output import Format
 from funker.cli.views.results import print_parts
 from funker.client.call_encoding import request
-from funker.client.transport.stream_reader import AnswerReader
+from funker.client.transport.stream_reader import StreamReader
 from funker.protocol.framing import framed
 from funker.protocol.messages import TEXT, Part, Result
 
 
 def test_what_begins_as_text_may_go_on_as_bytes(capfdbinary: pytest.CaptureFixture[bytes]) -> None:
     call = request("pdf", b"{}", "application/json", deadline=5)
-    reader = AnswerReader(Part(id=call.id, content_type=TEXT), lambda _: None)
+    reader = StreamReader(Part(id=call.id, content_type=TEXT), lambda _: None)
     for part in (b"%PDF-1.7\n", b"\xe2\xff\x00"):
         reader.end(Part(id=call.id, body=framed(part)))
     reader.end(Result(id=call.id))

@@ -10,12 +10,12 @@ from funker.client.transport.router_session import (
     BROKEN_S,
     ELSEWHERE_S,
     AdmitBody,
-    AnswerRead,
     BodyRead,
     CancelAsked,
     Deliver,
     EndCall,
     Heard,
+    ResultRead,
     SendToRouter,
 )
 from funker.protocol.heartbeat import Disconnected
@@ -106,7 +106,7 @@ def test_a_stream_continues_with_the_next_router() -> None:
     caller = begun(idempotent=True)
     (again,) = calls(returned(caller, "two"))
     assert (again.resend, again.seen, again.stream) == (True, 5, 100)
-    caller.sees(AnswerRead(ID, 300))
+    caller.sees(ResultRead(ID, 300))
     assert sent(caller.hears(Accept(id=ID))) == [More(id=ID, seen=5, room=300)]
     assert delivered(caller.hears(part(0, b"abcdefg"))) == [part(5, b"fg")]
 
@@ -207,5 +207,5 @@ def test_an_answer_never_mixes_parts_of_two_replicas() -> None:
 
 def test_room_for_an_answer_never_shrinks() -> None:
     caller = begun()
-    assert sent(caller.sees(AnswerRead(ID, 200))) == [More(id=ID, seen=5, room=200)]
-    assert sent(caller.sees(AnswerRead(ID, 150))) == [More(id=ID, seen=5, room=200)]
+    assert sent(caller.sees(ResultRead(ID, 200))) == [More(id=ID, seen=5, room=200)]
+    assert sent(caller.sees(ResultRead(ID, 150))) == [More(id=ID, seen=5, room=200)]

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from funker.client.transport.async_stream_reader import LoopAnswerReader
+from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.stream import PartDecoder
-from funker.client.transport.stream_reader import AnswerReader
+from funker.client.transport.stream_reader import StreamReader
 from funker.protocol.errors import FunctionError, ProtocolError
 from funker.protocol.flow_control import WINDOW
 from funker.protocol.framing import framed
@@ -22,24 +22,24 @@ FIRST = Part(id=ID, content_type=TEXT, replica="chat.1", body=b"one")
 FAILED = Error(id=ID, code="function_error", message="ValueError: no")
 
 
-def read(reader: AnswerReader) -> list[bytes]:
+def read(reader: StreamReader) -> list[bytes]:
     return list(reader)
 
 
-def read_in_a_loop(reader: AnswerReader) -> list[bytes]:
+def read_in_a_loop(reader: StreamReader) -> list[bytes]:
     async def all_of_it() -> list[bytes]:
-        assert isinstance(reader, LoopAnswerReader)
+        assert isinstance(reader, AsyncStreamReader)
         return [data async for data in reader]
 
     return asyncio.run(all_of_it())
 
 
 BOTH = pytest.mark.parametrize(
-    ("kind", "read"), [(AnswerReader, read), (LoopAnswerReader, read_in_a_loop)]
+    ("kind", "read"), [(StreamReader, read), (AsyncStreamReader, read_in_a_loop)]
 )
 
 
-def made(kind: type[AnswerReader]) -> tuple[AnswerReader, list[int | None]]:
+def made(kind: type[StreamReader]) -> tuple[StreamReader, list[int | None]]:
     told: list[int | None] = []
     return kind(FIRST, told.append), told
 
@@ -66,7 +66,7 @@ def test_an_error_follows_the_parts_before_it(kind: Any, read: Any) -> None:
 
 
 def test_closing_the_reader_cancels_the_call_once() -> None:
-    reader, told = made(AnswerReader)
+    reader, told = made(StreamReader)
     reader.end(FIRST)
     for _ in reader:
         break
@@ -75,7 +75,7 @@ def test_closing_the_reader_cancels_the_call_once() -> None:
 
 
 def test_reading_makes_room_for_more() -> None:
-    reader, told = made(AnswerReader)
+    reader, told = made(StreamReader)
     size = WINDOW // 4
     for number in range(4):
         reader.end(Part(id=ID, at=number * size, body=b"x" * size))
@@ -90,7 +90,7 @@ def test_reading_makes_room_for_more() -> None:
 
 
 def test_a_reader_waits_for_parts_from_another_thread() -> None:
-    reader, _ = made(AnswerReader)
+    reader, _ = made(StreamReader)
     thread = threading.Thread(target=lambda: [reader.end(FIRST), reader.end(Result(id=ID, end=3))])
     taken = iter(reader)
     thread.start()

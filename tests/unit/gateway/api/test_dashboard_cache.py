@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from funker.gateway.api.dashboard_cache import SharedAnswers
+from funker.gateway.api.dashboard_cache import DashboardCache
 from funker.jobs.api.responses import accepts_gzip, as_result
 from funker.protocol.key_permissions import PAGE
 from funker.protocol.messages import Call
@@ -14,7 +14,7 @@ def asked(body: bytes = b"{}", *, credential: str = "ann", encoding: str = "", o
 
 def test_an_answer_serves_those_who_ask_the_same_with_the_same_key() -> None:
     now = 0.0
-    answers = SharedAnswers(lambda: now)
+    answers = DashboardCache(lambda: now)
     answer = as_result([1], compress=False, good_for_s=2)
     answers.keep(asked(), answer)
     assert answers.find(asked()) is answer
@@ -25,7 +25,7 @@ def test_an_answer_serves_those_who_ask_the_same_with_the_same_key() -> None:
 
 
 def test_answers_are_kept_only_if_they_say_so() -> None:
-    answers = SharedAnswers()
+    answers = DashboardCache()
     answers.keep(asked(), as_result([1], compress=False))
     answers.keep(asked(of="add"), as_result([1], compress=False, good_for_s=2))
     assert answers.find(asked()) is answers.find(asked(of="add")) is None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.gateway.http.parser import Head
-from funker.gateway.http.serializer import AnswerFraming
+from funker.gateway.http.serializer import ResponseSerializer
 
 GET, HEAD = Head("GET"), Head("HEAD")
 CLOSING = Head("GET", keeps_alive=False)
@@ -19,7 +19,7 @@ OK, DATE = b"HTTP/1.1 200 OK", b"date: today"
 SIZED, CHUNKED, CLOSE = b"content-length: 12", b"transfer-encoding: chunked", b"connection: close"
 
 
-def response(framing: AnswerFraming, status: int, headers: list, **options: bytes) -> bytes:
+def response(framing: ResponseSerializer, status: int, headers: list, **options: bytes) -> bytes:
     """Return a whole response. Its body is `BODY`, in parts of which one is empty."""
     head = framing.begin(status, headers, date=b"today", **options)
     return head + b"".join(map(framing.part, (BODY[:1], b"", BODY[1:]))) + framing.end()
@@ -58,13 +58,13 @@ def response(framing: AnswerFraming, status: int, headers: list, **options: byte
     ids=lambda value: value if isinstance(value, str) else "",
 )
 def test_a_client_can_tell_where_a_response_ends(case, head, status, headers, lines, body):
-    framing = AnswerFraming(head)
+    framing = ResponseSerializer(head)
     assert response(framing, status, headers) == b"\r\n".join([*lines, b"", body])
     assert framing.ends_with_connection is (case == "HTTP/1.0 without a length")
 
 
 def test_the_reason_phrase_of_the_server_is_kept():
-    sent = response(AnswerFraming(GET), 200, LENGTH, reason=b"Fine")
+    sent = response(ResponseSerializer(GET), 200, LENGTH, reason=b"Fine")
     assert sent.startswith(b"HTTP/1.1 200 Fine\r\n")
 
 
@@ -72,21 +72,23 @@ def test_the_reason_phrase_of_the_server_is_kept():
     ("head", "expected"), [(GET, b"HTTP/1.1 103 Hints\r\nlink: </a>\r\n\r\n"), (HTTP_1_0, b"")]
 )
 def test_only_http_1_1_gets_interim_responses(head, expected):
-    framing = AnswerFraming(head)
+    framing = ResponseSerializer(head)
     assert framing.interim(103, b"Hints", [(b"link", b"</a>")]) == expected
     assert not framing.is_begun
-    assert response(framing, 200, []) == response(AnswerFraming(head), 200, [])
+    assert response(framing, 200, []) == response(ResponseSerializer(head), 200, [])
 
 
 def test_a_probe_before_the_head_sends_its_first_bytes_once():
-    framing = AnswerFraming(GET)
+    framing = ResponseSerializer(GET)
     assert [framing.probe(), framing.probe()] == [b"HTTP/1.1 ", b""]
     assert framing.interim(100, b"", []) == b"100 Continue\r\n\r\n"
-    assert framing.probe() + response(framing, 200, []) == response(AnswerFraming(GET), 200, [])
+    assert framing.probe() + response(framing, 200, []) == response(
+        ResponseSerializer(GET), 200, []
+    )
 
 
 @pytest.mark.parametrize(("headers", "expected"), [([], b"01\r\na\r\n"), (LENGTH, b"a")])
 def test_a_probe_within_the_body_only_pads_the_size_of_a_chunk(headers, expected):
-    framing = AnswerFraming(GET)
+    framing = ResponseSerializer(GET)
     framing.begin(200, headers, date=b"today")
     assert framing.probe() + framing.part(b"a") == expected

@@ -9,7 +9,7 @@ from funker.gateway.request.function_cache import Directory
 from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import target_of
 from funker.gateway.response.from_outcome import respond
-from funker.gateway.response.intercepts import own_answer
+from funker.gateway.response.intercepts import intercept
 from funker.protocol.messages import Error, Result
 from funker.protocol.status import FunctionStatus
 
@@ -40,7 +40,7 @@ def asked(line: str, status: FunctionStatus, **headers: str) -> Request:
     ],
 )
 def test_only_a_browser_at_a_web_app_gets_the_last_slash(line, http, accept, location):
-    answer = own_answer(asked(line, FunctionStatus(http=http), accept=accept))
+    answer = intercept(asked(line, FunctionStatus(http=http), accept=accept))
     assert (answer and dict(answer.headers)[b"location"]) == location
 
 
@@ -58,7 +58,7 @@ def test_only_a_browser_at_a_web_app_gets_the_last_slash(line, http, accept, loc
 )
 def test_monitors_don_t_wake_a_public_app(agent, fields, expected):
     status = FunctionStatus(**{"http": APP, "sleeps": True, **fields})
-    answer = own_answer(asked("GET /function/shop/", status, user_agent=agent))
+    answer = intercept(asked("GET /function/shop/", status, user_agent=agent))
     assert (answer and (answer.status, answer.body)) == expected
 
 
@@ -68,7 +68,7 @@ def test_monitors_don_t_wake_a_public_app(agent, fields, expected):
 )
 def test_only_allowed_sites_may_send_requests_and_read_answers(origins, origin, allowed):
     status = FunctionStatus(http={"origins": origins})
-    preflight = own_answer(asked("OPTIONS /function/shop", status, origin=origin, **PREFLIGHT))
+    preflight = intercept(asked("OPTIONS /function/shop", status, origin=origin, **PREFLIGHT))
     assert preflight.status == (204 if allowed else 403)
     theirs = [["Access-Control-Allow-Origin", "*"], ["access-control-allow-credentials", "true"]]
     outcomes = (
@@ -84,7 +84,7 @@ def test_only_allowed_sites_may_send_requests_and_read_answers(origins, origin, 
 
 def test_without_the_setting_a_function_answers_other_sites_itself():
     request = asked("OPTIONS /function/shop", FunctionStatus(), origin=SITE, **PREFLIGHT)
-    assert own_answer(request) is None
+    assert intercept(request) is None
     own = Result(id="a", http={"status": 204, "headers": [["access-control-allow-origin", "*"]]})
     assert (b"access-control-allow-origin", b"*") in respond(request, own, 0).headers
 

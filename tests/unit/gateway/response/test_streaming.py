@@ -6,7 +6,7 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any
 
-from funker.client.transport.async_stream_reader import LoopAnswerReader
+from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.gateway.http.parser import Head
 from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import target_of
@@ -26,7 +26,7 @@ def test_a_gateway_that_shuts_down_reports_an_error() -> None:
     async def ended() -> Any:
         conversation: Any = SimpleNamespace(begin=send, write=send, end=send, is_over=False)
         head = Head("GET", headers=[(b"accept", b"text/event-stream")])
-        reader = LoopAnswerReader(FIRST, lambda _: None)
+        reader = AsyncStreamReader(FIRST, lambda _: None)
         reader.end(FIRST)
         request = Request(head, target_of("/function/chat"), 0)
         task = asyncio.create_task(streaming.send_stream(reader, request, conversation))

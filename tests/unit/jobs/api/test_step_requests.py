@@ -55,7 +55,7 @@ class Order:
     async def ask(self, request: type, caller: str = "order", **fields: Any) -> Any:
         """Send a request as a replica that runs the first call does."""
         call = Call(id="1d" * 16, function=JOBS, caller=caller, parent=self.first_call)
-        return await request(**{"id": self.id} | fields).answer(self._jobs, call)
+        return await request(**{"id": self.id} | fields).handle(self._jobs, call)
 
 
 @pytest.fixture

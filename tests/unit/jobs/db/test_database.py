@@ -155,7 +155,7 @@ def test_two_processes_that_remove_old_jobs_leave_no_steps(
             one.cancel(id, NOW + age)
         later = one.get(ids[1])
         assert later is not None
-        steps.answer(one, later, NOW, name="charge", content_type="text/plain", body=b"paid")
+        steps.complete(one, later, NOW, name="charge", content_type="text/plain", body=b"paid")
 
         @sa.event.listens_for(one._engine, "before_cursor_execute")
         def sweep_in_between(_connection: object, _cursor: object, sql: str, *_: object) -> None:

@@ -26,7 +26,7 @@ def job(store: Store) -> Job:
 
 
 def answer(store: Store, job: Job, name: str, body: bytes = b"1") -> bool:
-    return steps.answer(store, job, NOW, name=name, content_type=JSON, body=body)[1]
+    return steps.complete(store, job, NOW, name=name, content_type=JSON, body=body)[1]
 
 
 def end(store: Store, job: Job, outcome: Error | str) -> Job:
@@ -273,7 +273,7 @@ def test_an_answer_keeps_its_type_and_replaces_an_earlier_failure(store: Store, 
     job = job._replace(retries=1)
     steps.begin(store, job, NOW, name="charge", run="a")
     steps.fail(store, job, NOW, name="charge", run="a", failure={"message": "declined"})
-    steps.answer(store, job, NOW, name="charge", content_type="text/plain", body=b"paid")
+    steps.complete(store, job, NOW, name="charge", content_type="text/plain", body=b"paid")
     (step,) = steps.of_job(store, job.id)
     assert (step.answer, step.answer_type, step.error) == (b"paid", "text/plain", "")
 

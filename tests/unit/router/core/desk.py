@@ -60,8 +60,8 @@ class Desk:
         self.asked_for_notes_after = after
         return self.given.get(id, NOT_HANDED_OUT) if routers else NOT_HANDED_OUT
 
-    def is_answered(self, id: str) -> bool:
-        return (self.given.get(id) or NOT_HANDED_OUT).answered
+    def is_completed(self, id: str) -> bool:
+        return (self.given.get(id) or NOT_HANDED_OUT).completed
 
     def sees(self, event: Event) -> list[tuple[bytes, Message]]:
         return self._said(self.dispatch.on(event, self.now))

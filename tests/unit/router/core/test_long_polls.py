@@ -23,7 +23,7 @@ class Desk:
 
     def answers(self) -> list[tuple[bytes, int]]:
         return [
-            (question.peer, version) for question, version in self.long_polls.answerable(self.now)
+            (question.peer, version) for question, version in self.long_polls.pop_ready(self.now)
         ]
 
     def seen(self, peer: bytes = ANN, **fields: object) -> int:

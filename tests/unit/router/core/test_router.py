@@ -35,7 +35,14 @@ from funker.router.core.fast_codec import json_text, pong
 from funker.router.core.functions.access import UNDECIDED, Access, fingerprint
 from funker.router.core.functions.catalogue import NEXT_S, Catalogue
 from funker.router.core.functions.function_lookup import ROUTED_S
-from funker.router.core.recovery import ANSWERED_S, KEPT_S, LEAST_S, LOOK_S, RECOVERY_S, REPLACED_S
+from funker.router.core.recovery import (
+    FORWARDED_OUTCOME_RETENTION_S,
+    KEPT_S,
+    LEAST_S,
+    LOOK_S,
+    RECOVERY_S,
+    REPLACED_S,
+)
 from funker.router.core.router import Router
 from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT, Handout
 from funker.router.core.state.liveness import (
@@ -820,16 +827,16 @@ def test_a_call_that_was_cancelled_during_a_change_of_routers_is_stopped() -> No
 def test_a_one_shot_replica_is_soon_released_from_a_delivered_answer() -> None:
     """The caller acknowledged the answer to the dead router, and has exited."""
     desk = Desk(old=False)
-    desk.given[ID] = Handout(ONE, desk.now, answered=True)
+    desk.given[ID] = Handout(ONE, desk.now, completed=True)
     desk.joins(once=True, free=0, held=(ID,))
-    assert desk.lives(ANSWERED_S - SWEEP_S, pings=[ONE]) == []
+    assert desk.lives(FORWARDED_OUTCOME_RETENTION_S - SWEEP_S, pings=[ONE]) == []
     said = desk.lives(3 * SWEEP_S, pings=[ONE])
     assert said == [(ONE, Cancel(id=ID)), (ONE, Ack(id=ID))]
 
 
 def test_an_answered_call_has_run_even_if_its_replica_has_forgotten_the_call() -> None:
     desk = Desk(old=False)
-    desk.given[ID] = Handout(ONE, desk.now, answered=True)
+    desk.given[ID] = Handout(ONE, desk.now, completed=True)
     desk.attach()
     desk.joins()
     assert asked(desk.called(resend=True, routers=BEFORE)) == [(ONE, ID)]
@@ -843,7 +850,7 @@ def test_that_an_answer_is_passed_on_is_noted_where_its_replica_waits_for_that()
         desk.joins(once=once)
         desk.called()
         actions = desk.dispatch.on(read_event(ONE, encode(Result(id=ID))), desk.now)
-        assert (NoteHandout(ID, ONE, answered=True) in actions) is once
+        assert (NoteHandout(ID, ONE, completed=True) in actions) is once
 
 
 def test_a_call_that_goes_on_without_its_caller_does_so_over_a_restart() -> None:
@@ -1801,12 +1808,12 @@ def test_long_polls_hear_when_nothing_is_left_of_a_removed_function() -> None:
     long_polls, version = desk.dispatch.long_polls, -1
     for _ in range(2):  # the second time it waits
         long_polls.ask(ANN, Query(number=1, what="status", seen=version, wait_ms=60_000), desk.now)
-        version = next((each for _, each in long_polls.answerable(desk.now)), version)
+        version = next((each for _, each in long_polls.pop_ready(desk.now)), version)
     desk.now += 1
-    assert list(long_polls.answerable(desk.now)) == []
+    assert list(long_polls.pop_ready(desk.now)) == []
     desk.sees(Catalogue({}))
     assert "add" not in desk.dispatch.status(desk.now)
-    assert len(list(long_polls.answerable(desk.now))) == 1
+    assert len(list(long_polls.pop_ready(desk.now))) == 1
 
 
 def test_a_canary_gets_its_share_while_it_has_free_slots() -> None:

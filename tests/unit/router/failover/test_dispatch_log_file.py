@@ -59,10 +59,10 @@ def test_the_next_router_knows_which_answers_were_passed_on(tmp_path: Path) -> N
     first = HandoutRing(tmp_path, FIRST)
     first.note(ID, ONE, 1)
     first.note(OTHER_ID, ONE, 1)
-    first.note(ID, ONE, 1, answered=True)
+    first.note(ID, ONE, 1, completed=True)
     second = HandoutRing(tmp_path, SECOND)
-    assert [second.is_answered(id) for id in (ID, OTHER_ID)] == [True, False]
-    assert not first.is_answered(ID), "no router was before it"
+    assert [second.is_completed(id) for id in (ID, OTHER_ID)] == [True, False]
+    assert not first.is_completed(ID), "no router was before it"
 
 
 @pytest.mark.parametrize("epoch", [THIRD, "", "../" + FIRST, "one"])

@@ -22,7 +22,7 @@ def test_a_program_that_can_t_start_leaves_no_body_open(tmp_path: Path) -> None:
     ours, theirs = socket.socketpair()
     with ours:
         with pytest.raises(NotStarted):
-            program.answer({"content_type": "text/plain", "source": theirs.detach()}, b"")
+            program.handle({"content_type": "text/plain", "source": theirs.detach()}, b"")
         ours.settimeout(PATIENCE)
         assert ours.recv(1) == b"", "the other end is closed"
 
@@ -36,7 +36,7 @@ def test_a_program_that_has_ended_is_not_stopped_when_its_body_breaks_off(
     with ours:
         call = {"content_type": "text/plain", "source": theirs.detach()}
         program = Program(["head", "-c", "1"], Settings(max_body=100))
-        assert program.answer(call, b"")[1] == b"a"
+        assert program.handle(call, b"")[1] == b"a"
         (writer,) = (thread for thread in threading.enumerate() if "_write_body" in thread.name)
     writer.join(PATIENCE)
     assert not writer.is_alive()

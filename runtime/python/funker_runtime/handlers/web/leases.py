@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from funker.protocol.messages import JSON
 from funker.util import fast_json
-from funker_runtime.codec.results import Answer
+from funker_runtime.codec.results import EncodedResult
 
 if TYPE_CHECKING:
     from funker_runtime.settings import Settings
@@ -50,7 +50,7 @@ class ServerVisits:
         #: By thread, the socket whose EOF ends the lease.
         self._sockets: dict[int, socket.socket] = {}
 
-    def receive(self, call: Mapping[str, Any]) -> Answer:
+    def receive(self, call: Mapping[str, Any]) -> EncodedResult:
         """Grant a lease, and block until the gateway releases it."""
         from funker_runtime.codec.result_stream import Delivery
 

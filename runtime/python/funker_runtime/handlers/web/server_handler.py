@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Any
 from funker.protocol.defaults import HELD_UP_S
 from funker.protocol.messages import whole_characters
 from funker_runtime.codec import request_stream
-from funker_runtime.codec.results import Answer, guess_type, type_of_beginning
+from funker_runtime.codec.results import EncodedResult, guess_type, type_of_beginning
 from funker_runtime.handlers.child_process import CompanionProcess
 from funker_runtime.handlers.command import executable
 from funker_runtime.handlers.program_handler import CHUNK
@@ -136,7 +136,7 @@ class Server(CompanionProcess):
             self._visits = ServerVisits(self._port, self._settings)
         self._is_loaded = True
 
-    def answer(self, call: Mapping[str, Any], body: bytes) -> Answer:
+    def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Raises `ErrorStatus` or `NoResponse`. If the server dies, so does this worker."""
         from http.client import HTTPException, IncompleteRead
 
@@ -162,7 +162,7 @@ class Server(CompanionProcess):
             self._wait(connection)
             response = connection.getresponse()
             if call.get("stream") and self._is_streamed(response, is_http="http" in call):
-                streamed_result = _stream_answer(response, call)
+                streamed_result = _stream_response(response, call)
             response_body = response.read(self._max_body + 1)
             if (
                 response.length and len(response_body) <= self._max_body
@@ -404,7 +404,7 @@ def _send(
     return length is None
 
 
-def _stream_answer(response: HTTPResponse, call: Mapping[str, Any]) -> Answer:
+def _stream_response(response: HTTPResponse, call: Mapping[str, Any]) -> EncodedResult:
     """Stream a response as the server produces it. Raises like `HTTPResponse.read`."""
     from funker_runtime.codec.result_stream import Delivery
 

@@ -10,7 +10,7 @@ import pytest
 
 from funker.backends.errors import NoController
 from funker.backends.swarm.relay.client import RelayClient
-from funker.client.transport.stream_reader import AnswerReader
+from funker.client.transport.stream_reader import StreamReader
 from funker.protocol.errors import ReplicaLost, RouterUnavailable
 from funker.protocol.messages import Call, Error, Message, Part, Query, Reply, decode, encode
 from funker.rpc.relay import Unpacker, pack
@@ -86,7 +86,7 @@ def test_a_call_that_was_lost_with_the_relay_is_named() -> None:
 def test_a_streamed_answer_that_was_lost_with_the_relay_names_its_call() -> None:
     relay = RelayClient(Answering(lambda call: Part(id=call.id, body=b"1")))
     reader = relay.begin(Call(id="1" * 32, function="add", body=b"{}", stream=1000))
-    assert isinstance(reader, AnswerReader)
+    assert isinstance(reader, StreamReader)
     with pytest.raises(ReplicaLost) as caught:
         list(reader)
     relay.close()

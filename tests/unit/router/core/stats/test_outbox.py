@@ -5,7 +5,7 @@ from __future__ import annotations
 from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import Query
 from funker.router.core.stats.call_log import CallLog
-from funker.router.core.stats.outbox import ANSWER_ROWS, SETTLE_S, WAIT_S, Handover
+from funker.router.core.stats.outbox import MAX_REPLY_ROWS, SETTLE_S, WAIT_S, Handover
 from funker.router.core.stats.records import OUTPUT, RawContents
 from funker.telemetry.payload_samples import BEGINNING
 from tests.unit.router.core.stats.test_call_log import a_record
@@ -25,11 +25,11 @@ def a_log(*ids: str, size: int = 1 << 20) -> tuple[CallLog, Handover]:
 
 def settle(receipts: Handover, now: float = 100.0) -> int:
     """Return the number of answered questions."""
-    return len(receipts.answerable(now)) + len(receipts.answerable(now + SETTLE_S))
+    return len(receipts.pop_ready(now)) + len(receipts.pop_ready(now + SETTLE_S))
 
 
 def told(receipts: Handover) -> list[object]:
-    answer, _ = receipts.answer()
+    answer, _ = receipts.next_batch()
     return [row[0] for row in answer["calls"]]  # type: ignore[attr-defined]
 
 
@@ -38,11 +38,11 @@ def test_a_question_waits_for_settled_calls_and_drops_stored_ones() -> None:
     assert receipts.ask(b"jobs", WAITING, 99.0)
     assert settle(receipts) == 0
     log.add(a_record("a"), at=1.0)
-    assert receipts.answerable(101.0) == []
+    assert receipts.pop_ready(101.0) == []
     log.printed("a", "late")
     log.add(a_record("b"), at=1.0)
-    assert [question.peer for question in receipts.answerable(101.5)] == [b"jobs"]
-    answer, last = receipts.answer()
+    assert [question.peer for question in receipts.pop_ready(101.5)] == [b"jobs"]
+    answer, last = receipts.next_batch()
     assert told(receipts) == ["a"]
     assert "late" in answer["calls"][0]  # type: ignore[index]
     # Without storing them, the jobs process gets the same calls again.
@@ -56,11 +56,11 @@ def test_a_question_waits_for_settled_calls_and_drops_stored_ones() -> None:
 def test_a_call_with_late_output_is_sent_again() -> None:
     log, receipts = a_log("a", "b")
     settle(receipts)
-    _, last = receipts.answer()
+    _, last = receipts.next_batch()
     log.printed("a", "late")
     receipts.ask(b"jobs", WAITING.replace(seen=last), 102.0)
     settle(receipts, 102.0)
-    answer, last = receipts.answer()
+    answer, last = receipts.next_batch()
     assert told(receipts) == ["a"]
     assert "late" in answer["calls"][0]  # type: ignore[index]
     receipts.ask(b"jobs", WAITING.replace(seen=last), 103.0)
@@ -78,26 +78,26 @@ def test_another_routers_number_lets_go_of_nothing() -> None:
 def test_a_question_is_answered_when_its_time_is_over() -> None:
     _, receipts = a_log()
     receipts.ask(b"jobs", WAITING.replace(wait_ms=10**9), 100.0)
-    assert receipts.answerable(99.9 + WAIT_S) == []
-    assert len(receipts.answerable(100.0 + WAIT_S)) == 1
+    assert receipts.pop_ready(99.9 + WAIT_S) == []
+    assert len(receipts.pop_ready(100.0 + WAIT_S)) == 1
 
 
 def test_dropped_receipts_are_counted() -> None:
     log, receipts = a_log(*map(str, range(10)), size=5000)
-    answer, _ = receipts.answer()
+    answer, _ = receipts.next_batch()
     assert (answer["dropped"], answer["dropped_at"]) == (5, 1.0)
     log.printed("9", "x" * OUTPUT)
     log.printed("9", "")
     settle(receipts)
     assert told(receipts) == ["5", "6", "7", "8", "9"]
-    receipts.ask(b"jobs", WAITING.replace(seen=receipts.answer()[1]), 100.0)
+    receipts.ask(b"jobs", WAITING.replace(seen=receipts.next_batch()[1]), 100.0)
     assert receipts.size == 0
 
 
 def test_an_answer_has_a_limited_number_of_calls() -> None:
-    _, receipts = a_log(*map(str, range(ANSWER_ROWS + 1)))
+    _, receipts = a_log(*map(str, range(MAX_REPLY_ROWS + 1)))
     settle(receipts)
-    assert len(told(receipts)) == ANSWER_ROWS
+    assert len(told(receipts)) == MAX_REPLY_ROWS
 
 
 def test_a_router_that_ends_tells_all_at_once_and_says_so() -> None:
@@ -106,12 +106,12 @@ def test_a_router_that_ends_tells_all_at_once_and_says_so() -> None:
     log, receipts = a_log("a")
     receipts.ask(b"jobs", WAITING, 100.0)
     receipts.is_ending = True
-    assert len(receipts.answerable(100.0)) == 1
-    answer, last = receipts.answer()
+    assert len(receipts.pop_ready(100.0)) == 1
+    answer, last = receipts.next_batch()
     assert (told(receipts), answer["complete"]) == (["a"], True)
     receipts.ask(b"jobs", WAITING.replace(seen=last), 100.0)
     log.add(a_record("b"), at=1.0)
-    receipts.answerable(100.0)
+    receipts.pop_ready(100.0)
     assert told(receipts) == ["b"]
 
 
@@ -141,7 +141,7 @@ def test_odd_names_of_figures_are_passed_over() -> None:
 
 def rows(log: CallLog, what: str, now: float) -> list[dict[str, object]]:
     settle(log.handovers[what], now)
-    answer, _ = log.handovers[what].answer()
+    answer, _ = log.handovers[what].next_batch()
     assert answer["fields"]
     return [dict(zip(answer["fields"], row, strict=True)) for row in answer["rows"]]  # type: ignore
 
