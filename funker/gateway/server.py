@@ -38,7 +38,7 @@ from funker.gateway.api import on_demand_tls
 from funker.gateway.app import MAX_HELD, App
 from funker.gateway.http.listener import Listener
 from funker.gateway.proxy.dispatch import Dispatcher
-from funker.gateway.proxy.leases import Visits
+from funker.gateway.proxy.leases import Leases
 from funker.gateway.request.cache_refresh import FunctionList
 from funker.gateway.request.forwarded import ClientAddresses, trusted_proxies
 from funker.gateway.request.sessions import Sessions
@@ -92,7 +92,7 @@ async def serve(
     async with PatientTransport() as router, contextlib.AsyncExitStack() as stack:
         refresher = FunctionList(router, host_name(environ.get("FUNKER_PAGE_HOST", "")))
         await stack.enter_async_context(on_demand_tls.serving(tls_check_socket, refresher))
-        leases = Visits(router, patience=request_timeout_s)
+        leases = Leases(router, patience=request_timeout_s)
         app = App(
             router,
             patience=request_timeout_s,

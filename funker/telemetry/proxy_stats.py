@@ -15,7 +15,7 @@ from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import clip
 
 #: The error code of a replica that doesn't accept leases. The gateway then falls back to calls.
-NO_VISITS = "no_visits"
+NO_LEASES = "no_visits"
 #: Error messages are truncated to this length.
 MESSAGE = 500
 #: The status of a protocol upgrade, such as to a WebSocket. The duration of such a request is no

@@ -75,7 +75,7 @@ ACKED_S = 5.0
 #: Maximum number of sent ACKs that are remembered.
 ACKED = 1024
 #: How many previous routers are remembered, in case the session reconnects to one of them.
-VISITED = 16
+MAX_KNOWN_EPOCHS = 16
 #: Extra time to read queued messages when a timer fires late because this process was busy.
 READING_S = 0.01
 #: How long unsent calls wait for a router. A call with a short deadline waits for half of it, to
@@ -312,7 +312,7 @@ class RouterSession:
         # stale.
         self._checks: list[tuple[float, str]] = []
         self._epoch = ""
-        self._visited: list[str] = []
+        self._known_epochs: list[str] = []
         # Finished calls, by the epoch of each previous router that may still consider them open.
         # If the session returns to such a router, it acknowledges them first.
         self._owed: dict[str, list[str]] = {}
@@ -708,13 +708,16 @@ class RouterSession:
                 pending.left |= {self._epoch}
         self._epoch = epoch
         self._many_acks = False  # a router advertises this only to clients that it doesn't know
-        self._returned = epoch in self._visited
-        self._visited = [*(previous for previous in self._visited if previous != epoch), epoch][
-            -VISITED:
-        ]
+        self._returned = epoch in self._known_epochs
+        self._known_epochs = [
+            *(previous for previous in self._known_epochs if previous != epoch),
+            epoch,
+        ][-MAX_KNOWN_EPOCHS:]
         for id in self._owed.pop(epoch, ()):
             self._acknowledge(id, now)
-        self._owed = {epoch: ids for epoch, ids in self._owed.items() if epoch in self._visited}
+        self._owed = {
+            epoch: ids for epoch, ids in self._owed.items() if epoch in self._known_epochs
+        }
 
     def _attach(self, now: float) -> None:
         self._attached = True

@@ -11,32 +11,32 @@ import math
 import time
 
 from funker.gateway.http.connection import Received, RequestHandler
-from funker.gateway.proxy.leases import FunctionVisits, Visit
+from funker.gateway.proxy.leases import Lease, LeasePool
 from funker.gateway.request.function_request import Request
 from funker.gateway.response import html_pages
 from funker.gateway.response.from_outcome import hint_for
 from funker.protocol.errors import DeadlineExceeded, Unauthorized
 from funker.protocol.messages import Error
-from funker.telemetry.proxy_stats import NO_VISITS
+from funker.telemetry.proxy_stats import NO_LEASES
 
 #: How long a request waits before the page is shown. A page that only flashes is worse than a
 #: pause.
 PAGE_S = 1.5
 #: Errors after which the browser reloads. A cold start may outlast the timeout of one request.
-_ASK_AGAIN = (DeadlineExceeded.code, Unauthorized.code, NO_VISITS)
+_ASK_AGAIN = (DeadlineExceeded.code, Unauthorized.code, NO_LEASES)
 
 
 class WakingPage(RequestHandler):
     """Responds with the loading page in place of a request that is waiting for a lease."""
 
     def __init__(
-        self, incoming: Received, request: Request, pool: FunctionVisits, start_s: float | None
+        self, incoming: Received, request: Request, pool: LeasePool, start_s: float | None
     ) -> None:
         """`start_s` is the duration of the app's last cold start, if known."""
         self.is_waiting = True
         self._received = incoming
         self._request = request
-        self._visits = pool
+        self._pool = pool
         self._start_s = start_s
 
     def start(self) -> None:
@@ -51,12 +51,12 @@ class WakingPage(RequestHandler):
         page = html_pages.starting(name, waited_s=waited_s, start_s=self._start_s).encode()
         # Not 200, or caches and search engines would mistake this page for the app.
         self._received.write(self._received.begin(503, headers) + self._received.framing.part(page))
-        if (lease := self._visits.take(self)) is not None:
+        if (lease := self._pool.take(self)) is not None:
             self.admit(lease)
 
-    def admit(self, lease: Visit) -> None:
+    def admit(self, lease: Lease) -> None:
         # Deferred, because releasing admits the next waiting page, which would recurse.
-        asyncio.get_running_loop().call_soon(self._visits.give_back, lease, time.monotonic())
+        asyncio.get_running_loop().call_soon(self._pool.give_back, lease, time.monotonic())
         self._end(html_pages.AGAIN)
 
     def refuse(self, error: Error) -> None:
@@ -66,7 +66,7 @@ class WakingPage(RequestHandler):
 
     def on_disconnect(self) -> None:
         self.is_waiting = False
-        self._visits.leave()
+        self._pool.leave()
 
     def stop(self) -> None:
         self.on_disconnect()

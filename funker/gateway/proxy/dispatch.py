@@ -6,7 +6,7 @@ import time
 
 from funker.gateway.http.connection import Received, RequestHandler
 from funker.gateway.http.cycle import Conversation, Handle
-from funker.gateway.proxy.leases import Visits
+from funker.gateway.proxy.leases import Leases
 from funker.gateway.proxy.proxy_request import Exchange
 from funker.gateway.request.forwarded import ClientAddresses
 from funker.gateway.request.function_cache import Directory
@@ -22,7 +22,7 @@ class Dispatcher:
     def __init__(
         self,
         app: Handle,
-        leases: Visits,
+        leases: Leases,
         cache: Directory,
         clients: ClientAddresses,
         sessions: Sessions,
@@ -30,7 +30,7 @@ class Dispatcher:
     ) -> None:
         self._app = app
         self._sessions = sessions
-        self._visits = leases
+        self._leases = leases
         self._tracer = tracer
         self._directory = cache
         self._clients = clients
@@ -53,7 +53,7 @@ class Dispatcher:
         if target is None or not target.is_certain:
             return None
         function = self._directory.known(target)
-        if not (function.is_visited or (head.upgrade and function.may_be_visited)):
+        if not (function.is_proxied or (head.upgrade and function.may_be_proxied)):
             return None
         if self._directory.hosts.is_page_call(head.headers, path):
             return None
@@ -68,4 +68,4 @@ class Dispatcher:
         if request.is_at_door or intercept(request) is not None:
             return None
         trace = RequestTrace(self._tracer, request) if self._tracer is not None else None
-        return Exchange(incoming, request, self._visits, self._directory, trace, self._to_app)
+        return Exchange(incoming, request, self._leases, self._directory, trace, self._to_app)

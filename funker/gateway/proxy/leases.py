@@ -56,12 +56,12 @@ AGAIN_S = 0.05
 GOODBYE_S = 0.5
 
 
-class Visitor(Protocol):
+class LeaseWaiter(Protocol):
     """A request that waits for a lease."""
 
     is_waiting: bool
 
-    def admit(self, lease: Visit) -> None: ...
+    def admit(self, lease: Lease) -> None: ...
     def refuse(self, error: Error) -> None: ...
 
 
@@ -70,7 +70,7 @@ class Server:
 
     def __init__(self) -> None:
         #: When each request that has no response headers yet was sent, by lease, oldest first.
-        self.unanswered: dict[Visit, float] = {}
+        self.unanswered: dict[Lease, float] = {}
         self._remedy_at = 0.0
 
     def is_held_up(self, now: float) -> bool:
@@ -86,10 +86,10 @@ class Server:
         return True
 
 
-class Visit:
+class Lease:
     """A lease on one slot of a replica's web server."""
 
-    def __init__(self, call: Call, pool: FunctionVisits) -> None:
+    def __init__(self, call: Call, pool: LeasePool) -> None:
         self.call = call
         self._function = pool
         self.address = ServerAddress("", 0, b"")
@@ -200,24 +200,24 @@ class Visit:
         if self._served:
             body = self._served.to_json()
             self._served = ServedRequests()
-            self._function.visits.router.report(Served(id=self.call.id, body=body))
+            self._function.leases.router.report(Served(id=self.call.id, body=body))
 
 
-class FunctionVisits:
+class LeasePool:
     """The leases for one function and one credential, and the requests that wait for them."""
 
-    def __init__(self, leases: Visits, name: str, credential: str) -> None:
-        self.visits = leases
+    def __init__(self, leases: Leases, name: str, credential: str) -> None:
+        self.leases = leases
         self._name = name
         self._credential = credential
-        self._free: list[Visit] = []
-        self._waiting: deque[Visitor] = deque()
+        self._free: list[Lease] = []
+        self._waiting: deque[LeaseWaiter] = deque()
         #: Leases that were requested but not yet granted, as an ordered set.
-        self._asked: dict[Visit, None] = {}
-        self.open: set[Visit] = set()
+        self._asked: dict[Lease, None] = {}
+        self.open: set[Lease] = set()
         self._checking: asyncio.Task[None] | None = None
 
-    def take(self, waiter: Visitor) -> Visit | None:
+    def take(self, waiter: LeaseWaiter) -> Lease | None:
         """Return an idle lease, or queue `waiter` and return None.
 
         A queued waiter is later notified through `admit` or `reject`.
@@ -239,22 +239,22 @@ class FunctionVisits:
             assert lease.task is not None
             lease.task.cancel()
 
-    def give_back(self, lease: Visit, now: float) -> None:
+    def give_back(self, lease: Lease, now: float) -> None:
         """Pass a lease on to the next request, or end it if it has expired or been revoked."""
-        is_expired = now > lease.begun_at + AGE_S and self.visits.router.is_attached
+        is_expired = now > lease.begun_at + AGE_S and self.leases.router.is_attached
         if is_expired or lease.is_over or lease.is_asked_back:
             lease.end()
             self._ask()
         else:
             self._offer(lease, now)
 
-    def on_begun(self, lease: Visit) -> None:
+    def on_begun(self, lease: Lease) -> None:
         self._asked.pop(lease, None)
         self.open.add(lease)
-        lease.server = self.visits.server(lease.address)
+        lease.server = self.leases.server(lease.address)
         self._offer(lease, lease.begun_at)
 
-    def _offer(self, lease: Visit, now: float) -> None:
+    def _offer(self, lease: Lease, now: float) -> None:
         while self._waiting:
             waiter = self._waiting.popleft()
             if waiter.is_waiting:
@@ -265,16 +265,16 @@ class FunctionVisits:
 
     def _ask(self) -> None:
         while len(self._asked) < min(len(self._waiting), ASKED):
-            call = request(self._name, b"", deadline=self.visits.patience)
+            call = request(self._name, b"", deadline=self.leases.patience)
             call = call.replace(visit=True, upload=True, stream=WINDOW, credential=self._credential)
-            lease = Visit(call, self)
+            lease = Lease(call, self)
             self._asked[lease] = None
             lease.task = asyncio.create_task(self._run(lease))
 
-    async def _run(self, lease: Visit) -> None:
+    async def _run(self, lease: Lease) -> None:
         error: CallError | None = None
         try:
-            await lease.run(self.visits.router)
+            await lease.run(self.leases.router)
         except CallError as failure:
             error = failure
         except (ValueError, TypeError) as failure:
@@ -307,7 +307,7 @@ class FunctionVisits:
         """End idle leases that have timed out. Return whether the pool is still in use."""
         # Without a router no lease can be granted, so the existing ones must last through a
         # failover.
-        idle_timeout_s = KEPT_S if self.visits.router.is_attached else ROUTERLESS_KEPT_S
+        idle_timeout_s = KEPT_S if self.leases.router.is_attached else ROUTERLESS_KEPT_S
         idle_leases = [lease for lease in self._free if now < lease.unused_since + idle_timeout_s]
         for lease in self._free:
             if now >= lease.unused_since + idle_timeout_s:
@@ -325,7 +325,7 @@ class FunctionVisits:
     async def _check_key(self) -> None:
         """Abort long-running requests, such as WebSockets, if their key has been revoked."""
         with contextlib.suppress(CallError):
-            router = self.visits.router
+            router = self.leases.router
             reply = await router.query("function", function=self._name, credential=self._credential)
             if reply.get("code") == Unauthorized.code:
                 for lease in [*self.open]:
@@ -334,24 +334,24 @@ class FunctionVisits:
         await asyncio.sleep(AGE_S)
 
 
-class Visits:
+class Leases:
     """All lease pools of this process. `timeout_s` is how long a request waits for a lease."""
 
     def __init__(self, router: LoopTransport, *, patience: float) -> None:
         self.router = router
         self.patience = patience
-        self._functions: dict[tuple[str, str], FunctionVisits] = {}
+        self._functions: dict[tuple[str, str], LeasePool] = {}
         self._servers: dict[ServerAddress, Server] = {}
         self._is_looking = False
 
-    def of(self, function: str, credential: str) -> FunctionVisits:
+    def of(self, function: str, credential: str) -> LeasePool:
         """Return the pool for a function and credential.
 
         Unused pools are discarded, so keep the reference only for the duration of a request.
         """
         key = function, credential
         if (pool := self._functions.get(key)) is None:
-            pool = self._functions[key] = FunctionVisits(self, function, credential)
+            pool = self._functions[key] = LeasePool(self, function, credential)
             if not self._is_looking:
                 self._is_looking = True
                 asyncio.get_running_loop().call_later(KEPT_S, self._look)
@@ -372,7 +372,7 @@ class Visits:
         if tasks := [lease.task for lease in self._open() if lease.task is not None]:
             await asyncio.wait(tasks, timeout=GOODBYE_S)
 
-    def _open(self) -> list[Visit]:
+    def _open(self) -> list[Lease]:
         return [lease for pool in self._functions.values() for lease in pool.open]
 
     def _look(self) -> None:

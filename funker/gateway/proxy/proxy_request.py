@@ -28,10 +28,10 @@ from funker.gateway.response.from_outcome import for_client, respond
 from funker.gateway.response.prefix_rewrite import kept_below_prefix
 from funker.protocol.errors import DeadlineExceeded, FunctionTimeout, ReplicaLost, RouterUnavailable
 from funker.protocol.messages import Error
-from funker.telemetry.proxy_stats import NO_VISITS, Receipt
+from funker.telemetry.proxy_stats import NO_LEASES, Receipt
 
 if TYPE_CHECKING:
-    from funker.gateway.proxy.leases import Visit, Visits
+    from funker.gateway.proxy.leases import Lease, Leases
     from funker.gateway.request.function_cache import Directory
     from funker.gateway.request.function_request import Request
     from funker.gateway.request.tracing import RequestTrace
@@ -59,7 +59,7 @@ class Exchange(RequestHandler):
         self,
         incoming: Received,
         request: Request,
-        leases: Visits,
+        leases: Leases,
         cache: Directory,
         trace: RequestTrace | None,
         as_call: Callable[[Received], RequestHandler],
@@ -89,7 +89,7 @@ class Exchange(RequestHandler):
         # Response bytes that the next `flush` writes to the client.
         self._out: list[bytes] = []
         self._server: ServerConnection | None = None
-        self._visit: Visit | None = None
+        self._lease: Lease | None = None
         self._connecting: asyncio.Task[None] | None = None
         request.label = request.label or _new_label()
         self._function = leases.of(request.target.function, request.credential)
@@ -100,11 +100,11 @@ class Exchange(RequestHandler):
 
     # Acquiring a lease
 
-    def admit(self, lease: Visit) -> None:
+    def admit(self, lease: Lease) -> None:
         """Send the request with this lease, reusing its connection if possible."""
         self.is_waiting = False
         self._admitted = time.monotonic()
-        self._visit = lease
+        self._lease = lease
         connection = lease.connection
         if connection is not None and connection.is_reusable and not connection.has_news():
             self._send(connection)
@@ -115,7 +115,7 @@ class Exchange(RequestHandler):
     def refuse(self, error: Error) -> None:
         """Handle the failure to get a lease."""
         self.is_waiting = False
-        if error.code == NO_VISITS:
+        if error.code == NO_LEASES:
             self._connection.start_handler(self._as_call(self._received))
             return
         self._request.label = error.id or self._request.label
@@ -142,19 +142,19 @@ class Exchange(RequestHandler):
             self._trace.end(503, 0, "", "")
         return True
 
-    async def _connect(self, lease: Visit) -> None:
+    async def _connect(self, lease: Lease) -> None:
         try:
             lease.connection = await connect(lease.address)
         except (OSError, TimeoutError):
             lease.cancel()
         self._connecting = None
         if self._is_over:
-            self._return_visit()
+            self._release_lease()
         elif lease.connection is not None:
             self._send(lease.connection)
         else:
             # Nothing has been sent, so the request can safely be retried on another replica.
-            self._visit = None
+            self._lease = None
             self.is_waiting = True
             if (next_lease := self._function.take(self)) is not None:
                 self.admit(next_lease)
@@ -162,10 +162,10 @@ class Exchange(RequestHandler):
     # Forwarding the request
 
     def _send(self, upstream: ServerConnection) -> None:
-        assert self._visit is not None
+        assert self._lease is not None
         self._server = upstream
         self._extend()
-        self._visit.server.unanswered[self._visit] = time.monotonic()
+        self._lease.server.unanswered[self._lease] = time.monotonic()
         upstream.begin(
             self, self._head() + self._more(), may_switch=bool(self._received.head.upgrade)
         )
@@ -180,8 +180,8 @@ class Exchange(RequestHandler):
             path += b"?" + request.query
         lines = [b"%b %b HTTP/1.1" % (request.method.encode(), path)]
         lines += [name + b": " + value for name, value in request.function_headers()]
-        if self._visit is not None and self._visit.caller:
-            lines.append(b"x-forwarded-user: " + self._visit.caller)
+        if self._lease is not None and self._lease.caller:
+            lines.append(b"x-forwarded-user: " + self._lease.caller)
         if b"host" not in request.sent:  # optional in HTTP/1.0
             lines.append(b"host: localhost")
         if self._is_chunked:
@@ -229,10 +229,10 @@ class Exchange(RequestHandler):
             forwarded = kept_below_prefix(forwarded, self._request)
             self._out.append(self._framing.interim(status, reason, forwarded))
             return
-        assert self._visit is not None
+        assert self._lease is not None
         assert self._server is not None
         self._status = status
-        self._visit.server.unanswered.pop(self._visit, None)
+        self._lease.server.unanswered.pop(self._lease, None)
         forwarded = for_client(forwarded, self._request, time.time_ns())
         self._out.append(self._received.begin(status, forwarded, reason))
         self._extend()
@@ -295,12 +295,12 @@ class Exchange(RequestHandler):
             return
         if now < self._due or self.is_tunnel or self._connecting is not None:
             return
-        if self._visit is None:
+        if self._lease is None:
             message = f"waited {now - self._began:.3g} s for a replica"
             self._stop_waiting()
             self.refuse(Error(code=DeadlineExceeded.code, message=message))
             return
-        lease = self._visit
+        lease = self._lease
         is_deadline = self._due == self._latest
         code = DeadlineExceeded.code if is_deadline else FunctionTimeout.code
         lease.cancel()
@@ -314,9 +314,9 @@ class Exchange(RequestHandler):
         if self.is_waiting:
             self._stop_waiting()
         elif self.is_tunnel:
-            self._return_visit()
+            self._release_lease()
         elif self._server is not None:
-            self._return_visit(CANCELLED, "the client disconnected")
+            self._release_lease(CANCELLED, "the client disconnected")
 
     def stop(self) -> None:
         code = RouterUnavailable.code
@@ -331,8 +331,8 @@ class Exchange(RequestHandler):
 
     def _extend(self) -> None:
         """Restart the upstream's timeout after progress, up to the client's deadline."""
-        if self._visit is not None:
-            timeout_s = self._visit.pause_s if self._framing.is_begun else self._visit.begin_s
+        if self._lease is not None:
+            timeout_s = self._lease.pause_s if self._framing.is_begun else self._lease.begin_s
             self._due = min(time.monotonic() + timeout_s, self._latest)
 
     def _stop_waiting(self) -> None:
@@ -343,17 +343,17 @@ class Exchange(RequestHandler):
         """Complete the response, and release the lease."""
         self._is_over = True
         self.flush()
-        self._return_visit()
+        self._release_lease()
         self._connection.on_response_complete(self._received)
 
     def _break_off(self, code: str, message: str) -> None:
         self._is_over = True
         self.flush()
-        self._return_visit(code, message)
+        self._release_lease(code, message)
         self._connection.break_off(self._received)
 
     def _fail(self, code: str, message: str) -> None:
-        self._return_visit(code, message)
+        self._release_lease(code, message)
         self._send_error(Error(code=code, message=message))
 
     def _send_error(self, error: Error) -> None:
@@ -363,13 +363,13 @@ class Exchange(RequestHandler):
         self._is_over = True
         self._received.end(self._received.begin(status, headers) + self._framing.part(body))
 
-    def _return_visit(self, code: str = "", message: str = "") -> None:
+    def _release_lease(self, code: str = "", message: str = "") -> None:
         """Record the request's stats, and release the lease for the next request."""
-        lease = self._visit
+        lease = self._lease
         upstream = self._server
         now = time.monotonic()
         assert lease is not None
-        self._visit = self._server = None
+        self._lease = self._server = None
         lease.server.unanswered.pop(lease, None)
         if upstream is not None:
             upstream.owner = None

@@ -18,9 +18,9 @@ class Known(NamedTuple):
     #: Whether the function needs no token. `Authorization` is then passed on to the function.
     is_public: bool = False
     #: Whether requests are proxied directly to the function's web server.
-    is_visited: bool = False
+    is_proxied: bool = False
     #: Whether to try proxying a WebSocket handshake, even if no web server is known.
-    may_be_visited: bool = True
+    may_be_proxied: bool = True
     #: Whether the function is a web app: deployed with `--port`, for use in a browser.
     is_app: bool = False
     #: The origins that may call the function (CORS).
@@ -58,8 +58,8 @@ def _known(status: FunctionStatus) -> Known:
     has_server = status.visits or (not status.replicas and bool(http.get("port")))
     return Known(
         is_public=bool(http.get("public")),
-        is_visited=has_server and not is_retried,
-        may_be_visited=not is_retried,
+        is_proxied=has_server and not is_retried,
+        may_be_proxied=not is_retried,
         is_app=bool(http.get("port")),
         origins=http.get("origins") or (),
         status=status,

@@ -244,7 +244,7 @@ class _ScaleState:
             last_call_s=status.last_call_s,
             slots=status.slots,
             one_shot=function.spec.isolation == "container",
-            visits=status.visits,
+            uses_leases=status.visits,
             calls=function.spec.calls,
             failing=is_stalled and bool(status.failing or function.failing),
             ending=is_stalled and bool(function.failing) and not status.failing,

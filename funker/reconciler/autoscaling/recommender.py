@@ -87,7 +87,7 @@ class Stats:
     #: Whether each replica serves a single call and is then replaced.
     one_shot: bool = True
     #: Whether gateways lease a slot for each concurrent request, as they do for web servers.
-    visits: bool = False
+    uses_leases: bool = False
     calls: CallPolicy = field(default_factory=CallPolicy)
     #: Whether the replicas can't serve calls.
     failing: bool = False
@@ -255,7 +255,7 @@ def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
     load = rate * (service + recycle)
     if stats.service_s is None:  # no call has finished, so estimate the load from in-flight calls
         load = max(load, float(stats.inflight)) if rate else load
-    if stats.visits:  # requests that slow each other down don't justify more replicas
+    if stats.uses_leases:  # requests that slow each other down don't justify more replicas
         load = min(load, float(stats.inflight))
     staffed = math.ceil(round((load + policy.headroom * math.sqrt(load)) / stats.slots, 6))
     needed = math.ceil(runnable / stats.slots)
@@ -267,7 +267,7 @@ def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
     if not rate:
         return target, "load", "no calls"
     formula = f"λ {rate:.2g}/s · (S {service:.2g} s + R {recycle:.2g} s) = a {load:.2g}"
-    if stats.visits and load == stats.inflight:
+    if stats.uses_leases and load == stats.inflight:
         formula = f"{load:g} requests at a time"
     slots = f", {stats.slots} calls at a time in each" if stats.slots > 1 else ""
     return target, "load", f"{formula}, a + {policy.headroom:g}·√a → {staffed}{slots}"

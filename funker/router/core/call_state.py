@@ -67,7 +67,7 @@ from funker.router.core.events import Action, LogCall, NoteHandout, Send
 from funker.router.core.fast_codec import header
 from funker.router.core.functions.access import UNDECIDED, Access
 from funker.router.core.functions.function_lookup import FunctionLookup
-from funker.router.core.leases import Visits, no_visits
+from funker.router.core.leases import Leases, leases_unsupported
 from funker.router.core.recovery import LOOK_S, Lost, NextStep, Place, Recovery
 from funker.router.core.scheduling.deadlocks import Circles
 from funker.router.core.scheduling.load_shedding import hopeless, refusal
@@ -144,7 +144,7 @@ class CallStates:
         self,
         *,
         calls: dict[str, OpenCall],
-        visits: Visits,
+        leases: Leases,
         deadlines: Deadlines[Due],
         lookup: FunctionLookup,
         scheduler: Scheduler,
@@ -160,7 +160,7 @@ class CallStates:
         #: Whether the router is shutting down, and returns queued calls to their callers.
         self.is_closed = False
         self._open = calls
-        self._visits = visits
+        self._leases = leases
         self._deadlines = deadlines
         self._lookup = lookup
         self._scheduler = scheduler
@@ -371,7 +371,7 @@ class CallStates:
                 self._end(call, _cannot_stream(call), now)
                 continue
             if call.message.visit and not replica.ready.visits:
-                self._end(call, no_visits(call), now)
+                self._end(call, leases_unsupported(call), now)
                 continue
             self._replicas.take_slot(replica, call.id)
             replica.calls[call.id] = call
@@ -522,7 +522,7 @@ class CallStates:
         if call.message.seen:
             return
         if call.message.visit:
-            self._visits.note(call)
+            self._leases.note(call)
         call.message = call.message.replace(seen=1)
         if not (call.cancelled or call.message.firm) and call.phase is not Phase.COMPLETED:
             call.deadline = now + LONGEST_STREAM_S

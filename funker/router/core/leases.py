@@ -18,13 +18,13 @@ from funker.protocol.messages import Cancel, Error
 from funker.router.core.events import Action, CountCalls, LogCall, Send
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import Replica, Replicas
-from funker.telemetry.proxy_stats import NO_VISITS, SWITCHING, Receipt, ServedRequests
+from funker.telemetry.proxy_stats import NO_LEASES, SWITCHING, Receipt, ServedRequests
 
 #: Number of recent leases to remember, because a lease's report may arrive after it has ended.
 REMEMBERED = 4096
 
 
-class _Visit(NamedTuple):
+class _Lease(NamedTuple):
     gateway: bytes
     function: str
     replica: str
@@ -34,17 +34,17 @@ class _Visit(NamedTuple):
     cold_ms: int
 
 
-class Visits:
+class Leases:
     """Attributes the requests proxied under each lease to the lease's function."""
 
     def __init__(self, *, calls: Mapping[str, OpenCall], replicas: Replicas) -> None:
         self._open = calls
         self._replicas = replicas
-        self._begun: OrderedDict[str, _Visit] = OrderedDict()
+        self._begun: OrderedDict[str, _Lease] = OrderedDict()
 
     def note(self, call: OpenCall) -> None:
         """Record the start of a lease."""
-        if (lease := self._visit(call)) is not None:
+        if (lease := self._lease_for(call)) is not None:
             self._begun[call.id] = lease
             if len(self._begun) > REMEMBERED:
                 self._begun.popitem(last=False)
@@ -55,7 +55,7 @@ class Visits:
         """Yield actions that log the reported requests. Only the lease's holder may report."""
         lease = self._begun.get(id)
         if lease is None and (call := self._open.get(id)) is not None:
-            lease = self._visit(call)
+            lease = self._lease_for(call)
         if lease is None or lease.gateway != peer:
             return
         demand = self._replicas.pool(lease.function).demand
@@ -70,13 +70,13 @@ class Visits:
         for request in served.receipts:
             yield LogCall(_record(lease, request), _header(request.status))
 
-    def _visit(self, call: OpenCall) -> _Visit | None:
+    def _lease_for(self, call: OpenCall) -> _Lease | None:
         replica = self._replicas.get(call.replica) if call.replica is not None else None
         if replica is None:
             return None
         ready = replica.ready
         cold_ms = replica.pool.cold_ms(call.queued_at, math.inf) or 0
-        return _Visit(
+        return _Lease(
             call.caller.peer, call.function, ready.replica, ready.image, call.caller_name or "",
             cold_ms,
         )  # fmt: skip
@@ -89,15 +89,15 @@ def ask_back(replica: Replica) -> Iterator[Action]:
             yield Send(call.caller.peer, Cancel(id=call.id))
 
 
-def no_visits(call: OpenCall) -> Error:
+def leases_unsupported(call: OpenCall) -> Error:
     return Error(
-        code=NO_VISITS,
+        code=NO_LEASES,
         message=f"{call.function} has no web server to proxy requests to",
         retry_safe=True,
     )
 
 
-def _record(lease: _Visit, request: Receipt) -> CallRecord:
+def _record(lease: _Lease, request: Receipt) -> CallRecord:
     return CallRecord(
         request.id,
         lease.function,

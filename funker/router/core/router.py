@@ -38,7 +38,7 @@ from funker.router.core.fast_codec import json_text, pong
 from funker.router.core.functions.access import Access
 from funker.router.core.functions.catalogue import Catalogue, Names
 from funker.router.core.functions.function_lookup import FunctionLookup
-from funker.router.core.leases import Visits, ask_back
+from funker.router.core.leases import Leases, ask_back
 from funker.router.core.long_polls import LongPolls
 from funker.router.core.recovery import Recovery
 from funker.router.core.scheduling.scheduler import Scheduler
@@ -92,10 +92,10 @@ class Router:
             epoch=epoch,
             now=now,
         )
-        self._visits = Visits(calls=self._open, replicas=self._replicas)
+        self._leases = Leases(calls=self._open, replicas=self._replicas)
         self._calls = CallStates(
             calls=self._open,
-            visits=self._visits,
+            leases=self._leases,
             deadlines=self._deadlines,
             lookup=self._lookup,
             scheduler=self._scheduler,
@@ -251,7 +251,7 @@ class Router:
                 self._calls.on_cancel(peer, id, now)
             case Served(id=id, body=body):
                 served = ServedRequests.from_json(body or b"")
-                self._calls.actions += self._visits.on_served(peer, id, served, now)
+                self._calls.actions += self._leases.on_served(peer, id, served, now)
             case Output(id=id, text=text):
                 self._calls.actions.append(LogOutput(peer, id, text))
             case _:

@@ -754,7 +754,7 @@ class Replica:
             keep_ms=max((run.call.keep_ms for run in held), default=0),
             once=self._once,
             residue=self._residue,
-            visits=self._settings.takes_visits,
+            visits=self._settings.accepts_leases,
             parts=True,
         )
         self._send(ROUTER, ready)

@@ -98,7 +98,7 @@ class Settings(NamedTuple):
         return self.listen.startswith("tcp://*")
 
     @property
-    def takes_visits(self) -> bool:
+    def accepts_leases(self) -> bool:
         """Whether gateways may proxy to the server directly, which would bypass `max_calls`."""
         return self.server_port > 0 and self.isolation == "none" and not self.max_calls
 

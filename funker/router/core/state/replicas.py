@@ -168,7 +168,7 @@ class FunctionPool:
         #: Slot count of the replica that joined last. Starting replicas are assumed to match it.
         self.slots = 1
         #: Whether the replica that joined last supports leases (`Call.visit`).
-        self.visits = False
+        self.supports_leases = False
         #: Number of draining replicas.
         self.leaving = 0
         #: Number of calls that may be running.
@@ -217,7 +217,7 @@ class FunctionPool:
             leaving=states.count("leaving"),
             starting=self.starting,
             slots=self.slots,
-            visits=self.visits,
+            visits=self.supports_leases,
             arrivals=round(demand.rate(WINDOW, now), 6),
             arrivals_fast=round(demand.rate(FAST_WINDOW, now), 6),
             service_s=_rounded(demand.service.value),
@@ -329,7 +329,7 @@ class Replicas:
             pool.start_s = now - pool.woken_at
             pool.woken_at = None
         pool.slots = replica.slots
-        pool.visits = ready.visits
+        pool.supports_leases = ready.visits
         if is_new and ready.once:
             pool.demand.joined(ready.replica, now)
         elif not ready.once and replica.free < replica.slots:

@@ -12,6 +12,7 @@ from funker.client.transport.router_session import (
     GRACE_S,
     HANG_UPS,
     KEEP_S,
+    MAX_KNOWN_EPOCHS,
     PING_S,
     QUERY_S,
     READING_S,
@@ -20,7 +21,6 @@ from funker.client.transport.router_session import (
     SILENCE_S,
     STALE_S,
     TOGETHER_S,
-    VISITED,
     Action,
     AskBack,
     Asked,
@@ -529,10 +529,10 @@ def test_a_router_doesnt_decide_alone_on_a_call_that_another_had(moved: bool, sa
 
 def test_many_restarts_of_a_router_need_no_more_memory() -> None:
     caller = running(deadline_ms=3_600_000)
-    for epoch in range(10 * VISITED):
+    for epoch in range(10 * MAX_KNOWN_EPOCHS):
         caller.connects()
         caller.lives(ELSEWHERE_S + 0.1, str(epoch))
-    assert len(caller.session._visited) == VISITED
+    assert len(caller.session._known_epochs) == MAX_KNOWN_EPOCHS
 
 
 def test_a_router_that_forgot_the_caller_gets_its_calls_again_at_once() -> None:

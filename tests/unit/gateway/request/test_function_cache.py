@@ -28,7 +28,7 @@ def test_web_servers_without_retries_are_visited(
     status: dict[str, object], is_visited: bool
 ) -> None:
     known = KnownFunctions({"shop_web": FunctionStatus(names=["web"], **status)})  # type: ignore[arg-type]
-    assert known.find("web").is_visited is is_visited
+    assert known.find("web").is_proxied is is_visited
     assert known.find("shop_web") == known.find("web")
 
 
@@ -36,5 +36,5 @@ def test_a_name_of_two_functions_or_of_none_says_nothing() -> None:
     public = FunctionStatus(names=["web"], http={"public": True}, visits=True)
     known = KnownFunctions({"a_web": public, "b_web": public})
     assert not known.find("web").is_public
-    assert not known.find("other").is_visited
+    assert not known.find("other").is_proxied
     assert known.find("a_web").is_public

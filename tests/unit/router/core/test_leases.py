@@ -7,7 +7,7 @@ import pytest
 from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import Accept, Bye, Cancel, Error, Part, Result, Served, encode
 from funker.router.core.events import CountCalls, read_event
-from funker.telemetry.proxy_stats import MESSAGE, NO_VISITS, SWITCHING, Receipt, ServedRequests
+from funker.telemetry.proxy_stats import MESSAGE, NO_LEASES, SWITCHING, Receipt, ServedRequests
 from tests.unit.router.core.desk import ANN, BOB, ID, ONE, OTHER_ID, SESSIONS, Desk
 
 
@@ -89,7 +89,7 @@ def test_a_replica_without_a_web_server_gets_no_visit() -> None:
     desk.joins(ONE)
     ((peer, error),) = desk.called(visit=True, stream=100)
     assert isinstance(error, Error)
-    assert (peer, error.code, error.retry_safe) == (ANN, NO_VISITS, True)
+    assert (peer, error.code, error.retry_safe) == (ANN, NO_LEASES, True)
 
 
 def test_a_visit_that_never_began_is_a_failed_call() -> None:

@@ -33,7 +33,7 @@ LOOKUP_TIMEOUT_S = 15.0
 LOOKUP_RETRY_S = 0.1
 
 
-class ServerVisits:
+class ServerLeases:
     """Serves leases on the server that listens at 127.0.0.1:`port`."""
 
     def __init__(self, port: int, settings: Settings) -> None:

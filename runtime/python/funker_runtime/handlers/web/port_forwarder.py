@@ -38,7 +38,7 @@ class ServerDoor:
         # asyncio sets TCP_NODELAY on connections only if the socket was made from a descriptor.
         listener = socket.socket(fileno=listener.detach())
         loop = asyncio.get_running_loop()
-        async with await loop.create_server(lambda: _Visitor(self), sock=listener) as server:
+        async with await loop.create_server(lambda: _GatewaySide(self), sock=listener) as server:
             await server.serve_forever()
 
 
@@ -70,7 +70,7 @@ class _Side(asyncio.Protocol):
         self.other.close()  # flushes buffered bytes first
 
 
-class _Visitor(_Side):
+class _GatewaySide(_Side):
     """The gateway's side, which must send a key first."""
 
     def __init__(self, forwarder: ServerDoor) -> None:

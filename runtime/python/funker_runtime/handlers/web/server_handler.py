@@ -32,7 +32,7 @@ from funker_runtime.handlers.child_process import CompanionProcess
 from funker_runtime.handlers.command import executable
 from funker_runtime.handlers.program_handler import CHUNK
 from funker_runtime.handlers.web import port_owner
-from funker_runtime.handlers.web.leases import HOST, ServerVisits
+from funker_runtime.handlers.web.leases import HOST, ServerLeases
 from funker_runtime.sdk.http import request_of
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ class Server(CompanionProcess):
         self._port = port
         self._max_body = settings.max_body
         self._settings = settings
-        self._visits: ServerVisits | None = None
+        self._leases: ServerLeases | None = None
         self._is_loaded = False
         #: The connection in use, by thread.
         self._connections: dict[int, HTTPConnection] = {}
@@ -132,16 +132,16 @@ class Server(CompanionProcess):
         for url in _upstream():
             while not _listens(url):
                 self._pause()
-        if self._settings.takes_visits:
-            self._visits = ServerVisits(self._port, self._settings)
+        if self._settings.accepts_leases:
+            self._leases = ServerLeases(self._port, self._settings)
         self._is_loaded = True
 
     def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Raises `ErrorStatus` or `NoResponse`. If the server dies, so does this worker."""
         from http.client import HTTPException, IncompleteRead
 
-        if call.get("visit") and self._visits is not None:
-            return self._visits.receive(call)
+        if call.get("visit") and self._leases is not None:
+            return self._leases.receive(call)
         http = request_of(call)
         target = f"{http['path']}?{http['query']}" if http["query"] else http["path"]
         headers = [pair for pair in http["headers"] if pair[0].lower() != "x-forwarded-user"]
@@ -203,8 +203,8 @@ class Server(CompanionProcess):
         return is_long and (is_http or response.status < 400)
 
     def stop(self, thread: int) -> None:
-        if self._visits is not None:
-            self._visits.stop(thread)
+        if self._leases is not None:
+            self._leases.stop(thread)
         with contextlib.suppress(OSError, AttributeError, KeyError):
             self._connections.pop(thread).sock.shutdown(socket.SHUT_RDWR)
 

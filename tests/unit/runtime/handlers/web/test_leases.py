@@ -8,7 +8,7 @@ import socket
 import pytest
 
 from funker_runtime.handlers.web import leases, port_forwarder
-from funker_runtime.handlers.web.leases import ServerVisits
+from funker_runtime.handlers.web.leases import ServerLeases
 from funker_runtime.settings import Settings
 
 
@@ -36,13 +36,13 @@ def lookups(monkeypatch: pytest.MonkeyPatch) -> list[str | None]:
 
 
 @pytest.fixture
-def visits(monkeypatch: pytest.MonkeyPatch) -> ServerVisits:
+def visits(monkeypatch: pytest.MonkeyPatch) -> ServerLeases:
     monkeypatch.setattr(port_forwarder, "ServerDoor", Door)
     monkeypatch.setattr(leases, "LOOKUP_RETRY_S", 0.001)
-    return ServerVisits(8000, Settings(listen="tcp://*:1", router="tcp://funker-router:5571"))
+    return ServerLeases(8000, Settings(listen="tcp://*:1", router="tcp://funker-router:5571"))
 
 
-def address_for_gateway(visits: ServerVisits) -> str:
+def address_for_gateway(visits: ServerLeases) -> str:
     gateway, worker = socket.socketpair()
     gateway.close()  # ends the visit
     with worker:
@@ -50,20 +50,20 @@ def address_for_gateway(visits: ServerVisits) -> str:
     return json.loads(terms)["host"]
 
 
-def test_later_visits_need_no_dns(visits: ServerVisits, lookups: list[str | None]) -> None:
+def test_later_visits_need_no_dns(visits: ServerLeases, lookups: list[str | None]) -> None:
     lookups.append("127.0.0.1")
     assert [address_for_gateway(visits) for _ in range(2)] == ["127.0.0.1"] * 2
 
 
 def test_the_first_visit_waits_for_the_name_of_the_next_router(
-    visits: ServerVisits, lookups: list[str | None]
+    visits: ServerLeases, lookups: list[str | None]
 ) -> None:
     lookups += [None, None, "127.0.0.1"]
     assert address_for_gateway(visits) == "127.0.0.1"
 
 
 def test_a_name_that_stays_unknown_is_an_error_about_the_router(
-    visits: ServerVisits, lookups: list[str | None], monkeypatch: pytest.MonkeyPatch
+    visits: ServerLeases, lookups: list[str | None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(leases, "LOOKUP_TIMEOUT_S", 0.01)
     with pytest.raises(OSError, match="can't resolve the router's name funker-router"):
