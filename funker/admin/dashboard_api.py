@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, NotRequired, TypedDict
 
 from funker.client.builtin_request import BuiltinRequest
-from funker.protocol.key_permissions import PAGE, SIGN_IN
+from funker.protocol.key_permissions import DASHBOARD_FUNCTION, SIGN_IN
 
 
 class Invitation(TypedDict):
@@ -63,28 +63,30 @@ class CallDetails(TypedDict):
 
 def functions() -> BuiltinRequest[FunctionSummaries]:
     """Bypasses the cache that dashboards share."""
-    return BuiltinRequest(PAGE, "functions", new=True)
+    return BuiltinRequest(DASHBOARD_FUNCTION, "functions", new=True)
 
 
 def function(name: str, *, minutes: int) -> BuiltinRequest[FunctionDetails]:
-    return BuiltinRequest(PAGE, "function", name=name, minutes=minutes)
+    return BuiltinRequest(DASHBOARD_FUNCTION, "function", name=name, minutes=minutes)
 
 
 def call(id: str) -> BuiltinRequest[CallDetails]:
-    return BuiltinRequest(PAGE, "call", id=id)
+    return BuiltinRequest(DASHBOARD_FUNCTION, "call", id=id)
 
 
 def tools(*, bypass_cache: bool) -> BuiltinRequest[list[ToolEntry]]:
-    return BuiltinRequest(PAGE, "tools", new=bypass_cache)
+    return BuiltinRequest(DASHBOARD_FUNCTION, "tools", new=bypass_cache)
 
 
 def invite(token: str) -> BuiltinRequest[Invitation]:
-    return BuiltinRequest(PAGE, "invite", token=token)
+    return BuiltinRequest(DASHBOARD_FUNCTION, "invite", token=token)
 
 
 def invite_to_app(credential: str, *, lifetime_s: float) -> BuiltinRequest[Invitation]:
     """`credential` is the SHA-256 of a key's token."""
-    return BuiltinRequest(PAGE, "invite_to_app", credential=credential, lasts=lifetime_s)
+    return BuiltinRequest(
+        DASHBOARD_FUNCTION, "invite_to_app", credential=credential, lasts=lifetime_s
+    )
 
 
 def sign_in(code: str) -> BuiltinRequest[SignedIn]:

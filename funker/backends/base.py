@@ -244,7 +244,7 @@ class Endpoints(Protocol):
     def https(self) -> int:
         """Return the HTTPS port for functions with a host name, or 0 if HTTPS is off."""
 
-    def page_host(self) -> str:
+    def dashboard_host(self) -> str:
         """Return the host name set by `up --dashboard-host`, or an empty string."""
 
     def preview_host(self) -> str:

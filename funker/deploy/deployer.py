@@ -345,7 +345,7 @@ class Deployer:
     def _require_address(self, spec: FunctionSpec) -> None:
         """Raise `NameTaken` if the address belongs to another function or the dashboard."""
         if address := spec.address:
-            if address.host == self.backend.page_host():
+            if address.host == self.backend.dashboard_host():
                 raise NameTaken(
                     f"{spec.name} can't have the host name {address.host}: the dashboard has it",
                     hint="Choose another `--http-host`.",

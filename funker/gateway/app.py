@@ -130,7 +130,7 @@ class App:
 
     async def __call__(self, cycle: Conversation) -> None:
         path = cycle.head.path.decode("latin-1")
-        if self._directory.hosts.is_page_call(cycle.head.headers, path):
+        if self._directory.hosts.is_cross_function_request(cycle.head.headers, path):
             _separate(cycle)
         headers = cycle.head.headers
         target = self._directory.target(headers, path)
@@ -247,7 +247,7 @@ class App:
         # Until the cache is loaded, any domain may belong to an app, which can use any path.
         may_be_app = not self._functions.is_read and _is_domain(host)
         if first_segment in ("", "page") or (may_be_app and first_segment not in _WITHOUT_ROUTER):
-            return self._directory.hosts.is_page(host)
+            return self._directory.hosts.is_dashboard(host)
         return first_segment in OWN_PATHS or first_segment == "async-function"
 
     async def _body(

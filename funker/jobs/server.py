@@ -34,7 +34,7 @@ from funker.jobs.api.async_function import AsyncFunctions
 from funker.jobs.api.context import Jobs
 from funker.jobs.dashboard import dashboard_function
 from funker.jobs.dashboard.baselines import Paces
-from funker.jobs.dashboard.context import Page
+from funker.jobs.dashboard.context import DashboardContext
 from funker.jobs.dashboard.overview import FunctionStates
 from funker.jobs.dashboard.sign_in import handle_sign_in
 from funker.jobs.history.collector import CallHistory
@@ -50,7 +50,7 @@ from funker.jobs.volume import FILE
 from funker.jobs.watchdog import StoppedWork, StoreErrors
 from funker.protocol.errors import FunkerError, QueueFull
 from funker.protocol.key_files import ROUTER_FILE, ROUTER_NAME, ROUTER_PORT, router_keys
-from funker.protocol.key_permissions import ASYNC, CALLBACK, JOBS, PAGE, SIGN_IN
+from funker.protocol.key_permissions import ASYNC, CALLBACK, DASHBOARD_FUNCTION, JOBS, SIGN_IN
 from funker.service.builtin_function import Handler, PlatformFunction
 from funker.util import process_log
 
@@ -63,7 +63,7 @@ NEW_STORE_S = 3.0
 #: Concurrency limit of `funker.jobs` and of `funker.async`. Most of their calls are long polls.
 SLOTS = 4096
 #: Concurrency limit of each of the dashboard's built-in functions. Their calls are short.
-PAGE_SLOTS = 64
+DASHBOARD_SLOTS = 64
 #: Timeout for each phase of a graceful shutdown: draining calls, and releasing the lease.
 GOODBYE_S = 2.0
 
@@ -109,14 +109,14 @@ async def serve(environ: Mapping[str, str]) -> None:
     hosts = AllowedHosts.read(environ.get(SETTING, ""), controller_networks)
     jobs = Jobs(store_thread, runner, triggers, history, hosts)
     overview = FunctionStates(store_thread, Paces(rollup_store), router, watchdog.store_works)
-    dashboard = Page(overview, rollup_store, history, store_thread, router)
+    dashboard = DashboardContext(overview, rollup_store, history, store_thread, router)
     limit = max_body()
     served: list[tuple[str, Handler, int, int]] = [
         (JOBS, partial(jobs_function.handle, jobs), SLOTS, in_json(limit)),
         (ASYNC, AsyncFunctions(jobs), SLOTS, limit),
         (CALLBACK, callback_sender.CallbackSender(hosts), callback_sender.SLOTS, limit),
-        (PAGE, partial(dashboard_function.handle, dashboard), PAGE_SLOTS, limit),
-        (SIGN_IN, partial(handle_sign_in, dashboard), PAGE_SLOTS, limit),
+        (DASHBOARD_FUNCTION, partial(dashboard_function.handle, dashboard), DASHBOARD_SLOTS, limit),
+        (SIGN_IN, partial(handle_sign_in, dashboard), DASHBOARD_SLOTS, limit),
     ]
     services = [
         PlatformFunction(name, handler, router=address, keys=keys, slots=slots, max_body=body_limit)

@@ -26,13 +26,13 @@ JOBS = f"{RESERVED}jobs"
 ASYNC = f"{RESERVED}async"
 #: Function status for the dashboard and `funker ls`. Any key may call it, because results are
 #: filtered to the functions that the key may call.
-PAGE = f"{RESERVED}page"
+DASHBOARD_FUNCTION = f"{RESERVED}page"
 #: Exchanges a single-use sign-in code for a key's token. Needs no grant.
 SIGN_IN = f"{RESERVED}sign-in"
 #: Delivers job results to webhook URLs. Only the job service may call it.
 CALLBACK = f"{RESERVED}callback"
 #: The built-in functions that the job service provides.
-OF_JOBS = (JOBS, ASYNC, PAGE, SIGN_IN, CALLBACK)
+OF_JOBS = (JOBS, ASYNC, DASHBOARD_FUNCTION, SIGN_IN, CALLBACK)
 #: The owner of jobs that were submitted over HTTP without a token.
 ANYBODY = f"{RESERVED}anybody"
 #: The default call grants of a function, which also apply to its jobs.

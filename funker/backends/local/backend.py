@@ -278,7 +278,7 @@ class Local(StoreBackend):
 
     # The controller
 
-    def page_host(self) -> str:
+    def dashboard_host(self) -> str:
         return self._setting("FUNKER_PAGE_HOST")
 
     def preview_host(self) -> str:

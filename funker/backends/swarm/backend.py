@@ -252,7 +252,7 @@ class Swarm(StoreBackend):
     def gateway(self) -> str:
         return components.address(self._engine, "gateway")
 
-    def page_host(self) -> str:
+    def dashboard_host(self) -> str:
         return components.variable(self._engine, "gateway", "FUNKER_PAGE_HOST")
 
     def preview_host(self) -> str:

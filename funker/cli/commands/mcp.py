@@ -12,7 +12,7 @@ from urllib.parse import quote
 import typer
 
 from funker.cli import options, output
-from funker.cli.commands.open_dashboard import new_key, page_address
+from funker.cli.commands.open_dashboard import dashboard_url, new_key
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data
 from funker.cli.session import Session
@@ -81,7 +81,7 @@ def mcp(
     if non_tools := [name for name in functions if covers(call, name) and not functions[name]]:
         output.warn(f"no tools: {', '.join(non_tools)}. They need `--description` or `--parameter`")
     # Some clients resolve `localhost` only to ::1.
-    url = f"{page_address(backend)}/mcp".replace("//localhost:", "//127.0.0.1:")
+    url = f"{dashboard_url(backend)}/mcp".replace("//localhost:", "//127.0.0.1:")
     lifetime_s = parse_duration(expires, field="expires", most=MAX_LIFE_S)
     created = new_key(backend, "model-", call, lifetime_s)
     name = created.key.name

@@ -55,7 +55,7 @@ def open_page(
     """
     output_format = options.chosen(format, json, default=Format.NAME)
     backend = backend_of(ctx)
-    url = _of_app(app, backend) if app else _of_page(backend)
+    url = _of_app(app, backend) if app else _dashboard_link(backend)
     output.data(render_one({"url": url}, output_format, key="url"))
     if not print_only and _has_browser():
         webbrowser.open(url)
@@ -83,10 +83,10 @@ def _of_app(name: str, backend: Backend) -> str:
     return f"{sign_in_url}#now={code}"
 
 
-def _of_page(backend: Backend) -> str:
+def _dashboard_link(backend: Backend) -> str:
     from funker.backends.route_conflicts import owner_of_host
 
-    address = page_address(backend)
+    address = dashboard_url(backend)
     if owner := owner_of_host(urlsplit(address).hostname or "", backend.functions()):
         raise UsageError(
             f"the dashboard can't be at {address}: the function {owner} has this host name",
@@ -95,12 +95,12 @@ def _of_page(backend: Backend) -> str:
     return f"{address}/#/sign-in/{_code(backend)}"
 
 
-def page_address(backend: Backend) -> str:
+def dashboard_url(backend: Backend) -> str:
     """Return the dashboard's base URL. Raises `UsageError` if the gateway isn't running."""
     from funker.spec.route import Address
 
     gateway = backend.gateway()
-    host = backend.page_host()
+    host = backend.dashboard_host()
     https = backend.https()
     if not gateway and not (host and https):
         raise UsageError(

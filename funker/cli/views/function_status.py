@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from funker.backends.models import DeployedFunction
 
 #: Timeout for the query to the job service, in seconds.
-_PAGE_S = 5.0
+_JOB_SERVICE_TIMEOUT_S = 5.0
 
 
 class Live(NamedTuple):
@@ -213,7 +213,7 @@ def _said(controller: Controller, status: RouterStatus) -> dict[str, list[Troubl
         return None
     request = dashboard_api.functions()
     try:
-        overview = request.result(controller.run(request.call(deadline=_PAGE_S)))
+        overview = request.result(controller.run(request.call(deadline=_JOB_SERVICE_TIMEOUT_S)))
     except FunkerError as error:
         output.warn(f"functions aren't compared with their baselines: {error.message}")
         return None

@@ -9,7 +9,7 @@ import re
 import time
 from collections.abc import Callable
 
-from funker.protocol.key_permissions import PAGE
+from funker.protocol.key_permissions import DASHBOARD_FUNCTION
 from funker.protocol.messages import Call, Result
 
 #: The credential, the request body, and `Accept-Encoding`.
@@ -22,14 +22,18 @@ class DashboardCache:
         self._known: dict[_Key, tuple[float, Result]] = {}
 
     def find(self, call: Call) -> Result | None:
-        if call.function != PAGE:
+        if call.function != DASHBOARD_FUNCTION:
             return None
         expires_at, result = self._known.get(_key(call), (0.0, None))
         return result if self._clock() < expires_at else None
 
     def keep(self, call: Call, outcome: object) -> None:
         """Cache a result of `funker.page` if it has a `max-age`, and evict expired entries."""
-        if call.function != PAGE or not isinstance(outcome, Result) or not outcome.http:
+        if (
+            call.function != DASHBOARD_FUNCTION
+            or not isinstance(outcome, Result)
+            or not outcome.http
+        ):
             return
         headers = dict(outcome.http["headers"])
         if max_age := re.search(r"max-age=(\d+)", headers.get("cache-control", "")):

@@ -82,13 +82,13 @@ def policy(host: str) -> str:
     )
 
 
-async def page_file(request: Request) -> Response:
+async def serve_file(request: Request) -> Response:
     """Serve the dashboard's index page or one of its files."""
     refresher: FunctionList = request.app.state.functions
     hosts = refresher.directory.hosts
     name = request.path_params.get("file", INDEX)
     file = _files().get(name)
-    if file is None or not hosts.is_page(host_of(request.scope["headers"])):
+    if file is None or not hosts.is_dashboard(host_of(request.scope["headers"])):
         raise HTTPException(404)
     headers = {**_ALWAYS, "etag": file.tag, "vary": "accept-encoding"}
     if name == INDEX:
@@ -101,4 +101,4 @@ async def page_file(request: Request) -> Response:
     return Response(file.content, headers=headers, media_type=file.kind)
 
 
-ROUTES = [Route("/", page_file), Route("/page/{file:path}", page_file)]
+ROUTES = [Route("/", serve_file), Route("/page/{file:path}", serve_file)]

@@ -94,7 +94,7 @@ class Mcp:
             raise Refused(messages.INVALID, "messages are sent with POST", 405)
         if (origin := request_headers.get(b"origin")) is not None:
             host = host_of([(b"host", origin.partition(b"://")[2])])
-            if not self._directory.hosts.is_page(host):
+            if not self._directory.hosts.is_dashboard(host):
                 raise Refused(messages.INVALID, "cross-origin requests are not allowed", 403)
 
     async def _result(

@@ -31,7 +31,7 @@ class CertificateNames:
     async def status_for(self, name: str) -> int:
         """Return 200 if `name` is allowed, 404 if not, or 503 if the router is unavailable."""
         # `localhost` is for URLs like https://localhost/function/add.
-        if name in ("localhost", self._functions.directory.page_host):
+        if name in ("localhost", self._functions.directory.dashboard_host):
             return 200
         if name not in self._functions.directory.hosts and not await self._functions.read_again():
             return 503

@@ -21,12 +21,12 @@ from funker.telemetry.proxy_stats import NO_LEASES
 
 #: How long a request waits before the page is shown. A page that only flashes is worse than a
 #: pause.
-PAGE_S = 1.5
+COLD_START_PAGE_DELAY_S = 1.5
 #: Errors after which the browser reloads. A cold start may outlast the timeout of one request.
 _ASK_AGAIN = (DeadlineExceeded.code, Unauthorized.code, NO_LEASES)
 
 
-class WakingPage(RequestHandler):
+class ColdStartPage(RequestHandler):
     """Responds with the loading page in place of a request that is waiting for a lease."""
 
     def __init__(

@@ -55,7 +55,7 @@ class Dispatcher:
         function = self._directory.known(target)
         if not (function.is_proxied or (head.upgrade and function.may_be_proxied)):
             return None
-        if self._directory.hosts.is_page_call(head.headers, path):
+        if self._directory.hosts.is_cross_function_request(head.headers, path):
             return None
         request = Request(
             head,

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 
 from funker.gateway.http.connection import AHEAD, Received, RequestHandler
 from funker.gateway.http.types import SWITCHING, Header
-from funker.gateway.proxy.cold_start_page import PAGE_S, WakingPage
+from funker.gateway.proxy.cold_start_page import COLD_START_PAGE_DELAY_S, ColdStartPage
 from funker.gateway.proxy.upstream import ServerConnection, connect
 from funker.gateway.request.headers import hop_by_hop
 from funker.gateway.response.from_outcome import for_client, respond
@@ -128,14 +128,16 @@ class Exchange(RequestHandler):
         function = self._directory.known(self._request.target)
         return function.is_app and not function.status.replicas
 
-    def _show_page(self) -> bool:
+    def _show_cold_start_page(self) -> bool:
         """Switch to the cold start page if this is a page view during a cold start."""
         request = self._request
         if not (request.is_page_view and self._is_starting()):
             return False
         start_s = self._directory.known(request.target).status.start_s
         self.is_waiting = False
-        self._connection.start_handler(WakingPage(self._received, request, self._function, start_s))
+        self._connection.start_handler(
+            ColdStartPage(self._received, request, self._function, start_s)
+        )
         # Only after the page has queued, or the pending lease request would be cancelled.
         self._function.leave()
         if self._trace is not None:
@@ -291,7 +293,11 @@ class Exchange(RequestHandler):
         """Check timeouts, and show the cold start page when it is due."""
         if self._connection.is_slow:
             self._extend()  # a slow client doesn't count against the upstream's timeout
-        if self.is_waiting and now > self._began + PAGE_S and self._show_page():
+        if (
+            self.is_waiting
+            and now > self._began + COLD_START_PAGE_DELAY_S
+            and self._show_cold_start_page()
+        ):
             return
         if now < self._due or self.is_tunnel or self._connecting is not None:
             return

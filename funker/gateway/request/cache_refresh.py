@@ -20,9 +20,9 @@ PATIENCE_S = 2.0
 class FunctionList:
     """Fills `cache` from the router's status, which it may lag by up to a second."""
 
-    def __init__(self, router: LoopTransport, page_host: str = "") -> None:
+    def __init__(self, router: LoopTransport, dashboard_host: str = "") -> None:
         self._router = router
-        self.directory = Directory(page_host)
+        self.directory = Directory(dashboard_host)
         #: Whether the cache has been filled at least once.
         self.is_read = False
         self._reading = asyncio.Lock()

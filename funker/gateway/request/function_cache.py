@@ -69,13 +69,13 @@ def _known(status: FunctionStatus) -> Known:
 class Directory:
     """Resolves requests to functions."""
 
-    def __init__(self, page_host: str = "") -> None:
+    def __init__(self, dashboard_host: str = "") -> None:
         """`dashboard_host` is the dashboard's host name, in addition to the loopback names."""
-        self.page_host = page_host
+        self.dashboard_host = dashboard_host
         self.learn({})
 
     def learn(self, functions: Mapping[str, FunctionStatus]) -> None:
-        self.hosts = HostNames(functions, self.page_host)
+        self.hosts = HostNames(functions, self.dashboard_host)
         self._known = KnownFunctions(functions)
 
     def target(self, headers: Sequence[Header], path: str) -> Target | None:

@@ -48,8 +48,8 @@ def target_of(path: str) -> Target:
 class HostNames:
     """The routing table for functions with their own host names."""
 
-    def __init__(self, functions: Mapping[str, FunctionStatus], page_host: str = "") -> None:
-        self._page_hosts = LOOPBACK | {page_host}
+    def __init__(self, functions: Mapping[str, FunctionStatus], dashboard_host: str = "") -> None:
+        self._dashboard_hosts = LOOPBACK | {dashboard_host}
         # (path, function) by host, longest path first. The reconciler has resolved any conflicts.
         self._hosts: dict[str, list[tuple[str, str]]] = {}
         # By lowercase name, since browsers lowercase host names. `add` wins over `Add`.
@@ -57,7 +57,7 @@ class HostNames:
         for function, status in functions.items():
             address = Address.read(status.http or {})
             # A function at the dashboard's host could read the user's key.
-            if address and address.host != page_host:
+            if address and address.host != dashboard_host:
                 self._hosts.setdefault(address.host, []).append((address.path, function))
             for name in status.names or ():  # full names take precedence
                 self._names.setdefault(name.lower(), name)
@@ -68,9 +68,9 @@ class HostNames:
         """Whether a function has this host name."""
         return host in self._hosts or self._local_name(host).lower() in self._names
 
-    def is_page(self, host: str) -> bool:
+    def is_dashboard(self, host: str) -> bool:
         """Whether this host name serves the dashboard, which never shares it with a function."""
-        return host in self._page_hosts and host not in self._hosts
+        return host in self._dashboard_hosts and host not in self._hosts
 
     def target(self, headers: Headers, path: str) -> Target | None:
         """Return the function that a request's host name belongs to, or None."""
@@ -79,7 +79,7 @@ class HostNames:
             if path == prefix or path.startswith(f"{prefix}/"):
                 paths = tuple([route_path for route_path, _ in self._hosts[host]])
                 return Target(function, path[len(prefix) :], own_host=True, neighbours=paths)
-        if host in self._page_hosts or not (name := self._local_name(host)):
+        if host in self._dashboard_hosts or not (name := self._local_name(host)):
             return None
         if path.startswith(_FUNCTION):
             target = target_of(path)
@@ -91,7 +91,7 @@ class HostNames:
             return None  # the host name is an alias of the gateway
         return Target(name, path, own_host=True, is_certain=is_known)
 
-    def is_page_call(self, headers: Headers, path: str) -> bool:
+    def is_cross_function_request(self, headers: Headers, path: str) -> bool:
         """Whether a request to a function's NAME.localhost is for another function or for a job."""
         if not path.startswith((_FUNCTION, _ASYNC)):
             return False

@@ -8,7 +8,7 @@ from typing import Any
 
 from pydantic import Field
 
-from funker.jobs.dashboard.context import Asker, Page, PageRequest
+from funker.jobs.dashboard.context import Asker, DashboardContext, DashboardRequest
 from funker.jobs.history.records import HistoryQuery
 from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import (
@@ -22,7 +22,7 @@ STORED_S = 2.0
 BRIEF = 200
 
 
-class Calls(PageRequest):
+class Calls(DashboardRequest):
     """List finished calls, newest or slowest first. `after` is the previous page's last call ID."""
 
     do = "calls"
@@ -34,7 +34,7 @@ class Calls(PageRequest):
     after: str = Field(default="", pattern="^([0-9a-f]{32})?$")
     limit: int = Field(default=20, ge=1, le=200)
 
-    async def handle(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
         filters = self.model_dump(exclude={"function"})
         history_page = await context.history.find(
             HistoryQuery(**filters), function=self.function, grants=viewer.grants
@@ -62,7 +62,7 @@ def _brief(record: CallRecord, sample: CallContents | None) -> dict[str, Any]:
     }
 
 
-class OneCall(PageRequest):
+class OneCall(DashboardRequest):
     """Describe a call, with its call tree and samples of its input and result.
 
     A call that has just finished is stored with a short delay, so this request polls for it.
@@ -71,7 +71,7 @@ class OneCall(PageRequest):
     do = "call"
     id: str = Field(pattern="^[0-9a-f]{4,32}$")
 
-    async def handle(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
         deadline = time.monotonic() + STORED_S
         sample = None
         while True:

@@ -30,7 +30,7 @@ KNOWN_S = 5.0
 NEW_S = 0.2
 
 
-class Page:
+class DashboardContext:
     """The dependencies of request handlers, and a cache of `funker.fleet`. Not thread-safe."""
 
     def __init__(
@@ -92,7 +92,7 @@ class Asker(NamedTuple):
         return covers(self.grants, function)
 
 
-class PageRequest(Request):
-    async def handle(self, context: Page, viewer: Asker) -> object:
+class DashboardRequest(Request):
+    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
         """Execute the request and return its result. Raises `FunkerError`."""
         raise NotImplementedError

@@ -13,20 +13,20 @@ from collections.abc import Mapping
 
 from funker.jobs.api.responses import accepts_gzip, as_result, json_response
 from funker.jobs.dashboard.call_requests import Calls, NoSuchCall, OneCall
-from funker.jobs.dashboard.context import Asker, Page, PageRequest
+from funker.jobs.dashboard.context import Asker, DashboardContext, DashboardRequest
 from funker.jobs.dashboard.sign_in import Invite, InviteToApp
 from funker.jobs.dashboard.status_requests import Function, Functions, Me
 from funker.jobs.dashboard.tool_requests import Tools
 from funker.protocol.messages import Call, Result
 from funker.service.builtin_request import read_request
 
-REQUESTS: Mapping[str, type[PageRequest]] = {
+REQUESTS: Mapping[str, type[DashboardRequest]] = {
     request_class.do: request_class
     for request_class in (Me, Tools, Invite, InviteToApp, Functions, Function, Calls, OneCall)
 }
 
 
-async def handle(context: Page, call: Call) -> object:
+async def handle(context: DashboardContext, call: Call) -> object:
     """Handle a call of `funker.page`. Raises `FunkerError`."""
     request_class, fields = read_request(call, REQUESTS)
     grants = await context.history.grants(call.caller)

@@ -6,7 +6,7 @@ from pydantic import Field
 
 from funker.jobs.api.responses import json_response
 from funker.jobs.dashboard import sign_in_codes
-from funker.jobs.dashboard.context import Asker, Page, PageRequest
+from funker.jobs.dashboard.context import Asker, DashboardContext, DashboardRequest
 from funker.protocol.errors import (
     Unauthorized,
 )
@@ -23,20 +23,20 @@ class SignIn(Request):
     code: str = Field(max_length=100)
 
 
-class Invite(PageRequest):
+class Invite(DashboardRequest):
     """Return a single-use code, valid for a minute, that the dashboard exchanges for `token`."""
 
     do = "invite"
     token: str = Field(min_length=1, max_length=200, repr=False)
 
-    async def handle(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
         if self.token.startswith(FOR_APP):
             raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
         code = await context.store_thread.run(lambda store: sign_in_codes.add(store, self.token))
         return {"code": code}
 
 
-class InviteToApp(PageRequest):
+class InviteToApp(DashboardRequest):
     """Return a single-use code that signs a key's owner in to a web app. Only for the CLI."""
 
     do = "invite_to_app"
@@ -45,7 +45,7 @@ class InviteToApp(PageRequest):
     #: The code's lifetime in seconds.
     lasts: float = Field(gt=0, le=30 * 86_400)
 
-    async def handle(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
         if viewer.name not in ("", CONTROL):
             raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
         secret = FOR_APP + self.credential
@@ -55,7 +55,7 @@ class InviteToApp(PageRequest):
         return {"code": code}
 
 
-async def handle_sign_in(context: Page, call: Call) -> object:
+async def handle_sign_in(context: DashboardContext, call: Call) -> object:
     """Handle a call of `funker.sign-in`: `{"do": "sign_in", "code": …}`. Raises `FunkerError`."""
     request_class, fields = read_request(call, {SignIn.do: SignIn})
     token = await context.store_thread.run(

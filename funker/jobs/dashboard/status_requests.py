@@ -10,7 +10,7 @@ from pydantic import Field
 
 from funker.admin import fleet_api
 from funker.jobs.api.responses import as_result
-from funker.jobs.dashboard.context import Asker, Page, PageRequest
+from funker.jobs.dashboard.context import Asker, DashboardContext, DashboardRequest
 from funker.jobs.dashboard.overview import FRESH_S, Sees
 from funker.jobs.history.records import HistoryQuery
 from funker.protocol.errors import (
@@ -28,12 +28,12 @@ POINTS = 180
 SLOWEST_S = 3600.0
 
 
-class Me(PageRequest):
+class Me(DashboardRequest):
     """Return the name of the caller's key, and the dashboard features that it may use."""
 
     do = "me"
 
-    async def handle(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
         is_admin = viewer.sees(FLEET)
         info = await context.fleet(fleet_api.info())
         return {
@@ -48,14 +48,14 @@ class Me(PageRequest):
         }
 
 
-class Functions(PageRequest):
+class Functions(DashboardRequest):
     """List functions by name, each with its metrics and its conditions (most severe first)."""
 
     do = "functions"
     #: Bypass the cached snapshot, which can be 2 seconds old. Dashboards don't need this.
     new: bool = False
 
-    async def handle(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
         snapshot = await context.states.read(is_new=self.new)
         can_see = viewer.sees
         key = (snapshot.at, viewer.grants, viewer.gzip)
@@ -76,7 +76,7 @@ class Functions(PageRequest):
         return context.lists[key]
 
 
-class Function(PageRequest):
+class Function(DashboardRequest):
     """Describe a function, with its metrics over the last `minutes`.
 
     Keys that may call `funker.fleet` also get its versions and settings.
@@ -86,7 +86,7 @@ class Function(PageRequest):
     name: str
     minutes: int = Field(default=60, ge=1, le=7 * 24 * 60)
 
-    async def handle(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
         snapshot = await context.states.read()
         can_see = viewer.sees
         name = self.name
@@ -129,7 +129,7 @@ class Function(PageRequest):
             details["settings"] = _settings(info) if info else None
         return details
 
-    async def _first(self, context: Page, viewer: Asker, **filters: Any) -> str | None:
+    async def _first(self, context: DashboardContext, viewer: Asker, **filters: Any) -> str | None:
         query = HistoryQuery(limit=1, **filters)
         history_page = await context.history.find(query, function=self.name, grants=viewer.grants)
         return history_page["calls"][0]["id"] if history_page["calls"] else None

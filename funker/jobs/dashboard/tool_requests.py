@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from funker.admin import fleet_api
-from funker.jobs.dashboard.context import Asker, Page, PageRequest
+from funker.jobs.dashboard.context import Asker, DashboardContext, DashboardRequest
 from funker.protocol.errors import (
     RouterUnavailable,
 )
@@ -13,13 +13,13 @@ from funker.spec.signature import LABEL as PARAMETERS
 from funker.spec.signature import read as read_signature
 
 
-class Tools(PageRequest):
+class Tools(DashboardRequest):
     """List the functions that are exposed as tools, each with its signature label."""
 
     do = "tools"
     new: bool = False
 
-    async def handle(self, context: Page, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
         if (functions := await context.fleet(fleet_api.ls(), is_new=self.new)) is None:
             raise RouterUnavailable(
                 "the reconciler is not responding", hint="`funker up` starts it."

@@ -9,13 +9,13 @@ from funker.client import jobs_api
 from funker.jobs.api import jobs_function
 from funker.jobs.dashboard import dashboard_function
 from funker.jobs.dashboard.sign_in import SignIn
-from funker.protocol.key_permissions import DEPLOY, FLEET, JOBS, PAGE, SIGN_IN
+from funker.protocol.key_permissions import DASHBOARD_FUNCTION, DEPLOY, FLEET, JOBS, SIGN_IN
 from funker.reconciler.api import fleet_function
 from funker.service.builtin_request import read_request
 
 SERVERS = {
     JOBS: jobs_function.REQUESTS,
-    PAGE: dashboard_function.REQUESTS,
+    DASHBOARD_FUNCTION: dashboard_function.REQUESTS,
     SIGN_IN: {SignIn.do: SignIn},
     FLEET: fleet_function.REQUESTS,
     **fleet_function.PARTS,

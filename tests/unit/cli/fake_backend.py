@@ -21,7 +21,7 @@ from funker.client.call_encoding import decode_value, encode_value
 from funker.client.transport.base import invoke
 from funker.jobs.dashboard.overview import States
 from funker.names.lookup import choose
-from funker.protocol.key_permissions import JOBS, PAGE
+from funker.protocol.key_permissions import DASHBOARD_FUNCTION, JOBS
 from funker.protocol.messages import PROTOCOL, Call, Error, Pong, Result
 from funker.protocol.status import RouterStatus
 from funker.spec import FunctionSpec
@@ -203,7 +203,7 @@ class FakeBackend(StoreBackend):
     def gateway(self) -> str:
         return self.address
 
-    def page_host(self) -> str:
+    def dashboard_host(self) -> str:
         return self.host_of_page
 
     def https(self) -> int:
@@ -308,7 +308,7 @@ class NothingStored:
         told: dict[str, Any] = {"gaps": [], "calls": []}
         if b'"dependents"' in (call.body or b""):
             told = {"count": 0, "jobs": []}
-        if call.function == PAGE:
+        if call.function == DASHBOARD_FUNCTION:
             functions = RouterStatus.from_json(self.query("status")).functions
             states = States(functions=functions, troubles=troubles(functions))
             told = {"functions": [states.describe(name, lambda _: True) for name in functions]}
@@ -334,7 +334,7 @@ class FakeRouter(NothingStored):
         body: Iterable[bytes] | None = None,
         cancel: threading.Event | None = None,
     ) -> Result | Error:
-        if call.function in (JOBS, PAGE):
+        if call.function in (JOBS, DASHBOARD_FUNCTION):
             return super().run(call)
         record = self._calls[call.id] = {
             "id": call.id,

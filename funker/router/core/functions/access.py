@@ -21,8 +21,8 @@ from funker.protocol.key_permissions import (
     ANYBODY,
     ASYNC,
     CALLBACK,
+    DASHBOARD_FUNCTION,
     JOBS,
-    PAGE,
     RESERVED,
     SIGN_IN,
     Key,
@@ -149,7 +149,7 @@ class Access:
             return None
         if is_job and key is not None and function == CALLBACK:
             return None
-        if function == PAGE and key is not None and key is not self._anybody:
+        if function == DASHBOARD_FUNCTION and key is not None and key is not self._anybody:
             return None
         is_static = peer[:FINGERPRINT] in self._own and not is_job
         is_known = self._knows_keys and (key is not None or not credential or self.knows_tokens)

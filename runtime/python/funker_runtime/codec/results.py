@@ -19,7 +19,7 @@ MAX_TYPE = 1000
 
 HTML = "text/html; charset=utf-8"
 #: Prefixes that identify text as HTML. `node/handler.mjs` has the same list.
-_PAGES = tuple(
+_HTML_PREFIXES = tuple(
     f"<{name}{end}"
     for name in ("!doctype html", "html", "head", "title", "body", "h1", "div", "table")
     for end in "> \t\r\n"
@@ -64,7 +64,11 @@ def text_type(text: str) -> str:
     """Return the content type of a text: HTML if it starts like a web page, else plain text."""
     if "<" not in text[:_BEGINNING]:
         return TEXT
-    return HTML if text[:_BEGINNING].lstrip("\ufeff \t\r\n").lower().startswith(_PAGES) else TEXT
+    return (
+        HTML
+        if text[:_BEGINNING].lstrip("\ufeff \t\r\n").lower().startswith(_HTML_PREFIXES)
+        else TEXT
+    )
 
 
 def type_of_beginning(output: bytes) -> str:

@@ -25,7 +25,7 @@ _range = re.compile(
 )
 
 
-def join_pages() -> None:
+def collapse_pages() -> None:
     """Collapse this process's densely used mappings. Does nothing before Linux 6.1."""
     try:
         with open("/proc/self/smaps") as file:

@@ -31,7 +31,7 @@ from funker_runtime.invocation import worker_link
 from funker_runtime.invocation.handler import RawHandler
 from funker_runtime.isolation import worker
 from funker_runtime.isolation.fork_per_call import CLEAN_S, RETRY_S, SlotSupervisor
-from funker_runtime.isolation.huge_pages import join_pages
+from funker_runtime.isolation.huge_pages import collapse_pages
 from funker_runtime.sandbox import cleanup, residue, shared_memory
 
 if TYPE_CHECKING:
@@ -74,7 +74,7 @@ def main(
     worker.rehearse(WARM_ROUNDS)
     linux.adopt_orphans()
     gc.collect()
-    join_pages()
+    collapse_pages()
     gc.freeze()  # loaded objects live as long as the process
     loads_per_worker = isinstance(function, RawHandler) and function.loads_anew
     loaded = json.dumps({"loaded": setup.residue, "anew": loads_per_worker}).encode()

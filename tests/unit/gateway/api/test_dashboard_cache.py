@@ -2,11 +2,17 @@ from __future__ import annotations
 
 from funker.gateway.api.dashboard_cache import DashboardCache
 from funker.jobs.api.responses import accepts_gzip, as_result
-from funker.protocol.key_permissions import PAGE
+from funker.protocol.key_permissions import DASHBOARD_FUNCTION
 from funker.protocol.messages import Call
 
 
-def asked(body: bytes = b"{}", *, credential: str = "ann", encoding: str = "", of: str = PAGE):
+def asked(
+    body: bytes = b"{}",
+    *,
+    credential: str = "ann",
+    encoding: str = "",
+    of: str = DASHBOARD_FUNCTION,
+):
     headers = [["accept-encoding", encoding]] if encoding else []
     http = {"method": "POST", "path": "", "query": "", "headers": headers}
     return Call(id="0" * 32, function=of, credential=credential, http=http, body=body)
@@ -33,7 +39,7 @@ def test_answers_are_kept_only_if_they_say_so() -> None:
 
 def test_only_browsers_get_compressed_answers() -> None:
     assert [accepts_gzip(asked(encoding=each)) for each in ("gzip, br", "br", "")] == [1, 0, 0]
-    assert not accepts_gzip(Call(id="0" * 32, function=PAGE, body=b""))
+    assert not accepts_gzip(Call(id="0" * 32, function=DASHBOARD_FUNCTION, body=b""))
     long = as_result(["word"] * 1000, compress=True)
     assert dict(long.http["headers"])["content-encoding"] == "gzip"
     assert len(long.body) < 200

@@ -98,7 +98,7 @@ def test_each_function_has_a_host_name_below_localhost(
 def test_a_function_s_host_name_leads_to_other_functions_too(url: str, is_page_call: bool) -> None:
     known = hosts(add={}, mine={}, other={"host": "mine.localhost"})
     host, slash, path = url.partition("/")
-    assert known.is_page_call([(b"host", host.encode())], slash + path) == is_page_call
+    assert known.is_cross_function_request([(b"host", host.encode())], slash + path) == is_page_call
 
 
 def test_the_page_s_host_name_belongs_to_no_function() -> None:
@@ -107,7 +107,7 @@ def test_the_page_s_host_name_belongs_to_no_function() -> None:
     known = HostNames(functions, "funker.example.com")
     assert known.target([(b"host", b"funker.example.com")], "/") is None
     hosts = ("funker.example.com", "127.0.0.1", "localhost", "shop.localhost", "other.example.com")
-    assert [known.is_page(host) for host in hosts] == [True, True, False, False, False]
+    assert [known.is_dashboard(host) for host in hosts] == [True, True, False, False, False]
 
 
 def test_the_gateway_s_own_paths_are_known() -> None:

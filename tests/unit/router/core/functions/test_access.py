@@ -10,9 +10,9 @@ from funker.protocol.key_permissions import (
     ASYNC,
     CALLBACK,
     CONTROL,
+    DASHBOARD_FUNCTION,
     GATEWAY,
     JOBS,
-    PAGE,
     SIGN_IN,
     Key,
 )
@@ -40,22 +40,32 @@ def access() -> Access:
     [
         ("gateway", "", "", {"open", ASYNC, SIGN_IN}),
         ("gateway", "a guess", "", {"open", ASYNC, SIGN_IN}),
-        ("gateway", "shop's", "", {"open", "bill", ASYNC, SIGN_IN, PAGE}),
+        ("gateway", "shop's", "", {"open", "bill", ASYNC, SIGN_IN, DASHBOARD_FUNCTION}),
         # A job has the rights of its submitter, and may report its end to him.
         ("jobs", "", ANYBODY, {"open", ASYNC, SIGN_IN, CALLBACK}),
-        ("jobs", "", "shop", {"open", "bill", ASYNC, SIGN_IN, PAGE, CALLBACK}),
+        ("jobs", "", "shop", {"open", "bill", ASYNC, SIGN_IN, DASHBOARD_FUNCTION, CALLBACK}),
         ("jobs", "", "gone", {"open", ASYNC, SIGN_IN}),
         # Other callers can't choose a name.
-        ("shop", "", ANYBODY, {"bill", PAGE}),
-        ("web", "", "shop", {"open", "bill", "add", JOBS, PAGE}),
-        ("shared", "", "shop", {"open", "bill", "add", JOBS, PAGE}),
+        ("shop", "", ANYBODY, {"bill", DASHBOARD_FUNCTION}),
+        ("web", "", "shop", {"open", "bill", "add", JOBS, DASHBOARD_FUNCTION}),
+        ("shared", "", "shop", {"open", "bill", "add", JOBS, DASHBOARD_FUNCTION}),
         ("nobody", "", "shop", set()),
     ],
 )
 def test_a_key_may_call_only_its_grants(
     access: Access, peer: str, credential: str, behind: str, functions: set[str]
 ) -> None:
-    every = ("open", "bill", "add", JOBS, ASYNC, CALLBACK, PAGE, SIGN_IN, "funker.fleet")
+    every = (
+        "open",
+        "bill",
+        "add",
+        JOBS,
+        ASYNC,
+        CALLBACK,
+        DASHBOARD_FUNCTION,
+        SIGN_IN,
+        "funker.fleet",
+    )
     told = {
         function
         for function in every
