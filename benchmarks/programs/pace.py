@@ -33,7 +33,7 @@ def main(function: str, echo: str, samples: int, settle: float) -> None:
     add = funker.function(function, deadline=PATIENCE)
 
     def wait_until_warm() -> None:
-        until(lambda: direct.probe(function, patience=1.0).state == "idle")
+        until(lambda: direct.probe(function, timeout_s=1.0).state == "idle")
         until(lambda: listens(echo))
         time.sleep(settle)
 

@@ -28,14 +28,14 @@ def watch(backend: Backend, previous_versions: Mapping[str, int], weight: float)
     `previous_versions` maps each function to its version before the deploy, and `weight` is the
     canary's fraction of the calls. Return the exit code.
     """
-    from funker.spec.canary import CALLS, PATIENCE_S
+    from funker.spec.canary import CALLS, CANARY_TIMEOUT_S
 
     last_lines = dict.fromkeys(previous_versions, "")
     code = exit_codes.OK
     last_seen = time.monotonic()
     output.note(
         f"{weight:.0%} of the calls go to the new version. The controller decides after "
-        f"{CALLS} calls or {PATIENCE_S / 60:.0f} minutes, or earlier if it fails more often. "
+        f"{CALLS} calls or {CANARY_TIMEOUT_S / 60:.0f} minutes, or earlier if it fails more often. "
         "Ctrl-C stops only this command"
     )
     try:

@@ -39,7 +39,7 @@ _CHANGE_S = 10.0
 #: Maximum seconds to wait for the last log lines of a removed function.
 _LAST_LINES_S = 2.0
 #: Seconds that a removal may take before the command reports that replicas are still draining.
-_PATIENCE_S = 1.0
+_DRAIN_NOTICE_DELAY_S = 1.0
 _ENDING = "{name}: waiting for its replicas to finish. Press Ctrl-C again to kill them"
 #: Number of random hex digits in a generated function name.
 _DIGITS = 6
@@ -177,7 +177,9 @@ class Foreground:
     def remove(self) -> None:
         """Remove the function gracefully, after its in-flight calls have finished."""
         self.ending = True
-        notice_timer = threading.Timer(_PATIENCE_S, output.note, [_ENDING.format(name=self.name)])
+        notice_timer = threading.Timer(
+            _DRAIN_NOTICE_DELAY_S, output.note, [_ENDING.format(name=self.name)]
+        )
         notice_timer.daemon = True
         notice_timer.start()
         try:

@@ -11,7 +11,7 @@ from funker.client.call_encoding import NOTHING
 from funker.client.jobs import ask_jobs
 
 #: Timeout for storing an event.
-PATIENCE_S = 60.0
+PUBLISH_TIMEOUT_S = 60.0
 
 
 def publish(
@@ -30,7 +30,7 @@ def publish(
     - `in_environment`: deliver the event in this environment instead of the caller's.
     """
     event = described(type, data, attributes)
-    ask_jobs(jobs_api.publish([event], environment=in_environment), deadline=PATIENCE_S)
+    ask_jobs(jobs_api.publish([event], environment=in_environment), deadline=PUBLISH_TIMEOUT_S)
     return str(event["id"])
 
 

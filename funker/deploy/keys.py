@@ -23,7 +23,7 @@ from funker.spec.parse.values import SpecError, check_name, parse_patterns
 #: The name prefix that is reserved for the controller's own keys.
 OWN = "funker"
 #: How long to wait for the reconciler to send a key change to the router, and for job queries.
-_PATIENCE_S = 10.0
+_CONTROLLER_TIMEOUT_S = 10.0
 #: How often to query the router while waiting.
 _POLL_S = 0.05
 
@@ -177,7 +177,7 @@ def dependent_jobs(backend: Backend, name: str) -> tuple[int, list[JobStatus]]:
     if problem := backend.jobs_problem():
         raise problem
     request = jobs_admin_api.dependents(name)
-    call = question(request, deadline=_PATIENCE_S)
+    call = question(request, deadline=_CONTROLLER_TIMEOUT_S)
     with backend.controller() as controller:  # FUNKER_KEY_FILE may name this very key
         dependents = request.result(controller.run(call))
     return dependents["count"], dependents["jobs"]
@@ -203,7 +203,7 @@ def _check_ours(name: str) -> None:
 
 
 def _wait(backend: Backend, key: Key, *, is_known: bool) -> None:
-    deadline = time.monotonic() + _PATIENCE_S
+    deadline = time.monotonic() + _CONTROLLER_TIMEOUT_S
     with backend.controller() as controller:
         while bool(controller.query("key", id=key.public)) != is_known:
             if time.monotonic() > deadline:

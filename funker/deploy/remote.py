@@ -27,7 +27,7 @@ from funker.spec.environments import is_preview
 from funker.spec.versions import NOTHING_SAID, About
 
 #: Timeout of a deploy request. It is long because nodes may have to pull an image.
-_PATIENCE_S = 600.0
+_DEPLOY_TIMEOUT_S = 600.0
 
 
 T = TypeVar("T")
@@ -133,7 +133,7 @@ class KeyDeployer:
         return self._ask(fleet_api.remove_preview(whole_name, keep=keep))
 
     def _ask(self, request: BuiltinRequest[T]) -> T:
-        call = request.call(timeout=_PATIENCE_S)
+        call = request.call(timeout=_DEPLOY_TIMEOUT_S)
         try:
             return request.result(self._router.run(call))
         except FunctionError as error:

@@ -24,7 +24,7 @@ from funker.spec import SpecError
 Read = Callable[[Sequence[str]], bytes]
 
 #: Timeout of each call.
-_PATIENCE_S = 60.0
+_CALL_TIMEOUT_S = 60.0
 
 
 def check(
@@ -39,7 +39,7 @@ def check(
     with backend.transport(served_as) as transport:
         for text, body, expected in parsed:
             try:
-                result = invoke(transport, served_as, body, deadline=_PATIENCE_S)
+                result = invoke(transport, served_as, body, deadline=_CALL_TIMEOUT_S)
             except CallError as error:
                 raise DeployFailed(
                     f"{function}: the check `{text}` failed: {error.message}",

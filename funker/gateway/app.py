@@ -101,7 +101,7 @@ class App:
         self,
         router: LoopTransport,
         *,
-        patience: float,
+        timeout_s: float,
         tracebacks: bool,
         functions: FunctionList,
         clients: ClientAddresses,
@@ -111,7 +111,7 @@ class App:
     ) -> None:
         self._router = router
         self._tracer = tracer
-        self._patience = patience
+        self._timeout_s = timeout_s
         self._tracebacks = tracebacks
         self._max_body = max_body()
         self._functions = functions
@@ -125,7 +125,7 @@ class App:
         self._others = Starlette(routes=ROUTES, exception_handlers={HTTPException: _no_route})
         self._others.state.router = router
         self._others.state.functions = functions
-        self._mcp = Mcp(router, self._directory, patience)
+        self._mcp = Mcp(router, self._directory, timeout_s)
         self._others.state.tools = self._mcp.tools
 
     async def __call__(self, cycle: Conversation) -> None:
@@ -181,7 +181,7 @@ class App:
         try:
             try:
                 body, body_stream = await self._body(request, cycle, count_buffered)
-                call = request.call(body, self._patience, upload=body_stream is not None)
+                call = request.call(body, self._timeout_s, upload=body_stream is not None)
                 if body_stream is not None and target.function == ASYNC:
                     raise PayloadTooLarge(
                         f"the body of a job may have at most {self._max_body} bytes",

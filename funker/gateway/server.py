@@ -92,10 +92,10 @@ async def serve(
     async with PatientTransport() as router, contextlib.AsyncExitStack() as stack:
         refresher = FunctionList(router, host_name(environ.get("FUNKER_PAGE_HOST", "")))
         await stack.enter_async_context(on_demand_tls.serving(tls_check_socket, refresher))
-        leases = Leases(router, patience=request_timeout_s)
+        leases = Leases(router, timeout_s=request_timeout_s)
         app = App(
             router,
-            patience=request_timeout_s,
+            timeout_s=request_timeout_s,
             tracebacks=tracebacks,
             functions=refresher,
             clients=clients,

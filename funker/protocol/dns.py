@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 #: The address of Docker's DNS server in every container on a user-defined network.
 SERVER = "127.0.0.11"
 #: Timeout for reverse lookups. Docker responds within a millisecond unless it forwards the query.
-PATIENCE_S = 1.0
+REVERSE_LOOKUP_TIMEOUT_S = 1.0
 #: Timeout for forward lookups. Short, because every call to an unknown name waits this long.
 KNOWN_S = 0.1
 #: How long a new task waits for its DNS name. The engine registers the name only after the
@@ -91,7 +91,7 @@ def _is_in_use() -> bool:
 def name_of(address: str, *, server: str = SERVER, port: int = 53) -> str:
     """Return the name of an IPv4 address, or "". Raises `OSError`, including on timeout."""
     labels = [label.encode() for label in (*reversed(address.split(".")), "in-addr", "arpa")]
-    response, offset = _ask(labels, _PTR, PATIENCE_S, server, port)
+    response, offset = _ask(labels, _PTR, REVERSE_LOOKUP_TIMEOUT_S, server, port)
     return _first_name(response, offset)
 
 

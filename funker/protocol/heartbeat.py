@@ -50,7 +50,7 @@ class HungUp(Record):
 ConnectionChange = Connected | Disconnected | Refused | HungUp
 
 
-class Patience:
+class SilenceTimeout:
     """The adaptive timeout after which a client reconnects to a silent router.
 
     The timeout doubles each time it expires. Otherwise a router on an overloaded machine would
@@ -80,7 +80,7 @@ class RouterPresence:
         self._epoch = ""
         self._stamp = 0
         self._heard_at = 0.0
-        self._patience = Patience()
+        self._silence_timeout = SilenceTimeout()
         self._ping_at = 0.0
         # End of the period in which callers may resend the previous router's calls to this one.
         self._asked_until = 0.0
@@ -99,7 +99,7 @@ class RouterPresence:
 
     def gave_up(self) -> None:
         """Record that the replica dropped the connection because the router `is_silent`."""
-        self._patience.note_silence()
+        self._silence_timeout.note_silence()
         self.is_up = False
 
     @property
@@ -126,7 +126,7 @@ class RouterPresence:
 
         That is the case if the router has restarted, or no longer has the replica registered.
         """
-        self._patience.note_pong()
+        self._silence_timeout.note_pong()
         if epoch_changed := self._epoch not in ("", pong.epoch):
             self.has_ready = True
             self._asked_until = now + ASKED_S
@@ -142,11 +142,11 @@ class RouterPresence:
 
     def due(self) -> float:
         """Return when `is_silent` or `is_ping_due` becomes true if nothing else happens."""
-        silent_at = self._heard_at + self._patience.seconds
+        silent_at = self._heard_at + self._silence_timeout.seconds
         return min(self._ping_at, silent_at) if self.is_up else NEVER
 
     def is_silent(self, now: float) -> bool:
-        return self.is_up and now >= self._heard_at + self._patience.seconds
+        return self.is_up and now >= self._heard_at + self._silence_timeout.seconds
 
     def is_to_be_asked(self, now: float) -> bool:
         return self.is_up and now >= self._ping_at

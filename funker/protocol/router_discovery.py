@@ -17,7 +17,7 @@ from funker.protocol import dns
 from funker.protocol.key_files import CONTROL_PORT
 
 #: Timeout for probing a router's port. The address of a dead node never responds.
-_PATIENCE_S = 0.2
+_PROBE_TIMEOUT_S = 0.2
 #: Number of router addresses that a client remembers. Each router restart adds one.
 _MOST = 8
 
@@ -45,7 +45,7 @@ def chosen(host: str, port: int, seen: list[str]) -> str:
 
 def first_listening(addresses: Iterable[str], port: int) -> str:
     """Return the first address that accepts a connection in time, or an empty string."""
-    with contextlib.closing(replies(addresses, port, _PATIENCE_S)) as probes:
+    with contextlib.closing(replies(addresses, port, _PROBE_TIMEOUT_S)) as probes:
         return next((probe.address for probe in probes if probe.is_open), "")
 
 

@@ -36,7 +36,7 @@ from funker.spec.versions import number_in
 STEADY = 10.0
 #: Seconds for which the replica count may be wrong before a repair. A one-shot replica is briefly
 #: absent after each call, and a surplus replica may still be busy.
-PATIENCE = 2.0
+REPAIR_GRACE_S = 2.0
 #: Initial seconds between repair attempts. Doubles with each attempt, and resets after progress.
 RETRY = 2.0
 #: Upper bound of that exponential backoff, in seconds.
@@ -249,7 +249,7 @@ class _Revival:
             self._wrong_since = now
             self._last_try = None
             self._too_many = too_many
-        if now - self._wrong_since < PATIENCE:
+        if now - self._wrong_since < REPAIR_GRACE_S:
             return False
         helped = self._last_try is None or drift < self._wrong_then
         if self._last_try is not None and now < self._last_try + (RETRY if helped else self._delay):

@@ -285,7 +285,7 @@ class Relay:
 
     def _probe(self, ping: Ping) -> None:
         try:
-            pong = self._direct.probe(ping.function, patience=PROBE_S)
+            pong = self._direct.probe(ping.function, timeout_s=PROBE_S)
         except (FunkerError, OSError, zmq.ZMQError) as error:  # reply, or the caller waits 30 s
             pong = Pong(number=0, function=ping.function, state="absent", message=str(error))
         self._write(pong.replace(number=ping.number))

@@ -77,11 +77,11 @@ class PlatformFunction:
         self._connection = Connection(router, name=name, keys=keys, immediate=True)
         self._connection.watch(LoopWatcher(self._read))
 
-    async def close(self, patience: float) -> None:
+    async def close(self, timeout_s: float) -> None:
         """Drain: accept no new calls, and wait up to `timeout_s` for the running ones to finish."""
         self._do(self._session.close(self._loop.time()))
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(patience):
+            async with asyncio.timeout(timeout_s):
                 await self._done.wait()
         self._closed = True
         if self._timer is not None:

@@ -21,7 +21,7 @@ from funker.spec.versions import NOTHING_SAID, About
 #: Number of calls after which a healthy canary is promoted.
 CALLS = 50
 #: A canary that hasn't received enough calls within this time is aborted.
-PATIENCE_S = 600.0
+CANARY_TIMEOUT_S = 600.0
 
 #: Outside the reserved `funker.` prefix, so earlier releases preserve it as a user label.
 LABEL = "io.funker.canary"

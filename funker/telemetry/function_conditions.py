@@ -18,7 +18,7 @@ from funker.telemetry.rollups import START
 #: Severities, worst first. `bad`: calls fail. `slow`: latency is high. `note`: informational.
 LEVELS = ("bad", "slow", "note")
 #: Queued calls are reported after waiting this long, which is about the time to start a replica.
-PATIENCE_S = 1.0
+QUEUE_WAIT_THRESHOLD_S = 1.0
 #: A component or activity counts as down after this long. A controller restart takes up to 20 s.
 STOPPED_S = 30.0
 #: A function is reported as unused after this long without calls.
@@ -212,7 +212,7 @@ def _about_jobs(dead: int) -> Iterator[Trouble]:
 
 def _about_waiting(state: FunctionStatus) -> Iterator[Trouble]:
     is_explained = broken(state) or state.circle
-    if state.queued and (state.waiting_s or 0.0) >= PATIENCE_S and not is_explained:
+    if state.queued and (state.waiting_s or 0.0) >= QUEUE_WAIT_THRESHOLD_S and not is_explained:
         scaling = state.scaling or {}
         reason = _LIMITS.get(scaling.get("limit", ""), "").format_map(scaling)
         if is_stopped(state):

@@ -48,7 +48,7 @@ _MAX_REQUEST = 4 * 1024 * 1024
 #: Bytes per read.
 _CHUNK = 65536
 #: How long to wait for the agent's response, in addition to the duration of a long poll.
-_PATIENCE_S = 10.0
+_REQUEST_TIMEOUT_S = 10.0
 #: The maximum duration of a long poll for the next status.
 _LONG_POLL_S = 30.0
 
@@ -64,7 +64,7 @@ def ask(state: StateDirectory, do: str, **fields: Any) -> Status:
     request = json.dumps({"do": do, **fields}).encode() + b"\n"
     try:
         with socket.socket(socket.AF_UNIX) as sock:
-            sock.settimeout(_PATIENCE_S + float(fields.get("seconds", 0.0)))
+            sock.settimeout(_REQUEST_TIMEOUT_S + float(fields.get("seconds", 0.0)))
             sock.connect(state.agent_socket)
             sock.sendall(request)
             with sock.makefile("rb") as reader:

@@ -22,7 +22,7 @@ BACKOFF_MAX_S = 5.0
 #: How long a replica must have been ready for a crash not to count as a failed start.
 STEADY_S = 1.0
 #: Consecutive failed starts after which a revision is reported as failed.
-PATIENCE = 3
+MAX_FAILED_STARTS = 3
 
 State = Literal["starting", "ready", "failed", "stopping"]
 
@@ -197,7 +197,7 @@ class Pool:
         state.failures += 1
         if state.failures > 1:
             state.due = now + min(BACKOFF_S * 2 ** min(state.failures - 2, 16), BACKOFF_MAX_S)
-        if state.failures >= PATIENCE and self.failure is None:
+        if state.failures >= MAX_FAILED_STARTS and self.failure is None:
             self.failure = failure or Failure(self.target, f"its process {how}")
 
     def _of(self, revision: str) -> list[Replica]:

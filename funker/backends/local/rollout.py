@@ -220,7 +220,7 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
             break
     if record.spec.replicas:
         old_names = {replica["replica"] for replica in other_replicas}
-        wait_for_replica(state, name, instead_of=old_names, patience=_HEARD_S)
+        wait_for_replica(state, name, instead_of=old_names, timeout_s=_HEARD_S)
 
 
 def rotate_key(state: StateDirectory, name: str) -> str:

@@ -23,7 +23,7 @@ from funker.progress_log import announce
 #: The controller's global service. It runs on every node that can pull the controller's image.
 _ANCHOR = "funker_anchor"
 #: Timeout of the pull check. A node that is still pulling by then counts as having access.
-_PATIENCE = 20.0
+_CHECK_TIMEOUT_S = 20.0
 #: States of tasks whose image hasn't been pulled yet.
 _BEFORE = ("new", "pending", "assigned", "accepted", "preparing")
 #: The name of the temporary service of `pull_on_nodes`.
@@ -62,7 +62,7 @@ def lacking(engine: Engine, desired_spec: Mapping[str, Any], *, here: str, label
 
     try:
         with running(engine, spec) as service:
-            tasks = tasks_when(engine, service, have_pulled_or_failed, _PATIENCE)
+            tasks = tasks_when(engine, service, have_pulled_or_failed, _CHECK_TIMEOUT_S)
     except Removed:  # by another deploy
         return ""
     problems = {str(task["NodeID"]): problem_of(task) for task in tasks if has_no_image(task)}

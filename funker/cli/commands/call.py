@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from funker.protocol.messages import Call
 
 #: Seconds without input before the command prints that it is waiting for stdin.
-_STDIN_PATIENCE = 1.0
+_STDIN_NOTICE_DELAY_S = 1.0
 #: Seconds to wait for a cancelled call to finish.
 CANCEL_S = 3.0
 
@@ -220,7 +220,7 @@ def _is_piped() -> bool:
         return False
     if not (stat.S_ISFIFO(mode) or stat.S_ISREG(mode) or stat.S_ISSOCK(mode)):
         return False
-    if not select.select([sys.stdin], [], [], _STDIN_PATIENCE)[0]:
+    if not select.select([sys.stdin], [], [], _STDIN_NOTICE_DELAY_S)[0]:
         output.note("reading the body from stdin; for a call without a body, add < /dev/null")
     return True
 

@@ -95,7 +95,7 @@ def rollback(
     version that was rolled back.
     """
     backend = backend_of(ctx)
-    if version is None and (canaries := _give_up(backend, name, message)):
+    if version is None and (canaries := _abort_canaries(backend, name, message)):
         output.data(f"{name}\n")
         output.note(f"{', '.join(canaries)} gets no more calls; {name} stays as it is")
         return
@@ -107,14 +107,14 @@ def rollback(
     require_free(target.spec, backend.functions())
     with output.progress():
         deployment = backend.roll_back(target, about=who(message))
-    _give_up(backend, deployment.name, message)
+    _abort_canaries(backend, deployment.name, message)
     for warning in deployment.warnings:
         output.warn(warning)
     output.data(f"{deployment.name}\n")
     output.note(f"{done(deployment, target.spec)}, as in version {target.number}")
 
 
-def _give_up(backend: Backend, name: str, message: str | None) -> list[str]:
+def _abort_canaries(backend: Backend, name: str, message: str | None) -> list[str]:
     """Abort and remove the function's canaries, and return their names."""
     from funker.spec.canary import read_canary
 

@@ -114,7 +114,7 @@ class BlockingTransport(RouterQueries, Transport):
             pump = BodyPump(
                 body,
                 give=lambda data, last: self._tell(BodyRead(id, data, last)),
-                give_up=lambda: self._tell(CancelAsked(id)),
+                abort=lambda: self._tell(CancelAsked(id)),
             )
         try:
             outcome = self._outcome(id, Submitted(call, waits), pump, cancel)
@@ -148,7 +148,7 @@ class BlockingTransport(RouterQueries, Transport):
         """
         raise NotImplementedError
 
-    def _patience_s(self, event: Event | Ping) -> float:  # noqa: ARG002
+    def _timeout_s(self, event: Event | Ping) -> float:  # noqa: ARG002
         """Return how many seconds to wait for the outcome of this call or query."""
         return math.inf
 
@@ -162,7 +162,7 @@ class BlockingTransport(RouterQueries, Transport):
         waiter = _ThreadWaiter()
         if (close_error := self._room.enter(key, waiter, pump)) is not None:
             return close_error
-        deadline = time.monotonic() + self._patience_s(event)
+        deadline = time.monotonic() + self._timeout_s(event)
         timeout_code = "deadline_exceeded" if isinstance(key, str) else "router_unavailable"
         try:
             self._tell(event)

@@ -134,12 +134,12 @@ class Direct:
                     return outcome
         return None
 
-    def probe(self, function: str, *, patience: float) -> Pong:
+    def probe(self, function: str, *, timeout_s: float) -> Pong:
         """Ping a function's replicas, and return the PONG that ranks first in `STATE_PRIORITY`.
 
         Waits at most `timeout_s`. The state is `absent` if no replica replies.
         """
-        deadline = time.monotonic() + patience
+        deadline = time.monotonic() + timeout_s
         with self._links(function) as links:
             best = Pong(number=0, function=function, state="absent")
             pending = {""}  # first the DNS lookup, then the addresses that haven't replied

@@ -71,14 +71,14 @@ GRACE_S = 0.5
 # Events
 
 
-def patience(call: Call) -> float:
+def time_budget_s(call: Call) -> float:
     """Return the seconds from sending a call until its deadline."""
     return DEADLINE_S if call.deadline_ms is None else call.deadline_ms / 1000
 
 
 def after(call: Call, spent_s: float) -> Call | None:
     """Return the call with `spent_s` deducted from its deadline, or None if no time is left."""
-    remaining_ms = round((patience(call) - spent_s) * 1000)
+    remaining_ms = round((time_budget_s(call) - spent_s) * 1000)
     return call.replace(deadline_ms=remaining_ms) if remaining_ms > 0 else None
 
 
@@ -202,10 +202,10 @@ class DirectCall:
         stack_names = () if fixed else names_in_stack(call.function, call.service)
         self._names = (*stack_names, call.function)
         self._stacks = stacks_of(call.service)
-        self._own_until = now + min(OWN_S, patience(call) / 2) if stack_names else NEVER
+        self._own_until = now + min(OWN_S, time_budget_s(call) / 2) if stack_names else NEVER
         self._actions: list[Action] = []
         self._started_at = now
-        self._deadline = now + patience(call)
+        self._deadline = now + time_budget_s(call)
         self._cancel_by = NEVER
         self._known = False
         self._lookup_at = now  # NEVER while a lookup is in progress
@@ -247,7 +247,7 @@ class DirectCall:
         """Return the latest time at which to call `on(Tick(), …)`."""
         if self.state is DirectCallState.SEEKING:
             name_deadline = NEVER if self._known else self._started_at + NAME_S
-            probes = (peer.since + _PATIENCE[peer.state] for peer in self._peers.values())
+            probes = (peer.since + _PEER_TIMEOUTS_S[peer.state] for peer in self._peers.values())
             due = min(self._deadline, self._lookup_at, name_deadline, self._own_until, *probes)
         elif self.state is DirectCallState.ASKING:
             due = min(self._deadline + GRACE_S, self._ask_until, self._reconnect_at)
@@ -296,7 +296,7 @@ class DirectCall:
             return
         if self._call.function not in pong.names:
             self._drop(address, now + STRANGER_S)
-        elif pong.state in _PATIENCE:
+        elif pong.state in _PEER_TIMEOUTS_S:
             peer.says(pong.state, now)
             peer.pong = pong
         if self.state is DirectCallState.SEEKING:
@@ -523,7 +523,7 @@ class DirectCall:
             if self.state is not DirectCallState.SEEKING:
                 return
         for address, peer in list(self._peers.items()):
-            if now < peer.since + _PATIENCE[peer.state]:
+            if now < peer.since + _PEER_TIMEOUTS_S[peer.state]:
                 continue
             if peer.state in ("connecting", "asked"):
                 self._silent.add(address)
@@ -554,7 +554,7 @@ class DirectCall:
 
 
 #: Seconds after which a replica in each state is probed again, or dropped if it hasn't replied.
-_PATIENCE = {
+_PEER_TIMEOUTS_S = {
     "connecting": CONNECT_S,
     "asked": CONNECT_S,
     "idle": CONNECT_S,

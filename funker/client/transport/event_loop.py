@@ -142,7 +142,7 @@ class LoopTransport:
             pump = _LoopBodyPump(
                 body,
                 give=lambda data, last: self._on(BodyRead(id, data, last)),
-                give_up=lambda: self._on(CancelAsked(id)),
+                abort=lambda: self._on(CancelAsked(id)),
             )
         try:
             outcome: Result | Error | AsyncStreamReader
@@ -345,12 +345,12 @@ class _LoopBodyPump:
     """The equivalent of `BodyPump` that runs in a task."""
 
     def __init__(
-        self, chunks: Chunks, *, give: Callable[[bytes, bool], None], give_up: Callable[[], None]
+        self, chunks: Chunks, *, give: Callable[[bytes, bool], None], abort: Callable[[], None]
     ) -> None:
         self.error: Exception | None = None
         self._chunks = chunks
         self._give = give
-        self._give_up = give_up
+        self._abort = abort
         self._rooms: asyncio.Queue[int] = asyncio.Queue()
         self._task = asyncio.get_running_loop().create_task(self._run())
 
@@ -374,7 +374,7 @@ class _LoopBodyPump:
             self._give(b"", True)
         except Exception as error:  # noqa: BLE001 - re-raised to the caller
             self.error = error
-            self._give_up()
+            self._abort()
 
 
 async def empty_until(end: asyncio.Event) -> AsyncIterator[bytes]:

@@ -23,7 +23,7 @@ import math
 from collections import OrderedDict
 from typing import NamedTuple
 
-from funker.client.transport.direct_call import GRACE_S, Tick, patience
+from funker.client.transport.direct_call import GRACE_S, Tick, time_budget_s
 from funker.protocol.defaults import LONGEST_STREAM_S
 from funker.protocol.flow_control import Inflow, Outflow
 from funker.protocol.heartbeat import (
@@ -33,8 +33,8 @@ from funker.protocol.heartbeat import (
     ConnectionChange,
     Disconnected,
     HungUp,
-    Patience,
     Refused,
+    SilenceTimeout,
 )
 from funker.protocol.messages import (
     MAX_BODY,
@@ -241,7 +241,7 @@ class _PendingCall:
 
     def __init__(self, call: Call, now: float) -> None:
         self.call = call
-        self.deadline = self.check_at = now + patience(call)
+        self.deadline = self.check_at = now + time_budget_s(call)
         # This process's predecessor may have sent the call already.
         self.sent = call.resend
         # The number of the last PING before the call was sent.
@@ -333,7 +333,7 @@ class RouterSession:
         self._pong_at = float("-inf")
         self._echoed_at = float("-inf")
         self._heard_at = now
-        self._patience = Patience()
+        self._silence_timeout = SilenceTimeout()
         self._ping_at = float("inf")
         # Until when PINGs continue without open calls.
         self._in_touch_until = float("-inf")
@@ -385,7 +385,7 @@ class RouterSession:
             case Unsendable(Call(id=id, resend=resend), reason) if id in self._open:
                 self._fail(id, "payload_too_large", reason, safe=not resend)
             case Unsendable(Query(number=number), reason) if number in self._asked:
-                self._give_up(number, Error(code="payload_too_large", message=reason))
+                self._fail_query(number, Error(code="payload_too_large", message=reason))
             case CancelAsked(id):
                 self._on_cancel(id, now)
             case BodyRead(id, data, last) if id in self._open:
@@ -429,7 +429,7 @@ class RouterSession:
         """Return the latest time at which to call `on(Tick(), …)`."""
         if self.idle:
             return self._ping_at
-        silent_at = self._heard_at + self._patience.seconds
+        silent_at = self._heard_at + self._silence_timeout.seconds
         call_at = self._checks[0][0] if self._checks else float("inf")
         query_at = min((at for _, at in self._asked.values()), default=float("inf"))
         acks_by = self._acks_by if self._late_acks else float("inf")
@@ -452,15 +452,15 @@ class RouterSession:
             self._check_at(pending, pending.deadline)
         else:
             halfway = now + (pending.deadline - now) / 2
-            self._check_at(pending, min(self._give_up_at(now), halfway))
+            self._check_at(pending, min(self._router_wait_deadline(now), halfway))
 
     def _on_asked(self, query: Query, now: float) -> None:
         self._wake_up(now)
-        self._asked[query.number] = (query, self._give_up_at(now))
+        self._asked[query.number] = (query, self._router_wait_deadline(now))
         if self._attached:
             self._send_query(query, now)
 
-    def _give_up_at(self, now: float) -> float:
+    def _router_wait_deadline(self, now: float) -> float:
         return max(self._detached_since + self._wait, now + min(self._wait, RETURN_S))
 
     def _wake_up(self, now: float) -> None:
@@ -500,9 +500,9 @@ class RouterSession:
         for id in [id for id, pending in self._open.items() if not pending.sent]:
             self._fail(id, "unauthorized", message, hint=KEY_HINT, safe=True)
         for number in list(self._asked):
-            self._give_up(number, Error(code="unauthorized", message=message, hint=KEY_HINT))
+            self._fail_query(number, Error(code="unauthorized", message=message, hint=KEY_HINT))
 
-    def _give_up(self, number: int, error: Error) -> None:
+    def _fail_query(self, number: int, error: Error) -> None:
         del self._asked[number]
         self._actions.append(EndQuery(number, error))
 
@@ -681,7 +681,7 @@ class RouterSession:
         self._pong_at = now
         if pong.number < self._first_ping:
             return  # from an earlier connection
-        self._patience.note_pong()
+        self._silence_timeout.note_pong()
         self._parts = pong.parts
         moved = pong.epoch != self._epoch
         if moved:
@@ -808,7 +808,7 @@ class RouterSession:
                 else:
                     self._check(pending, now)
         for number in [number for number, (_, at) in self._asked.items() if at <= now]:
-            self._give_up(
+            self._fail_query(
                 number, self._no_router(now) if not self._attached else self._query_timeout_error()
             )
         if self.idle:
@@ -817,8 +817,8 @@ class RouterSession:
             return
         if now >= self._resend_at:
             self._resend(now)
-        if now >= self._heard_at + self._patience.seconds:
-            self._patience.note_silence()
+        if now >= self._heard_at + self._silence_timeout.seconds:
+            self._silence_timeout.note_silence()
             self._detach(self._heard_at)
             self._heard_at = now
             self._actions.append(Reconnect())

@@ -22,13 +22,13 @@ class BodyPump:
         chunks: Iterable[bytes],
         *,
         give: Callable[[bytes, bool], None],
-        give_up: Callable[[], None],
+        abort: Callable[[], None],
     ) -> None:
         #: The exception that reading the body raised.
         self.error: Exception | None = None
         self._chunks = chunks
         self._give = give
-        self._give_up = give_up
+        self._abort = abort
         self._room = 0
         self._changed = threading.Condition()
         self._is_over = False
@@ -61,7 +61,7 @@ class BodyPump:
             self._give(b"", True)
         except Exception as error:  # noqa: BLE001 - re-raised to the caller
             self.error = error
-            self._give_up()
+            self._abort()
 
 
 def pieces(chunks: Iterable[bytes]) -> Iterator[bytes]:

@@ -48,7 +48,7 @@ class Mcp:
     def __init__(self, router: LoopTransport, cache: Directory, timeout_s: float) -> None:
         self._router = router
         self._directory = cache
-        self._patience = timeout_s
+        self._timeout_s = timeout_s
         self.tools = ToolList(router)
 
     async def __call__(self, cycle: Conversation) -> None:
@@ -122,7 +122,7 @@ class Mcp:
         except ValueError as error:
             return tool_calls.failure(f"a text or data URL can't be read: {error}")
         request_headers = dict(cycle.head.headers)
-        call = request(tool.function, body, content_type, deadline=self._patience).replace(
+        call = request(tool.function, body, content_type, deadline=self._timeout_s).replace(
             id=_call_id(credential, request_headers, message.id),
             credential=credential,
             source="mcp",

@@ -265,7 +265,7 @@ class LeasePool:
 
     def _ask(self) -> None:
         while len(self._asked) < min(len(self._waiting), ASKED):
-            call = request(self._name, b"", deadline=self.leases.patience)
+            call = request(self._name, b"", deadline=self.leases.timeout_s)
             call = call.replace(visit=True, upload=True, stream=WINDOW, credential=self._credential)
             lease = Lease(call, self)
             self._asked[lease] = None
@@ -337,9 +337,9 @@ class LeasePool:
 class Leases:
     """All lease pools of this process. `timeout_s` is how long a request waits for a lease."""
 
-    def __init__(self, router: LoopTransport, *, patience: float) -> None:
+    def __init__(self, router: LoopTransport, *, timeout_s: float) -> None:
         self.router = router
-        self.patience = patience
+        self.timeout_s = timeout_s
         self._functions: dict[tuple[str, str], LeasePool] = {}
         self._servers: dict[ServerAddress, Server] = {}
         self._is_looking = False

@@ -76,7 +76,7 @@ class Exchange(RequestHandler):
         self._began = self._admitted = time.monotonic()
         timeout = request.client_timeout()
         # When the wait for a lease, or for the next bytes of the response, times out.
-        self._due = self._began + (leases.patience if timeout is None else timeout)
+        self._due = self._began + (leases.timeout_s if timeout is None else timeout)
         # The overall deadline from the client's `X-Timeout` header.
         self._latest = self._due if timeout is not None else math.inf
         self._is_chunked = b"transfer-encoding" in request.sent

@@ -14,7 +14,7 @@ from funker.protocol.status import RouterStatus
 #: Rate limit for refreshes on a cache miss. Most misses come from unauthenticated clients.
 GAP_S = 0.1
 #: Timeout of a refresh, and thus the longest that a request waits after a cache miss.
-PATIENCE_S = 2.0
+ROUTER_QUERY_TIMEOUT_S = 2.0
 
 
 class FunctionList:
@@ -42,7 +42,7 @@ class FunctionList:
         """
         requested_at = time.monotonic()
         with contextlib.suppress(CallError, TimeoutError):
-            async with asyncio.timeout(PATIENCE_S), self._reading:
+            async with asyncio.timeout(ROUTER_QUERY_TIMEOUT_S), self._reading:
                 while self._read_at < requested_at:
                     await asyncio.sleep(self._read_at + GAP_S - time.monotonic())
                     started_at = time.monotonic()

@@ -117,7 +117,7 @@ class Request:
         text = self._header(b"content-length")
         return int(text) if text.isdecimal() else 0
 
-    def call(self, body: bytes, patience: float = DEADLINE_S, *, upload: bool = False) -> Call:
+    def call(self, body: bytes, timeout_s: float = DEADLINE_S, *, upload: bool = False) -> Call:
         """Create the call, with a deadline of at most `timeout_s`.
 
         `upload` means that the body follows as a stream. Raises `FunctionNotFound` for an invalid
@@ -129,7 +129,7 @@ class Request:
         default_type = BYTES if body or upload else JSON
         content_type = self._header(b"content-type") or default_type
         timeout = self.client_timeout()
-        deadline = patience if timeout is None else min(timeout, patience)
+        deadline = timeout_s if timeout is None else min(timeout, timeout_s)
         base_call = request(function, body, content_type, deadline=deadline)
         self.label = self.label or base_call.id
         headers = [

@@ -38,7 +38,7 @@ SERVICE = 1.0
 #: Assumed time R to replace a one-shot replica until it has been measured, in seconds.
 RECYCLE = 1.0
 #: Seconds that calls may queue for existing replicas. A new replica wouldn't be ready sooner.
-PATIENCE = 0.5
+TOLERATED_QUEUE_TIME_S = 0.5
 #: Seconds for which a limit must keep calls queued before the function counts as saturated.
 SHORT = 5.0
 #: Seconds without such queueing after which the function no longer counts as saturated.
@@ -115,9 +115,13 @@ class Stats:
     @property
     def is_patient(self) -> bool:
         """Whether the queue will drain before another replica could be ready."""
-        if self.one_shot or self.service_s is None or (self.waiting_s or 0.0) > PATIENCE:
+        if (
+            self.one_shot
+            or self.service_s is None
+            or (self.waiting_s or 0.0) > TOLERATED_QUEUE_TIME_S
+        ):
             return False  # in-flight calls may be slower than the measured service time
-        return self.waiting * self.service_s <= PATIENCE * self.ready * self.slots
+        return self.waiting * self.service_s <= TOLERATED_QUEUE_TIME_S * self.ready * self.slots
 
     @property
     def rate(self) -> float:

@@ -18,7 +18,7 @@ from funker.protocol.status import CrashLoop
 #: Seconds after which a version counts as good, provided that it has served.
 PROVEN_S = 5.0
 #: Seconds for which a new version may fail to load with an error that could be transient.
-PATIENCE_S = 30.0
+LOAD_GRACE_S = 30.0
 #: Matches the Python and JavaScript errors that indicate broken code and won't resolve on retry.
 _BROKEN = re.compile(
     r"(Syntax|Indentation|Tab|Import|ModuleNotFound|Name|Attribute|Reference)Error\b"
@@ -63,7 +63,7 @@ class AutoRollback:
         if failing:
             if self._good == version:  # a dependency of all versions is probably down
                 self._good = ""
-            if not self._good or (now < self._since + PATIENCE_S and not _BROKEN.match(failing)):
+            if not self._good or (now < self._since + LOAD_GRACE_S and not _BROKEN.match(failing)):
                 return ""
             first_line = failing.partition("\n")[0]
             return self._go_back(self._good, "can't be loaded", first_line)

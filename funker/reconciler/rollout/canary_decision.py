@@ -14,7 +14,7 @@ from funker.names.canaries import canary_of, function_of_canary
 from funker.protocol.status import FunctionStatus
 from funker.reconciler.commands import Command, ReleaseCanary, WithdrawCanary
 from funker.reconciler.rollout.regression import CallCount
-from funker.spec.canary import CALLS, PATIENCE_S
+from funker.spec.canary import CALLS, CANARY_TIMEOUT_S
 from funker.telemetry.latency_regression import fails_more, is_failing
 
 
@@ -30,7 +30,7 @@ class _Trial:
     def decide(self, name: str, now: float) -> Command | None:
         new = self.new
         old = self.old
-        is_overdue = now >= self.since + PATIENCE_S
+        is_overdue = now >= self.since + CANARY_TIMEOUT_S
         never_works = new.errors == new.calls and is_failing(new.errors, new.calls, old.rate)
         is_worse = never_works or fails_more(new.calls, new.errors, old.calls, old.errors)
         # Unlike `is_worse`, this can be true while the current version has too few calls to
@@ -43,7 +43,7 @@ class _Trial:
             return ReleaseCanary(name, f"{new.errors} of {new.calls} calls failed")
         if is_overdue:
             return WithdrawCanary(
-                name, f"it had only {new.calls} calls in {PATIENCE_S / 60:.0f} minutes"
+                name, f"it had only {new.calls} calls in {CANARY_TIMEOUT_S / 60:.0f} minutes"
             )
         return None
 

@@ -253,8 +253,8 @@ class CallStates:
             self._end_cancelled(call, now)
         else:
             self._tell_replica_cancel(call)
-            call.give_up_at = min(call.give_up_at, now + GRACE_S)
-            self._deadlines.set(call.id, call.give_up_at)
+            call.hard_deadline = min(call.hard_deadline, now + GRACE_S)
+            self._deadlines.set(call.id, call.hard_deadline)
 
     def on_ack(self, peer: bytes, id: str, frames: Sequence[bytes], now: float) -> None:
         """Finish a call whose outcome the caller has received, possibly by another route."""
@@ -526,7 +526,7 @@ class CallStates:
         call.message = call.message.replace(seen=1)
         if not (call.cancelled or call.message.firm) and call.phase is not Phase.COMPLETED:
             call.deadline = now + LONGEST_STREAM_S
-            call.give_up_at = call.deadline + GRACE_S
+            call.hard_deadline = call.deadline + GRACE_S
             self._deadlines.set(call.id, call.deadline)
 
     def on_busy(self, peer: bytes, id: str, now: float) -> None:
@@ -631,8 +631,8 @@ class CallStates:
         call.error = error
         if call.message.seen and not call.is_patient:
             # The replica retains the outcome for this long.
-            call.deadline = call.give_up_at = now + HOLD_S
-            self._deadlines.set(call.id, call.give_up_at)
+            call.deadline = call.hard_deadline = now + HOLD_S
+            self._deadlines.set(call.id, call.hard_deadline)
         self._log(call, error, now, replica, frames)
 
     def _after_outcome(self, replica: Replica, now: float, *, refused: bool) -> None:
@@ -872,9 +872,9 @@ class CallStates:
 
     def _keep_orphan(self, id: str, replica: Replica, now: float) -> None:
         """Track a call that only the replica has reported, until its caller resends it."""
-        self._replicas.add_orphan(id, replica, now + self._recovery.patience_s(id, replica))
+        self._replicas.add_orphan(id, replica, now + self._recovery.orphan_timeout_s(id, replica))
 
-    def give_up_orphan(self, orphan: Orphan, now: float) -> None:
+    def expire_orphan(self, orphan: Orphan, now: float) -> None:
         """Cancel an orphaned call whose caller hasn't resent it in time."""
         id, replica = orphan
         self._replicas.release_orphan(id)
@@ -901,8 +901,8 @@ class CallStates:
                 self._resume(call, now)
             case Phase.QUEUED | Phase.RETRYING | Phase.RECOVERING:
                 self._end(call, self._scheduler.expired_error(call, now), now)
-            case _ if now < call.give_up_at:
-                self._deadlines.set(call.id, call.give_up_at)
+            case _ if now < call.hard_deadline:
+                self._deadlines.set(call.id, call.hard_deadline)
             case Phase.COMPLETED:
                 # The caller didn't acknowledge the outcome in time.
                 if call.replica is not None:

@@ -158,7 +158,7 @@ class Recovery:
         assert call.handout is not None
         return not call.message.accepted_by and _would_have_it(call.handout, now)
 
-    def patience_s(self, id: str, replica: Replica) -> float:
+    def orphan_timeout_s(self, id: str, replica: Replica) -> float:
         """Return how many seconds a replica may hold a call that no caller has claimed."""
         ready = replica.ready
         if ready.once and not ready.keep_ms and self._handouts.is_completed(id):

@@ -146,7 +146,7 @@ class Router:
             if isinstance(due, str):
                 self._calls.on_due(due, now)
             elif isinstance(due, Orphan):
-                self._calls.give_up_orphan(due, now)
+                self._calls.expire_orphan(due, now)
             else:
                 self._replicas.end_rest(due, now)
                 self._calls.hand_out(due.pool, now)

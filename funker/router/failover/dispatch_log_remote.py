@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 #: The `what` of the QUERY that requests a dispatch log from an anchor.
 HANDOUTS = "handouts"
 #: How long to wait for an anchor's reply. Timestamps in a fetched log may be early by up to this.
-PATIENCE_S = 2.0
+FETCH_TIMEOUT_S = 2.0
 #: Delay between two rounds of fetches.
 PAUSE_S = 0.1
 #: Maximum number of logs waiting to be fetched. Bounded because callers supply the router epochs.
@@ -99,7 +99,7 @@ class RemoteHandouts:
 
     def _first_reply(self, context: zmq.Context[zmq.Socket[bytes]], query: Query) -> bytes:
         """Query all anchors. Return the first nonempty reply body, or empty bytes if none comes."""
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + FETCH_TIMEOUT_S
         poller = zmq.Poller()
         sockets = []
         try:

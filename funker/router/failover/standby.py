@@ -43,7 +43,7 @@ STANDBY_LOOK_S = 0.25
 #: Interval between the active router's probes, and between a standby's copies of the catalogue.
 SERVING_LOOK_S = 1.0
 #: TCP connect timeout. The node's kernel responds, so a busy router doesn't cause a timeout.
-_PATIENCE_S = 0.3
+_CONNECT_TIMEOUT_S = 0.3
 #: A query without a reply is repeated after this long, because its connection may have broken.
 _REPEAT_S = 5.0
 _CHUNK = 2**18
@@ -96,7 +96,7 @@ class OtherRouters:
         active_routers = []
         if self._found is None:
             ports[""] = ControlPort.SILENT
-        for probe in replies(addresses, CONTROL_PORT, _PATIENCE_S):
+        for probe in replies(addresses, CONTROL_PORT, _CONNECT_TIMEOUT_S):
             address = probe.address
             local_address = probe.own
             if not probe.is_open:
@@ -272,7 +272,7 @@ class Forwarder:
                     return
                 self.held += 1
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(changed.wait(), _PATIENCE_S)
+                    await asyncio.wait_for(changed.wait(), _CONNECT_TIMEOUT_S)
                 self.held -= 1
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | None:
@@ -280,7 +280,7 @@ class Forwarder:
         with contextlib.suppress(OSError):
             if self._serving:
                 opening = asyncio.open_connection(self._serving, self._port)
-                return await asyncio.wait_for(opening, _PATIENCE_S)
+                return await asyncio.wait_for(opening, _CONNECT_TIMEOUT_S)
         return None
 
 

@@ -707,7 +707,7 @@ class Replica:
         if now < run.due():
             return
         is_stranded = run.call.visit and self._dismissed and self._router.is_gone(now)
-        gone = is_stranded or now >= run.give_up_at()
+        gone = is_stranded or now >= run.reconnect_deadline()
         if run.is_undecided and now >= run.overdue_at:
             self._stop_call(run, run.overdue(), now)
         if run.is_undecided and gone:

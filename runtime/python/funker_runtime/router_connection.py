@@ -15,7 +15,7 @@ from funker_runtime.events import ROUTER, Event, Received, RouterConnected
 #: Maximum interval between connection attempts. Each attempt resolves the router's name again.
 RECONNECT_MAX_MS = 500
 #: A refused handshake is logged only after this many refusals.
-PATIENCE = 5
+REFUSALS_BEFORE_WARNING = 5
 
 
 class RouterConnection(Connection):
@@ -43,7 +43,12 @@ class RouterConnection(Connection):
     def events(self, ready: dict[object, int]) -> Iterator[Event]:
         """Yield the pending events, given the result of a poll."""
         changes = self.changes() if self.monitor in ready else []
-        if changes and self.refusal and not 0 < self.refusals < PATIENCE and not self._complained:
+        if (
+            changes
+            and self.refusal
+            and not 0 < self.refusals < REFUSALS_BEFORE_WARNING
+            and not self._complained
+        ):
             # Log this once. Nothing else in the replica reports it.
             self._complained = True
             warning = f"the router {self.address} refuses this replica: {self.refusal}"

@@ -155,18 +155,22 @@ class Run:
         message = f"ran longer than its timeout of {self.timeout:g} s"
         return Error(code="function_timeout", message=message)
 
-    def give_up_at(self) -> float:
+    def reconnect_deadline(self) -> float:
         """Return the deadline for a disconnected caller to reconnect."""
         return NEVER if self.caller_gone_at is None else self.caller_gone_at + GONE_S
 
     def due(self) -> float:
         """Return when this call's next timer is due."""
         if self.outcome is not None:
-            return min(self.next_beat, self.hold_until, self.give_up_at())
+            return min(self.next_beat, self.hold_until, self.reconnect_deadline())
         if self.verdict is not None:
             return min(self.next_beat, self.accept_at, self.verdict_by)
         return min(
-            self.next_beat, self.accept_at, self.overdue_at, self.give_back_at, self.give_up_at()
+            self.next_beat,
+            self.accept_at,
+            self.overdue_at,
+            self.give_back_at,
+            self.reconnect_deadline(),
         )
 
 

@@ -139,7 +139,7 @@ def test_an_answer_to_another_question_is_no_answer() -> None:
 
 
 def test_a_server_that_doesnt_answer_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(dns, "PATIENCE_S", 0.01)
+    monkeypatch.setattr(dns, "REVERSE_LOOKUP_TIMEOUT_S", 0.01)
     with served(lambda _: None) as port, pytest.raises(TimeoutError):
         dns.name_of("10.2.3.4", server="127.0.0.1", port=port)
 

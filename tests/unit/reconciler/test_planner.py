@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from funker.backends.models import DeployedFunction
 from funker.protocol.key_permissions import Key
 from funker.reconciler.commands import Command, Revive, TellOperator
-from funker.reconciler.planner import PATIENCE, RETRY, RETRY_MAX, STEADY, Planner
+from funker.reconciler.planner import REPAIR_GRACE_S, RETRY, RETRY_MAX, STEADY, Planner
 from funker.spec import CallPolicy, ScalePolicy, Triggers
 from tests.deployed import deployed
 
@@ -75,7 +75,7 @@ def test_each_change_is_said_once(watched: Watched) -> None:
 
 def test_replicas_that_are_missing_for_a_moment_are_left_to_the_swarm(watched: Watched) -> None:
     for _ in range(20):
-        watched.sees(add(running=2), seconds=PATIENCE)
+        watched.sees(add(running=2), seconds=REPAIR_GRACE_S)
         watched.sees(add(running=3))
     assert watched.revivals == []
 
@@ -85,7 +85,7 @@ def test_a_function_of_which_replicas_stay_away_is_revived_ever_more_rarely(
 ) -> None:
     watched.sees(add(running=1), seconds=300)
     pauses = [b - a for a, b in zip(watched.revivals, watched.revivals[1:], strict=False)]
-    assert watched.revivals[0] == 100.0 + STEP + PATIENCE
+    assert watched.revivals[0] == 100.0 + STEP + REPAIR_GRACE_S
     assert pauses[:6] == [RETRY, 4, 8, 16, 32, RETRY_MAX]
     assert set(pauses[6:]) <= {RETRY_MAX}
 
@@ -104,7 +104,7 @@ def test_a_function_that_was_complete_again_is_revived_without_delay(watched: Wa
     watched.sees(add(running=1), seconds=100)
     watched.sees(add())
     watched.revivals.clear()
-    watched.sees(add(running=1), seconds=PATIENCE + STEP)
+    watched.sees(add(running=1), seconds=REPAIR_GRACE_S + STEP)
     assert len(watched.revivals) == 1
 
 
@@ -310,7 +310,7 @@ def test_a_function_with_missing_replicas_is_revived_again_and_again(
     watched = Watched()
     watched.sees(add(running=running), seconds=steps * STEP)
     tried = len(watched.revivals)
-    watched.sees(add(running=running), seconds=PATIENCE + RETRY_MAX)
+    watched.sees(add(running=running), seconds=REPAIR_GRACE_S + RETRY_MAX)
     assert len(watched.revivals) > tried
 
 

@@ -92,10 +92,10 @@ def up(
         _start(state, new_options.environment(environ), parent)
         status = agent_api.ask(state, "status")
         changes.append(f"started the local controller (process {status['pid']}) for {state.root}")
-    wait_for_router(state, patience=_ROUTER_S)
+    wait_for_router(state, timeout_s=_ROUTER_S)
     if options is None:
         return changes
-    changes += _listen(state, options, old_options, patience=port_timeout_s)
+    changes += _listen(state, options, old_options, timeout_s=port_timeout_s)
     if options.https:
         port = _wait_for_https(state)
         if changes:
@@ -135,7 +135,7 @@ def require_current(function: str, environ: Mapping[str, str]) -> None:
 
 
 def _listen(
-    state: StateDirectory, options: UpOptions, old_options: UpOptions, *, patience: float
+    state: StateDirectory, options: UpOptions, old_options: UpOptions, *, timeout_s: float
 ) -> list[str]:
     """Move the gateway to the address in `options`, and save them. Return a line per change.
 
@@ -144,7 +144,7 @@ def _listen(
     """
     previous_address = agent_api.ask(state, "status")["http"]["address"]
     address = options.address
-    problem = _ask_to_listen(state, address, patience=patience)
+    problem = _ask_to_listen(state, address, timeout_s=timeout_s)
     if not problem:
         saved_settings.write(state, replace(options, http=address or OFF))
         if address == previous_address:
@@ -154,7 +154,7 @@ def _listen(
         return [f"functions have URLs: http://{address}/function/NAME"]
     saved_settings.write(state, replace(options, http=old_options.http))
     if not previous_address and old_options.http and old_options.address != address:
-        _ask_to_listen(state, old_options.address, patience=patience)
+        _ask_to_listen(state, old_options.address, timeout_s=timeout_s)
     current_address = agent_api.ask(state, "status")["http"]["address"]
     url_status = (
         f"functions stay at http://{current_address}"
@@ -167,12 +167,12 @@ def _listen(
     raise ControllerFailed(f"{url_status}: {address}: {problem}", hint=f"{suggestion}.")
 
 
-def _ask_to_listen(state: StateDirectory, address: str, *, patience: float) -> str:
+def _ask_to_listen(state: StateDirectory, address: str, *, timeout_s: float) -> str:
     """Tell the gateway to listen at `address`. Return the error, or an empty string on success.
 
     Retries for `timeout_s`, because the previous controller's gateway may still hold the port.
     """
-    deadline = time.monotonic() + patience
+    deadline = time.monotonic() + timeout_s
     while problem := agent_api.ask(state, "http", address=address)["http"]["refused"]:
         if time.monotonic() > deadline:
             return str(problem)
@@ -343,9 +343,9 @@ def connected(state: StateDirectory, keys: Keys | None = None) -> Iterator[Local
         router.close()
 
 
-def wait_for_router(state: StateDirectory, *, patience: float) -> None:
+def wait_for_router(state: StateDirectory, *, timeout_s: float) -> None:
     """Wait until the router responds. Raises `RouterUnavailable` after `timeout_s`."""
-    deadline = time.monotonic() + patience
+    deadline = time.monotonic() + timeout_s
     with connected(state) as router:
         while True:
             try:
@@ -357,7 +357,7 @@ def wait_for_router(state: StateDirectory, *, patience: float) -> None:
 
 
 def wait_for_replica(
-    state: StateDirectory, function: str, *, instead_of: Set[str], patience: float
+    state: StateDirectory, function: str, *, instead_of: Set[str], timeout_s: float
 ) -> None:
     """Wait at most `timeout_s` until traffic has moved to a new replica of the function.
 
@@ -365,7 +365,7 @@ def wait_for_replica(
     sends anything more to `old_replicas`, which may still be finishing calls. Replicas register
     again if the router restarts.
     """
-    deadline = time.monotonic() + patience
+    deadline = time.monotonic() + timeout_s
     leases_returned_at = float("inf")
     with connected(state) as router:
         while time.monotonic() < deadline:

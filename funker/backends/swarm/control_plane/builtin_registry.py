@@ -29,7 +29,7 @@ PARTS = ("registry", "registry-door")
 
 _IMAGE = "registry:3"
 #: Timeout for a started registry to respond.
-_PATIENCE = 30.0
+_READY_TIMEOUT_S = 30.0
 
 
 def up(engine: Engine, base: str, before: Sequence[Service]) -> list[str]:
@@ -92,7 +92,7 @@ def _placement(engine: Engine, current: Service | None) -> str:
 
 def _wait_until_ready(engine: Engine) -> None:
     announce("waiting for the registry to respond")
-    deadline = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + _READY_TIMEOUT_S
     while True:
         try:
             engine.api.inspect_distribution(f"{components.OWN_REGISTRY}/none:none")

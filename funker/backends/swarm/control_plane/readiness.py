@@ -26,7 +26,7 @@ from funker.protocol.status import RouterStatus
 
 #: Timeout for the router to respond and get the functions from the reconciler, and for all gateway
 #: and router replicas to run.
-_PATIENCE = 60.0
+_READY_TIMEOUT_S = 60.0
 #: Status queries sent through one relay. Starting a relay for each would take CPU time from the
 #: components that are starting.
 _QUESTIONS = 10
@@ -62,7 +62,7 @@ def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
         if component not in but
     }
     announce("waiting for the router to respond")
-    deadline = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + _READY_TIMEOUT_S
     while True:
         status = _router_status(engine)
         if status is not None and status.snapshot_age_s is not None:
@@ -124,7 +124,7 @@ def all_gateways(engine: Engine) -> None:
         if components.part(service) not in ("gateway", "router"):
             continue
         desired = replicas_wanted(service["Spec"]) or 0
-        deadline = time.monotonic() + _PATIENCE
+        deadline = time.monotonic() + _READY_TIMEOUT_S
         while True:
             tasks = Services(engine).tasks(service)
             tasks = [task for task in tasks if task.get("DesiredState") == "running"]

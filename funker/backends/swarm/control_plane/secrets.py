@@ -37,7 +37,7 @@ GATEWAY_SECRET = f"{GATEWAY}-key"
 CADDY_SECRET = "funker-caddy-key"  # noqa: S105
 
 #: How long to wait for a concurrent `funker up` to create the second secret of the pair.
-_PATIENCE = 5.0
+_PAIR_TIMEOUT_S = 5.0
 
 
 def ensure(engine: Engine, *, image: str = "") -> list[str]:
@@ -49,7 +49,7 @@ def ensure(engine: Engine, *, image: str = "") -> list[str]:
     lines = _ensure_caddy(engine)
     if not _pair(engine):
         return [*_create(engine), *lines]
-    deadline = time.monotonic() + _PATIENCE
+    deadline = time.monotonic() + _PAIR_TIMEOUT_S
     while len(pair := _pair(engine)) < 2 and time.monotonic() < deadline:
         time.sleep(0.1)
     if image and len(pair) == 2 and migrate_0_1.are_first(pair.values()):

@@ -27,7 +27,7 @@ _REMEDIES = {
     "FUNKER_REDIRECT_PORT=8000."
 }
 #: Timeout for the nodes to bind the port.
-_PATIENCE = 30.0
+_PORT_CHECK_TIMEOUT_S = 30.0
 
 
 def change_of(service: Service, desired_spec: Mapping[str, Any]) -> tuple[Mapping[str, Any], str]:
@@ -88,7 +88,7 @@ def check_port(
     port = " or ".join(map(str, components.ports({"Spec": desired_spec})))
     announce(f"trying the port {port}")
     with running(engine, _port_trial(desired_spec), wait=True) as service:
-        tasks = tasks_when(engine, service, _are_settled, _PATIENCE)
+        tasks = tasks_when(engine, service, _are_settled, _PORT_CHECK_TIMEOUT_S)
     free = [
         task for task in tasks if state_of(task) == "running" or task.get("NodeID") in current_nodes
     ]

@@ -17,7 +17,7 @@ from typing import Protocol
 
 from funker.backends.errors import NoController
 from funker.client.transport.base import BlockingTransport
-from funker.client.transport.direct_call import patience
+from funker.client.transport.direct_call import time_budget_s
 from funker.client.transport.router_session import (
     Asked,
     BodyRead,
@@ -45,7 +45,7 @@ from funker.protocol.messages import (
 from funker.rpc.relay import Unpacker, pack
 
 #: How long after a call's deadline to keep waiting for its outcome from the relay.
-_PATIENCE = 5.0
+_OUTCOME_GRACE_S = 5.0
 #: Timeout for the reply to a PING or QUERY. A busy engine can be slow to start the relay.
 _REPLY_TIMEOUT_S = 30.0
 #: How long the relay gets to cancel its calls and exit once its stdin is closed.
@@ -111,15 +111,15 @@ class RelayClient(BlockingTransport):
         self._stream.close()
         self._reader.join(_LEAVE)
 
-    def _patience_s(self, event: Event | Ping) -> float:
+    def _timeout_s(self, event: Event | Ping) -> float:
         match event:
             case Submitted(call) if not call.upload or call.firm:
-                return patience(call) + _PATIENCE
+                return time_budget_s(call) + _OUTCOME_GRACE_S
             case Asked(query):
                 return _REPLY_TIMEOUT_S + query.wait_ms / 1000
             case Ping():
                 return _REPLY_TIMEOUT_S
-        return super()._patience_s(event)
+        return super()._timeout_s(event)
 
     def _tell(self, event: Event | Ping) -> None:
         match event:

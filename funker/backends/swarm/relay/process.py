@@ -40,7 +40,7 @@ RELAY_LABEL = "funker.relay"
 #: How long to retry starting a relay, or to wait for a starting anchor. When the only replica on a
 #: node exits, the engine tears down the overlay network there, and rejects other containers until
 #: the next replica starts. This happens after most calls through a relay.
-_PATIENCE = 15.0
+_START_TIMEOUT_S = 15.0
 #: Delay between attempts to start a relay. The next replica restores the network within 0.5 s.
 _PAUSE = 0.2
 
@@ -65,7 +65,7 @@ def open_relay(engine: Engine, service: Service | None) -> RelayClient:
         if stream is None and funker_networks:
             # Functions with a key only accept calls from the router, and only the anchor has the
             # client key for the router. So wait for an anchor that is starting.
-            deadline = time.monotonic() + _PATIENCE
+            deadline = time.monotonic() + _START_TIMEOUT_S
             while anchor_starts(engine) and time.monotonic() < deadline:
                 time.sleep(_PAUSE)
             stream = _open_anchored(engine, networks=funker_networks, env=variables)
@@ -175,7 +175,7 @@ class RelayContainer(AttachedStream):
     def __init__(self, engine: Engine, *, image: str, network: str, env: Mapping[str, str]) -> None:
         self._engine = engine
         with engine.errors():
-            deadline = time.monotonic() + _PATIENCE
+            deadline = time.monotonic() + _START_TIMEOUT_S
             while True:
                 try:
                     return self._start(image, network, env)

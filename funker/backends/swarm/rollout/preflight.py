@@ -30,7 +30,7 @@ from funker.backends.swarm.services.service_reader import (
     variables_of,
 )
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
-from funker.backends.swarm.services.tasks import PATIENCE, Task, TaskWatch
+from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S, Task, TaskWatch
 from funker.backends.swarm.services.temporary_service import running
 from funker.progress_log import announce
 from funker.protocol.messages import Pong
@@ -39,7 +39,7 @@ from funker.spec.parse.values import MAX_NAME
 #: Marks a preflight service ("trial" in stored names). The value is the function's name.
 TRIAL_LABEL = "funker.trial"
 #: Age at which a preflight can no longer belong to a running deploy.
-_ABANDONED_S = 2 * PATIENCE
+_ABANDONED_S = 2 * PROGRESS_TIMEOUT_S
 
 
 def try_out(

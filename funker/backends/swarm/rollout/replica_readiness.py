@@ -31,7 +31,14 @@ from funker.backends.swarm.services.service_reader import (
     policies_of,
     replicas_wanted,
 )
-from funker.backends.swarm.services.tasks import ALIVE, PATIENCE, POLL, Task, TaskWatch, state_of
+from funker.backends.swarm.services.tasks import (
+    ALIVE,
+    POLL,
+    PROGRESS_TIMEOUT_S,
+    Task,
+    TaskWatch,
+    state_of,
+)
 from funker.progress_log import announce
 from funker.protocol.errors import CallError
 from funker.protocol.messages import Pong
@@ -233,7 +240,7 @@ def _wait_for_handler(
             is_slow = True
             announce(f"{watch.name}: still loading. {last_output()}".rstrip())
         # A replica that takes too long to load reports the failure itself, before this timeout.
-        if waited > (PATIENCE if has_replied else _FIRST_PONG_S):
+        if waited > (PROGRESS_TIMEOUT_S if has_replied else _FIRST_PONG_S):
             problem = (
                 "is still loading its handler"
                 if has_replied
@@ -296,7 +303,7 @@ def _wait_for_old_versions(watch: TaskWatch, fetch: Callable[[], list[Task]]) ->
 
     The swarm stops idle replicas immediately. Busy ones finish their call, however long it takes.
     """
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + PROGRESS_TIMEOUT_S
     while True:
         tasks = fetch()
         now = time.monotonic()

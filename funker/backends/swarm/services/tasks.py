@@ -25,7 +25,7 @@ Task = dict[str, Any]
 POLL = 0.2
 #: Progress deadline of a rollout: the time for the next replica to come up, including an image
 #: pull.
-PATIENCE = 300.0
+PROGRESS_TIMEOUT_S = 300.0
 #: How long a task may be unschedulable before the rollout fails. Nodes may come back meanwhile.
 _SCHEDULING_S = 3.0
 #: How long image pulls may fail before the image counts as missing. The swarm tries up to five
@@ -261,11 +261,11 @@ class TaskWatch:
                 f"the replicas of {self.name} exit at startup: {last_error}",
                 hint=f"See `funker logs {self.name}`.",
             )
-        if now - self.started > PATIENCE:
+        if now - self.started > PROGRESS_TIMEOUT_S:
             last_error = next(reversed(self.ended.values()), "")
             raise DeployFailed(
                 f"only {len(self.up)} of {self.wanted} replicas of {self.name} came up, and none "
-                f"in {PATIENCE:g}s{': ' + last_error if last_error else ''}",
+                f"in {PROGRESS_TIMEOUT_S:g}s{': ' + last_error if last_error else ''}",
                 hint=f"See `docker service ps --no-trunc {self.name}`.",
             )
 

@@ -16,7 +16,7 @@ from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import Node
 from funker.backends.swarm.services.service_reader import Service, labels_of, stack_of
-from funker.backends.swarm.services.tasks import OVER, PATIENCE, POLL, Task, state_of
+from funker.backends.swarm.services.tasks import OVER, POLL, PROGRESS_TIMEOUT_S, Task, state_of
 from funker.spec.parse.values import MAX_NAME
 
 #: The resource limits of one-off programs: 256 MiB of memory.
@@ -116,7 +116,7 @@ def run_on_nodes(
         return ended >= {node["ID"] for node in nodes}
 
     with running(engine, spec) as service:
-        tasks = tasks_when(engine, service, have_ended, PATIENCE)
+        tasks = tasks_when(engine, service, have_ended, PROGRESS_TIMEOUT_S)
         node_by_task = {task["ID"]: str(task.get("NodeID") or "") for task in tasks}
         lines = logs.read(engine, service, follow=False, tail=None, since=None)
         return {node_by_task[line.task]: line.text for line in lines if line.task in node_by_task}

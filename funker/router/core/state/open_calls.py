@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import NamedTuple
 
-from funker.client.transport.direct_call import patience
+from funker.client.transport.direct_call import time_budget_s
 from funker.protocol.messages import Call, Error
 from funker.router.core.state.dispatch_log import NOT_HANDED_OUT, Handout
 from funker.router.core.state.liveness import DISPATCH_S, KEEP_MAX_S, PONGS, Peer
@@ -46,11 +46,36 @@ _NO_QUESTIONS: Mapping[bytes, tuple[int, float]] = {}
 
 class OpenCall:
     __slots__ = (
-        "asked_elsewhere", "attempt", "awaited_since", "beginning", "body_size", "caller",
-        "caller_name", "cancelled", "deadline", "error", "failed_by", "failure", "function",
-        "give_up_at", "handout", "has_message", "id", "may_have_started", "message", "missing_s",
-        "others", "parent", "phase",
-        "questions", "queued_at", "replica", "resent_at", "sent_at", "served_before", "size",
+        "asked_elsewhere",
+        "attempt",
+        "awaited_since",
+        "beginning",
+        "body_size",
+        "caller",
+        "caller_name",
+        "cancelled",
+        "deadline",
+        "error",
+        "failed_by",
+        "failure",
+        "function",
+        "handout",
+        "hard_deadline",
+        "has_message",
+        "id",
+        "may_have_started",
+        "message",
+        "missing_s",
+        "others",
+        "parent",
+        "phase",
+        "questions",
+        "queued_at",
+        "replica",
+        "resent_at",
+        "sent_at",
+        "served_before",
+        "size",
         "started_at",
     )  # fmt: skip
 
@@ -76,7 +101,7 @@ class OpenCall:
         #: The replica that may hold the call, depending on the phase.
         self.replica: bytes | None = None
         self.attempt = message.attempt
-        self.deadline = now + patience(message)
+        self.deadline = now + time_budget_s(message)
         self.queued_at = now
         #: The queue's `served` count when this call was queued, for estimating throughput.
         self.served_before = 0
@@ -97,7 +122,7 @@ class OpenCall:
         self.asked_elsewhere: Call | None = None
         self.cancelled = False
         #: When the router ends the call even if the replica hasn't reported an outcome.
-        self.give_up_at = self.deadline + GRACE_S
+        self.hard_deadline = self.deadline + GRACE_S
         #: During recovery, when the router began waiting for the call's replica.
         self.awaited_since = now
         #: During recovery, when the caller last resent the call.

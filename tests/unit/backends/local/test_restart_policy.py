@@ -9,7 +9,7 @@ import pytest
 
 from funker.backends.local.restart_policy import (
     BACKOFF_MAX_S,
-    PATIENCE,
+    MAX_FAILED_STARTS,
     STEADY_S,
     Failure,
     Pool,
@@ -144,7 +144,7 @@ def test_a_ready_replica_resets_the_delay(machine: Machine) -> None:
 def test_several_early_crashes_are_a_failure(machine: Machine) -> None:
     machine.pool.want("a", 1)
     machine.work()
-    for number in range(1, PATIENCE + 1):
+    for number in range(1, MAX_FAILED_STARTS + 1):
         assert machine.pool.failure is None
         machine.exit(str(number), "was killed by SIGSEGV")
         machine.now += BACKOFF_MAX_S
@@ -158,7 +158,7 @@ def test_several_kills_during_loading_are_a_failure_but_one_is_not(
 ) -> None:
     machine.pool.want("a", 1)
     machine.work()
-    for number in range(1, PATIENCE + 1):
+    for number in range(1, MAX_FAILED_STARTS + 1):
         machine.pool.failed(str(number), "it was killed", "", killed=True)
         assert machine.pool.failure is None
         machine.exit(str(number), "exited with status 1")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from funker.protocol.status import CrashLoop
-from funker.reconciler.rollout.auto_rollback import PATIENCE_S, PROVEN_S, AutoRollback
+from funker.reconciler.rollout.auto_rollback import LOAD_GRACE_S, PROVEN_S, AutoRollback
 
 REFUSED = "its new version can't be loaded, so the previous version is back: ImportError: x"
 LOOP = CrashLoop(crashes=3, how="exited with status 1", uptime_s=6.0)
@@ -30,10 +30,11 @@ def test_a_new_version_that_cant_be_loaded_is_taken_back_once() -> None:
 
 def test_a_version_that_waits_for_a_dependency_gets_time() -> None:
     versions = proven("one")
-    for moment in (20, 21, 20 + PATIENCE_S - 1):
+    for moment in (20, 21, 20 + LOAD_GRACE_S - 1):
         assert versions.hear("two", moment, failing="ConnectionError: db", serves=False) == ""
     assert (
-        versions.hear("two", 20 + PATIENCE_S, failing="ConnectionError: db", serves=False) == "one"
+        versions.hear("two", 20 + LOAD_GRACE_S, failing="ConnectionError: db", serves=False)
+        == "one"
     )
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from funker.protocol.status import CrashLoop, FunctionStatus
 from funker.reconciler.commands import ReleaseCanary, WithdrawCanary
-from funker.reconciler.rollout.canary_decision import CALLS, PATIENCE_S, Canaries
+from funker.reconciler.rollout.canary_decision import CALLS, CANARY_TIMEOUT_S, Canaries
 from funker.reconciler.rollout.regression import Regression
 
 Counts = tuple[int, int]
@@ -70,7 +70,7 @@ def test_an_equally_good_version_is_released(share: float, failure_rate: float) 
 def test_a_failing_canary_without_a_comparison_is_withdrawn_in_the_end() -> None:
     canaries = Canaries()
     heard(canaries, (0, 0), (0, 0))
-    assert heard(canaries, (CALLS, 25), (5, 0), now=PATIENCE_S) == [
+    assert heard(canaries, (CALLS, 25), (5, 0), now=CANARY_TIMEOUT_S) == [
         WithdrawCanary("add", "25 of 50 calls failed, 0 of 5 in the present version")
     ]
 
@@ -78,7 +78,7 @@ def test_a_failing_canary_without_a_comparison_is_withdrawn_in_the_end() -> None
 def test_a_canary_without_calls_is_withdrawn() -> None:
     canaries = Canaries()
     assert heard(canaries, (0, 0), (0, 0)) == []
-    (command,) = heard(canaries, (4, 0), (9, 0), now=PATIENCE_S)
+    (command,) = heard(canaries, (4, 0), (9, 0), now=CANARY_TIMEOUT_S)
     assert command == WithdrawCanary("add", "it had only 4 calls in 10 minutes")
 
 
