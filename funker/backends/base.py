@@ -323,7 +323,7 @@ class Backend(
         """`swarm` or `local`."""
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         """Where functions run, for display: an engine's address or a directory."""
 
     @property

@@ -138,7 +138,7 @@ class History:
         details = self._asked(dashboard_api.call(id))
         return (details["contents"] if details else None) or {}
 
-    def minutes(self, *, since: float) -> list[dict[str, Any]]:
+    def rollups(self, *, since: float) -> list[dict[str, Any]]:
         """Return the function's per-minute metrics, newest first, omitting idle minutes.
 
         For a range longer than 3 hours, each item covers several minutes.

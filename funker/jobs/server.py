@@ -33,13 +33,13 @@ from funker.jobs.api import jobs_function
 from funker.jobs.api.async_function import AsyncFunctions
 from funker.jobs.api.context import Jobs
 from funker.jobs.dashboard import dashboard_function
-from funker.jobs.dashboard.baselines import Paces
+from funker.jobs.dashboard.baselines import Baselines
 from funker.jobs.dashboard.context import DashboardContext
 from funker.jobs.dashboard.overview import FunctionStates
 from funker.jobs.dashboard.sign_in import handle_sign_in
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.history.records import CallHistoryStore
-from funker.jobs.history.rollup_store import MinutesStore
+from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue import callback_sender
 from funker.jobs.queue.callback_allowlist import SETTING, AllowedHosts, connected_networks
 from funker.jobs.queue.runner import Runner
@@ -92,7 +92,7 @@ async def serve(environ: Mapping[str, str]) -> None:
     store_thread = StoreThread(store)
     runner = Runner(store_thread, router)
     triggers = TriggeredJobs(store_thread, runner, router)
-    rollup_store = MinutesStore(store)
+    rollup_store = RollupStore(store)
     history = CallHistory(CallHistoryStore(store), rollup_store, router)
     coroutines = [
         runner.run(),
@@ -108,7 +108,7 @@ async def serve(environ: Mapping[str, str]) -> None:
     controller_networks = () if address.startswith("ipc:") else connected_networks()
     hosts = AllowedHosts.read(environ.get(SETTING, ""), controller_networks)
     jobs = Jobs(store_thread, runner, triggers, history, hosts)
-    overview = FunctionStates(store_thread, Paces(rollup_store), router, watchdog.store_works)
+    overview = FunctionStates(store_thread, Baselines(rollup_store), router, watchdog.store_works)
     dashboard = DashboardContext(overview, rollup_store, history, store_thread, router)
     limit = max_body()
     served: list[tuple[str, Handler, int, int]] = [

@@ -321,7 +321,7 @@ def read_project(
         if address and (other := addresses.setdefault(address, key)) != key:
             hint = "Give each function another `--http-host` or `--http-path`."
             error = SpecError("http-host", f"{other} has the address {address}, too", hint=hint)
-            raise _placed(error, layers, (_key(error),))
+            raise _error_at(error, layers, (_key(error),))
         if env_config.suffix:
             config = config.changed(labels=config.labels | names.label())
         functions.append(
@@ -434,7 +434,7 @@ def _of_production(
                 f"{{{key}: {{{field}: ...}}}}}}}}`."
             )
             error = SpecError(field, f"a preview doesn't get production's {field}", hint=hint)
-            raise _placed(error, layers, (field,))
+            raise _error_at(error, layers, (field,))
     if not (
         inherited := ", ".join(preview_settings.risky_variables(production, merged(*overrides)))
     ):
@@ -500,7 +500,7 @@ class _Layer(NamedTuple):
             try:
                 pairs = parse_item(name, item)
             except SpecError as error:
-                raise _placed(error, [self], (name, index)) from None
+                raise _error_at(error, [self], (name, index)) from None
             if pairs is None:
                 return items
             mapping |= pairs
@@ -530,7 +530,7 @@ class _Layer(NamedTuple):
                 env_file = self.document.path.parent / file
                 variables |= parse_env_file(env_file, environ, warn=self.document.warnings.append)
             except SpecError as error:
-                raise _placed(error, [self], ("env_file",)) from None
+                raise _error_at(error, [self], ("env_file",)) from None
         inline_variables = settings.get("env") or {}
         if not isinstance(inline_variables, dict):
             raise self.document.mistake((*self.path, "env"), "expected variables, like `A: text`")
@@ -541,7 +541,9 @@ class _Layer(NamedTuple):
                 variables[name] = environ[name]
             elif name not in variables:
                 problem = f"the variable {name} isn't set and is left out"
-                self.document.warnings.append(self.document.placed((*self.path, "env"), problem))
+                self.document.warnings.append(
+                    self.document.with_position((*self.path, "env"), problem)
+                )
         return variables
 
 
@@ -554,14 +556,14 @@ def _checked(name: str, fields: Fields, layers: list[_Layer]) -> FunctionConfig:
             except SpecError as error:
                 inner = field_of(_key(error)).rpartition(".")[2]
                 error_path = (section,) if inner == kind.__name__.lower() else (section, inner)
-                raise _placed(error, layers, error_path) from None
+                raise _error_at(error, layers, error_path) from None
     for list_field, kind in _LISTS.items():
         items = fields.get(list_field)
         for index, item in enumerate(items if isinstance(items, list) else ()):
             try:
                 kind.model_validate(item)
             except SpecError as error:
-                raise _placed(error, layers, (list_field, index)) from None
+                raise _error_at(error, layers, (list_field, index)) from None
     if "source" not in fields and "image" not in fields:
         problem = "a function needs a `source` or an `image`"
         hint = "Name the directory with the handler: `source: functions/thumb`."
@@ -574,10 +576,10 @@ def _checked(name: str, fields: Fields, layers: list[_Layer]) -> FunctionConfig:
 
 def _located(layers: list[_Layer], error: SpecError) -> FileError:
     """Return the error with the position of the setting that it refers to."""
-    return _placed(error, layers, tuple(field_of(_key(error)).split(".")))
+    return _error_at(error, layers, tuple(field_of(_key(error)).split(".")))
 
 
-def _placed(error: SpecError, layers: list[_Layer], path: Path_) -> FileError:
+def _error_at(error: SpecError, layers: list[_Layer], path: Path_) -> FileError:
     """Return the error at the setting's last position. Flags in the hint become field names."""
     defining_layers = [layer for layer in layers if layer.document.has((*layer.path, *path))]
     defining_layers = defining_layers or [

@@ -40,7 +40,7 @@ class FileError(FunkerError):
     exit_code = 2
 
 
-class Place(NamedTuple):
+class Position(NamedTuple):
     """A position in a file. Lines and columns start at 1."""
 
     line: int
@@ -66,8 +66,8 @@ class Document:
         self.templates: dict[Path_, str] = {}
         #: Problems that aren't errors.
         self.warnings: list[str] = []
-        self._places: dict[Path_, Place] = {}
-        self._keys: dict[Path_, Place] = {}
+        self._value_positions: dict[Path_, Position] = {}
+        self._keys: dict[Path_, Position] = {}
         self._change = change
         self._left = MAX_VALUES
         text = read_text(path, limit=MAX_SETTINGS)
@@ -102,27 +102,27 @@ class Document:
     def mistake(
         self, path: Path_, problem: str, *, hint: str = "", of_key: bool = False
     ) -> FileError:
-        return FileError(self.placed(path, problem, of_key=of_key), hint=hint)
+        return FileError(self.with_position(path, problem, of_key=of_key), hint=hint)
 
-    def placed(self, path: Path_, problem: str, *, of_key: bool = False) -> str:
+    def with_position(self, path: Path_, problem: str, *, of_key: bool = False) -> str:
         """Prefix `problem` with the position of the value, its key, or its nearest ancestor."""
         nearest_path = path
-        while nearest_path and nearest_path not in self._places:
+        while nearest_path and nearest_path not in self._value_positions:
             nearest_path = nearest_path[:-1]
-        positions = self._keys if of_key and nearest_path in self._keys else self._places
-        position = positions.get(nearest_path, Place(1, 1))
+        positions = self._keys if of_key and nearest_path in self._keys else self._value_positions
+        position = positions.get(nearest_path, Position(1, 1))
         dotted_path = ".".join(map(str, path))
         prefix = f"{dotted_path}: " if dotted_path else ""
         return f"{self.path}:{position.line}:{position.column}: {prefix}{problem}"
 
     def has(self, path: Path_) -> bool:
-        return path in self._places
+        return path in self._value_positions
 
     def _read(self, node: Node, path: Path_) -> Any:
         self._left -= 1
         if self._left < 0:
             raise FileError(f"{self.path}: more than {MAX_VALUES} values")
-        self._places[path] = _place(node)
+        self._value_positions[path] = _position(node)
         if isinstance(node, ScalarNode):
             if node.tag == _NULL and node.style is None:
                 return None
@@ -145,14 +145,14 @@ class Document:
                 raise self.mistake(path, "keys must be strings")
             name = key.value
             child_path = (*path, key.value)
-            self._keys[child_path] = _place(key)
+            self._keys[child_path] = _position(key)
             if name in fields:
                 problem = "given twice"
                 hint = "Leave one out."
                 raise self.mistake(child_path, problem, hint=hint, of_key=True)
             fields[name] = self._read(value, child_path)
             if fields[name] is None or isinstance(value, MappingNode):
-                self._places[child_path] = _place(key)
+                self._value_positions[child_path] = _position(key)
         return merged | fields
 
     def _merged(self, node: Node, path: Path_) -> dict[str, Any]:
@@ -166,8 +166,8 @@ class Document:
         return fields
 
 
-def _place(node: Node) -> Place:
-    return Place(node.start_mark.line + 1, node.start_mark.column + 1)
+def _position(node: Node) -> Position:
+    return Position(node.start_mark.line + 1, node.start_mark.column + 1)
 
 
 def _has_unquoted_sign(lines: list[str]) -> bool:

@@ -53,7 +53,7 @@ Count = int  # 0 … 2**53 - 1, the range that JSON numbers represent exactly in
 Strings = Sequence[str]
 Times = Mapping[str, Count]  # milliseconds by phase
 Stamps = Mapping[str, Count]  # PONG stamps by router epoch
-Figures = Mapping[str, Count]  # resource usage of a process, by name
+ProcessStats = Mapping[str, Count]  # resource usage of a process, by name
 HttpRequest = Mapping[str, Any]  # method, path, query: str; headers: pairs of name and value
 HttpResponse = Mapping[str, Any]  # status: Count; headers: pairs of name and value
 
@@ -267,7 +267,7 @@ class Result(Message, kind="RESULT"):
     replica: str = ""
     times: Times = {}  # noqa: RUF012 - frozen like the message
     #: Resource usage of the process: `cpu_us` (CPU time in microseconds) and `memory` (peak bytes).
-    process: Figures = {}  # noqa: RUF012
+    process: ProcessStats = {}  # noqa: RUF012
     #: The HTTP status and headers. None means status 200.
     http: HttpResponse | None = None
     #: The body is a JSON array of the values that the handler yielded.
@@ -324,7 +324,7 @@ class Error(Message, kind="ERROR"):
     traceback: str = ""
     output_tail: str = ""
     #: As in RESULT, plus `exit`: the exit status in shell convention, where 137 is SIGKILL.
-    process: Figures = {}  # noqa: RUF012
+    process: ProcessStats = {}  # noqa: RUF012
     #: The handler is guaranteed not to have started.
     retry_safe: bool = False
     #: A retry would fail in the same way.

@@ -79,7 +79,7 @@ class RecentCalls(_Part):
     #: are queued, and None otherwise.
     cores: float | None = None
 
-    def with_figures(self, stats: Mapping[str, Any]) -> Self:
+    def with_stats(self, stats: Mapping[str, Any]) -> Self:
         """Return a copy with `calls`, `errors`, `median_ms` and `p95_ms` taken from `stats`."""
         median = stats["median_ms"]
         p95 = stats["p95_ms"]

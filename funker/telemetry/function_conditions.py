@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple, Self
 
 from funker.protocol.status import NO_START, Fact, FunctionStatus
-from funker.telemetry.latency_regression import FEWEST, QUEUE, UNKNOWN, Pace, is_failing, is_over
+from funker.telemetry.latency_regression import FEWEST, QUEUE, UNKNOWN, Latency, is_failing, is_over
 from funker.telemetry.rollups import START
 
 #: Severities, worst first. `bad`: calls fail. `slow`: latency is high. `note`: informational.
@@ -75,7 +75,7 @@ class Trouble(NamedTuple):
 
 def troubles(
     functions: Mapping[str, FunctionStatus],
-    paces: Mapping[str, Pace] = {},
+    latencies: Mapping[str, Latency] = {},
     dead_jobs: Mapping[str, int] = {},
     facts: Iterable[Fact] = (),
     awaiting: Mapping[str, int] = {},
@@ -88,11 +88,11 @@ def troubles(
         if broken(state)
         or (is_failing(state.recent.errors, state.recent.calls) and not _is_over(state))
     }
-    slow = {name for name, latency in paces.items() if latency.is_slower}
-    recovered = {name: at for name in paces if (at := _mended_at(name, paces))}
+    slow = {name for name, latency in latencies.items() if latency.is_slower}
+    recovered = {name: at for name in latencies if (at := _mended_at(name, latencies))}
     by_function = {}
     for name, state in functions.items():
-        latency = paces.get(name, UNKNOWN)
+        latency = latencies.get(name, UNKNOWN)
         function_conditions = [
             *_about_crashes(state),
             *_about_start(state),
@@ -104,7 +104,7 @@ def troubles(
             *(
                 _about_recovery(latency, recovered[name])
                 if name in recovered
-                else _about_pace(name, latency, slow)
+                else _check_latency(name, latency, slow)
             ),
         ]
         function_conditions.sort(key=lambda condition: LEVELS.index(condition.level))
@@ -156,7 +156,7 @@ def _about_circle(name: str, state: FunctionStatus) -> Iterator[Trouble]:
 
 
 def _about_errors(
-    name: str, state: FunctionStatus, latency: Pace, failing: Mapping[str, FunctionStatus]
+    name: str, state: FunctionStatus, latency: Latency, failing: Mapping[str, FunctionStatus]
 ) -> Iterator[Trouble]:
     errors = state.recent.errors
     calls = state.recent.calls
@@ -221,7 +221,7 @@ def _about_waiting(state: FunctionStatus) -> Iterator[Trouble]:
         yield Trouble("slow", "waiting", f"{waiting}, {reason}" if reason else waiting)
 
 
-def _mended_at(name: str, latencies: Mapping[str, Pace], callers: tuple[str, ...] = ()) -> float:
+def _mended_at(name: str, latencies: Mapping[str, Latency], callers: tuple[str, ...] = ()) -> float:
     """Return when a slow version of this function or of its bottleneck was replaced, or 0."""
     latency = latencies.get(name, UNKNOWN)
     if latency.mended_at and not latency.is_slower:
@@ -231,7 +231,7 @@ def _mended_at(name: str, latencies: Mapping[str, Pace], callers: tuple[str, ...
     return _mended_at(latency.main_part, latencies, (*callers, name))
 
 
-def _about_recovery(latency: Pace, at: float) -> Iterator[Trouble]:
+def _about_recovery(latency: Latency, at: float) -> Iterator[Trouble]:
     is_own = latency.mended_at == at and not latency.is_slower
     cause = "" if is_own else latency.main_part
     reason = f"because of {cause}" if cause else f"in version {latency.slow_version}"
@@ -254,7 +254,7 @@ def about_quiet(state: FunctionStatus, last_at: float, now: float) -> Iterator[T
     yield Trouble("note", "quiet", message)
 
 
-def _about_pace(name: str, latency: Pace, slow: set[str]) -> Iterator[Trouble]:
+def _check_latency(name: str, latency: Latency, slow: set[str]) -> Iterator[Trouble]:
     bottleneck = latency.main_part
     median_ms = latency.median_ms
     baseline_ms = latency.was_ms

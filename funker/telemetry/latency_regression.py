@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from math import sqrt
 from typing import NamedTuple, Self
 
-from funker.telemetry.rollups import START, CallMinute, milliseconds, quantile_ms
+from funker.telemetry.rollups import START, Rollup, milliseconds, quantile_ms
 
 #: Minimum number of calls for a comparison.
 FEWEST = 20
@@ -52,7 +52,7 @@ class Counts(NamedTuple):
     spent: Mapping[str, int] = {}
 
     @classmethod
-    def of(cls, rollups: Iterable[CallMinute]) -> Self:
+    def of(cls, rollups: Iterable[Rollup]) -> Self:
         calls = 0
         errors = 0
         took: Counter[int] = Counter()
@@ -68,7 +68,7 @@ class Counts(NamedTuple):
         return cls(calls, errors, dict(took), dict(spent))
 
 
-class Pace(NamedTuple):
+class Latency(NamedTuple):
     """A function's latency and errors in the last minutes, compared with its baseline."""
 
     #: Whether latency has regressed. None if there are too few calls to tell.
@@ -99,12 +99,12 @@ class Pace(NamedTuple):
         return key if self.spent.get(key, 0) >= BLAME * sum(self.spent.values()) else OWN
 
 
-UNKNOWN = Pace()
+UNKNOWN = Latency()
 
 
-def pace(
-    now: Counts, before: Counts, earlier: Counts, *, version: int, last: Pace = UNKNOWN
-) -> Pace:
+def compare_latency(
+    now: Counts, before: Counts, earlier: Counts, *, version: int, last: Latency = UNKNOWN
+) -> Latency:
     """Compare the recent calls (`now`) with two baselines.
 
     `before` has the calls of the previous version, and `earlier` the older calls of this `version`.
@@ -118,7 +118,7 @@ def pace(
         slower = slower_than_earlier
         since = 0
         baseline = earlier
-    return Pace(
+    return Latency(
         slower,
         since if slower else 0,
         version if fails_more(now.calls, now.errors, before.calls, before.errors) else 0,

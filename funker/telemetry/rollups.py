@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple, Self
 
 #: Number of latency histogram buckets. The last is the overflow bucket (a day or more).
-PLACES = 104
+BUCKET_COUNT = 104
 MINUTE_S = 60
 #: Complete minutes that count as recent, in addition to the current minute.
 RECENT_MIN = 5
@@ -19,7 +19,7 @@ RECENT_MIN = 5
 START = "+start"
 
 
-class CallMinute(NamedTuple):
+class Rollup(NamedTuple):
     """The calls of one version that ended in one minute. The field names are stored and sent."""
 
     function: str
@@ -45,10 +45,10 @@ class CallMinute(NamedTuple):
         return cls(**{**{name: values[name] for name in cls._fields}, "took": took})
 
 
-def place_of(took_ms: int) -> int:
+def bucket_of(took_ms: int) -> int:
     shift = took_ms.bit_length() - 3
     bucket = took_ms if shift <= 0 else (shift << 2) + (took_ms >> shift)
-    return bucket if bucket < PLACES else PLACES - 1
+    return bucket if bucket < BUCKET_COUNT else BUCKET_COUNT - 1
 
 
 def milliseconds(bucket: int) -> float:

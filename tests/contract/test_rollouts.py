@@ -84,7 +84,7 @@ class Site:
             *(("--min", "0", "--idle", "2s") if sleeps else ()),
         ]
         if self.backend.name == "local":
-            self.environ["FUNKER_STATE_DIR"] = self.backend.place
+            self.environ["FUNKER_STATE_DIR"] = self.backend.location
         else:
             self._options += ["--mount", f"type=bind,source={world},target={world}"]
         self.funker = Funker(self.environ)
@@ -159,7 +159,7 @@ class Site:
     def unverifiable(self) -> Iterator[None]:
         """Keep commands from asking replicas: the agent hangs, or the engine starts no relay."""
         if self.backend.name == "local":
-            agent = agent_api.ask(StateDirectory(Path(self.backend.place)), "status")["pid"]
+            agent = agent_api.ask(StateDirectory(Path(self.backend.location)), "status")["pid"]
             os.kill(agent, signal.SIGSTOP)
             try:
                 yield

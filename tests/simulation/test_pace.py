@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from funker.jobs.dashboard.baselines import Paces, Present
-from funker.jobs.history.rollup_store import MinutesStore
+from funker.jobs.dashboard.baselines import Baselines, Present
+from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue.store import Store
 from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import Query
 from funker.router.core.stats.call_log import CallLog
-from funker.telemetry.latency_regression import Pace
-from funker.telemetry.rollups import MINUTE_S, CallMinute, place_of
+from funker.telemetry.latency_regression import Latency
+from funker.telemetry.rollups import MINUTE_S, Rollup, bucket_of
 from tests.effort import by_tier
 
 START = 1_700_000_040  # a whole minute
@@ -36,7 +36,7 @@ class Traffic:
         self._log = CallLog()
         self._stored = 0
 
-    def minute(self, at: int) -> Sequence[CallMinute]:
+    def minute(self, at: int) -> Sequence[Rollup]:
         chance = self._chance
         told = {"image": "", "created": 1.0, "version": self.version, "digest": ""}
         self._log.learn({"shop": told})
@@ -65,15 +65,15 @@ def store(tmp_path: Path) -> Iterator[Store]:
 
 
 def follow(
-    store: Store, traffic: Traffic, begin: int, minutes: int, *, paces: Paces | None = None
-) -> Iterator[Pace]:
+    store: Store, traffic: Traffic, begin: int, minutes: int, *, paces: Baselines | None = None
+) -> Iterator[Latency]:
     """Yield what is said after each minute. Without `paces`, the jobs process has just started."""
-    kept = MinutesStore(store)
-    paces = paces or Paces(kept)
+    kept = RollupStore(store)
+    paces = paces or Baselines(kept)
     for at in range(begin, begin + minutes * MINUTE_S, MINUTE_S):
         kept.add(traffic.minute(at), "0e" * 16)
         paces.read(at + MINUTE_S, {"shop": Present(traffic.version, created=1.0)})
-        yield paces.paces["shop"]
+        yield paces.latencies["shop"]
 
 
 @pytest.mark.parametrize("median_ms", [3, 40, 900])
@@ -95,7 +95,7 @@ def test_a_doubled_time_is_named_within_five_minutes(
     for pace in follow(store, traffic, START, 30):
         assert not pace.is_slower
     traffic.version, traffic.median_ms = 2, 2 * median_ms
-    paces = Paces(MinutesStore(store))
+    paces = Baselines(RollupStore(store))
     found = [*follow(store, traffic, START + 30 * MINUTE_S, 90, paces=paces)]
     named = [pace.slower_since == 2 for pace in found]
     assert True in named[:5]
@@ -118,11 +118,9 @@ def test_a_function_gets_slower_without_a_deploy(store: Store) -> None:
 
 
 def test_the_rows_of_a_deploy_s_minute_come_one_after_another(store: Store) -> None:
-    kept = MinutesStore(store)
-    paces = Paces(kept)
+    kept = RollupStore(store)
+    paces = Baselines(kept)
     for version, ms in ((1, 20), (2, 200)):
-        kept.add(
-            [CallMinute("shop", version, START, 30, 0, 0, 30 * ms, {place_of(ms): 30}, {})], ""
-        )
+        kept.add([Rollup("shop", version, START, 30, 0, 0, 30 * ms, {bucket_of(ms): 30}, {})], "")
         paces.read(START + MINUTE_S, {"shop": Present(2, created=1.0)})
-    assert paces.paces["shop"].slower_since == 2
+    assert paces.latencies["shop"].slower_since == 2

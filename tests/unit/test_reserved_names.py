@@ -10,7 +10,7 @@ from funker.backends.swarm.control_plane import secrets
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.spec import canary, environments, reserved_names
 from funker.telemetry.latency_regression import QUEUE, Counts
-from funker.telemetry.rollups import CallMinute
+from funker.telemetry.rollups import Rollup
 
 
 def test_the_controller_s_secrets_and_labels_are_the_reserved_ones() -> None:
@@ -20,7 +20,7 @@ def test_the_controller_s_secrets_and_labels_are_the_reserved_ones() -> None:
 
 
 def test_time_in_a_function_called_queue_isn_t_time_in_the_queue() -> None:
-    minute = CallMinute(
+    minute = Rollup(
         "shop", 1, 0, calls=1, errors=0, queue_ms=5, run_ms=100, took={}, others={"queue": 90}
     )
     spent = Counts.of([minute]).spent

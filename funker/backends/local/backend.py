@@ -62,7 +62,7 @@ class Local(StoreBackend):
         super().__init__(FileStore(self._state))
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         return str(self._state.root)
 
     # Snapshots, in place of images

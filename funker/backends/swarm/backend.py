@@ -55,7 +55,7 @@ class Swarm(StoreBackend):
         self._subnet = subnet
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         return self._engine.host
 
     @functools.cached_property

@@ -36,7 +36,7 @@ _COLUMNS = columns_of(
     "age",
 )
 
-_MINUTE_COLUMNS = {
+_ROLLUP_COLUMNS = {
     "TIME": "at",
     "CALLS": "calls",
     "ERRORS": "errors",
@@ -109,10 +109,10 @@ def calls(
         if failed or sort is not Order.TIME or after:
             raise UsageError("--by-minute counts all calls", hint="Leave out the other options.")
         with asking(ctx.obj, name, router) as history:
-            minutes = history.minutes(since=start or now - _RECENT_S)[:last]
+            minutes = history.rollups(since=start or now - _RECENT_S)[:last]
         if output_format is Format.TABLE:
-            minutes = [_minute(rollup) for rollup in minutes]
-        output.data(render(minutes, output_format, columns=_MINUTE_COLUMNS, key="at"))
+            minutes = [_rollup_row(rollup) for rollup in minutes]
+        output.data(render(minutes, output_format, columns=_ROLLUP_COLUMNS, key="at"))
         return
     with asking(ctx.obj, name, router) as history:
         id = after and history.find(after).id
@@ -164,7 +164,7 @@ def _named(function: str) -> str:
     return name if len(name) <= NAME else f"{name[: NAME - 1]}…"
 
 
-def _minute(rollup: Mapping[str, Any]) -> dict[str, object]:
+def _rollup_row(rollup: Mapping[str, Any]) -> dict[str, object]:
     return {
         "at": datetime.fromtimestamp(rollup["at"]).astimezone().strftime("%Y-%m-%d %H:%M"),
         "calls": rollup["calls"],

@@ -85,7 +85,7 @@ def list_functions(
         return
     is_table = output_format in (Format.TABLE, Format.WIDE)
     if is_table:
-        output.note(f"backend: {backend.name} ({backend.place})")
+        output.note(f"backend: {backend.name} ({backend.location})")
     status, problems, states = function_status.look(backend, functions)
     urls = {} if output_format is Format.TABLE else _urls(functions, backend)
     if not is_table:

@@ -221,7 +221,7 @@ def _said(controller: Controller, status: RouterStatus) -> dict[str, list[Troubl
         state = status.functions.get(function["name"])
         # A router that has just started has counted fewer calls than the job service has stored.
         if state is not None and function["calls"] > state.recent.calls:
-            state.recent = state.recent.with_figures(function)
+            state.recent = state.recent.with_stats(function)
     return {
         function["name"]: [*map(Trouble.from_json, function["troubles"])]
         for function in overview["functions"]

@@ -33,7 +33,7 @@ from funker.telemetry.controller_conditions import problems
 from funker.telemetry.function_conditions import STOPPED, troubles
 
 #: One function's entry in the router's reply to the `metrics` query.
-Figures = Mapping[str, Any]
+FunctionMetrics = Mapping[str, Any]
 
 #: By metric name: the key in `FunctionMetrics`, and the help text.
 _HISTOGRAMS = {
@@ -48,23 +48,23 @@ class RouterCollector(Collector):
     """Converts the router's status and stats into Prometheus metrics."""
 
     def __init__(
-        self, status: RouterStatus, stats: Mapping[str, Figures], *, openfaas: bool = False
+        self, status: RouterStatus, stats: Mapping[str, FunctionMetrics], *, openfaas: bool = False
     ) -> None:
         self._status = status
-        self._figures = stats
+        self._stats = stats
         self._openfaas = openfaas
 
     def collect(self) -> Iterator[Metric]:
         calls = CounterMetricFamily(
             "funker_calls", "Finished calls", labels=["function", "outcome"]
         )
-        for function, stats in self._figures.items():
+        for function, stats in self._stats.items():
             for outcome, count in stats["outcomes"].items():
                 calls.add_metric([function, outcome], count)
         yield calls
         for name, (key, help_text) in _HISTOGRAMS.items():
             histogram = HistogramMetricFamily(name, help_text, labels=["function"])
-            for function, stats in self._figures.items():
+            for function, stats in self._stats.items():
                 _add_histogram(
                     histogram,
                     [function],
@@ -141,7 +141,7 @@ class RouterCollector(Collector):
         count = GaugeMetricFamily(
             "gateway_service_count", "Replicas of a function", labels=["function_name"]
         )
-        for function, stats in self._figures.items():
+        for function, stats in self._stats.items():
             name = f"{function}.openfaas-fn"
             codes: Counter[int] = Counter()
             for outcome, number in stats["outcomes"].items():
@@ -162,7 +162,7 @@ class RouterCollector(Collector):
 
 
 def _add_histogram(
-    family: HistogramMetricFamily, labels: Sequence[str], histograms: Sequence[Figures]
+    family: HistogramMetricFamily, labels: Sequence[str], histograms: Sequence[FunctionMetrics]
 ) -> None:
     bounds = [*(f"{bound:g}" for bound in BUCKETS_S), "+Inf"]
     counts = [

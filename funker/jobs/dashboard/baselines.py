@@ -11,10 +11,10 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from funker.jobs.history.rollup_store import MinutesStore
+from funker.jobs.history.rollup_store import RollupStore
 from funker.telemetry.function_conditions import QUIET_S
-from funker.telemetry.latency_regression import FEWEST, UNKNOWN, Counts, Pace, pace
-from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, CallMinute
+from funker.telemetry.latency_regression import FEWEST, UNKNOWN, Counts, Latency, compare_latency
+from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, Rollup
 
 #: Time span of the sparkline in the function list, in minutes.
 LINE_MIN = 15
@@ -48,18 +48,18 @@ class _Past(NamedTuple):
     earlier: Counts = Counts()
 
 
-class Paces:
+class Baselines:
     """The latency of each recently called function, compared with its baseline. Not thread-safe."""
 
-    def __init__(self, store: MinutesStore) -> None:
+    def __init__(self, store: RollupStore) -> None:
         self._store = store
         self._known: tuple[tuple[float, int], Mapping[str, Present]] = ((-1, 0), {})
         self._pasts: dict[str, _Past] = {}
         #: Whether the last refresh compared all functions within its time budget.
         self.is_whole = True
         #: The rollups of the last `SPARKLINE_MINUTES`, by function.
-        self.minutes: Mapping[str, list[CallMinute]] = {}
-        self.paces: dict[str, Pace] = {}
+        self.rollups: Mapping[str, list[Rollup]] = {}
+        self.latencies: dict[str, Latency] = {}
         self._last_calls: dict[tuple[str, float], tuple[float, float]] = {}
 
     def read(
@@ -76,12 +76,12 @@ class Paces:
         if cache_key == self._known and self.is_whole:
             return
         self._known = cache_key
-        by_function: dict[str, list[CallMinute]] = defaultdict(list)
+        by_function: dict[str, list[Rollup]] = defaultdict(list)
         for rollup in self._store.since(_minutes_ago(LINE_MIN, now)):
             by_function[rollup.function].append(rollup)
-        previous_latencies = self.paces
-        self.minutes = by_function
-        self.paces = {}
+        previous_latencies = self.latencies
+        self.rollups = by_function
+        self.latencies = {}
         self._pasts = {
             name: baseline for name, baseline in self._pasts.items() if name in by_function
         }
@@ -119,12 +119,12 @@ class Paces:
             recovery = self._mended(
                 name, current, recent_all_versions, previous_latencies.get(name, UNKNOWN)
             )
-            self.paces[name] = pace(
+            self.latencies[name] = compare_latency(
                 counts, baseline.before, earlier, version=baseline.since, last=previous or UNKNOWN
             )._replace(**recovery)
 
     def _mended(
-        self, name: str, current: Present, recent: list[CallMinute], previous: Pace
+        self, name: str, current: Present, recent: list[Rollup], previous: Latency
     ) -> dict[str, Any]:
         """Return the `Latency` fields that report a recovery, if a slow version was just replaced.
 
@@ -141,8 +141,8 @@ class Paces:
         new_rollups = (rollup for rollup in recent if rollup.version == current.version)
         replaced_at = next((rollup.at for rollup in new_rollups), old_rollups[-1].at + MINUTE_S)
         baseline = self._past(name, current._replace(version=version), replaced_at)
-        previous = Pace(previous.is_slower or previous.slow_version == version)
-        old_latency = pace(
+        previous = Latency(previous.is_slower or previous.slow_version == version)
+        old_latency = compare_latency(
             counts, baseline.before, baseline.earlier, version=baseline.since, last=previous
         )
         return {"slow_version": version, "mended_at": replaced_at} if old_latency.is_slower else {}
@@ -152,7 +152,7 @@ class Paces:
         cached = self._last_calls
         self._last_calls = {}
         for name, (_, created) in functions.items():
-            if name not in self.minutes and now >= created + QUIET_S:
+            if name not in self.rollups and now >= created + QUIET_S:
                 read_at, called_at = cached.get((name, created), (-math.inf, 0.0))
                 if now >= read_at + PAST_S:
                     read_at = now

@@ -11,7 +11,7 @@ from funker.client.builtin_request import BuiltinRequest
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.dashboard.overview import FunctionStates
 from funker.jobs.history.collector import CallHistory
-from funker.jobs.history.rollup_store import MinutesStore
+from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue.store_thread import StoreThread
 from funker.protocol.errors import (
     CallError,
@@ -36,13 +36,13 @@ class DashboardContext:
     def __init__(
         self,
         states: FunctionStates,
-        minutes: MinutesStore,
+        rollups: RollupStore,
         history: CallHistory,
         store_thread: StoreThread,
         router: LoopTransport,
     ) -> None:
         self.states = states
-        self.minutes = minutes
+        self.rollups = rollups
         self.history = history
         self.store_thread = store_thread
         self._router = router

@@ -13,15 +13,15 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from funker.client.transport.event_loop import LoopTransport
-from funker.jobs.dashboard.baselines import LINE_MIN, Paces, Present
+from funker.jobs.dashboard.baselines import LINE_MIN, Baselines, Present
 from funker.jobs.db.database import BadStore
 from funker.jobs.queue.store_thread import StoreThread
 from funker.names.environments import Environment, Environments
 from funker.protocol.errors import QueueFull
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.telemetry.function_conditions import Trouble, about_quiet, troubles
-from funker.telemetry.latency_regression import UNKNOWN, Counts, Pace
-from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, CallMinute, quantile_ms
+from funker.telemetry.latency_regression import UNKNOWN, Counts, Latency
+from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, Rollup, quantile_ms
 
 #: How long a snapshot is cached. Dashboards poll at the same interval, so ten open dashboards cost
 #: little more than one.
@@ -41,7 +41,7 @@ class States(NamedTuple):
     at: float = 0.0
     functions: Mapping[str, FunctionStatus] = {}
     troubles: Mapping[str, list[Trouble]] = {}
-    paces: Mapping[str, Pace] = {}
+    latencies: Mapping[str, Latency] = {}
     #: Median latency in ms for each of the last `SPARKLINE_MINUTES`. None if a minute had no calls.
     lines: Mapping[str, list[float | None]] = {}
     #: Maps (cause, kind of condition) to the functions that have the condition because of `cause`.
@@ -84,7 +84,9 @@ class States(NamedTuple):
 
     def callers(self, name: str) -> list[str]:
         """Return the functions that have recently called this one."""
-        return [caller for caller, latency in sorted(self.paces.items()) if name in latency.spent]
+        return [
+            caller for caller, latency in sorted(self.latencies.items()) if name in latency.spent
+        ]
 
 
 def level(conditions: Collection[Trouble]) -> str:
@@ -101,13 +103,13 @@ class FunctionStates:
     def __init__(
         self,
         store_thread: StoreThread,
-        paces: Paces,
+        baselines: Baselines,
         router: LoopTransport,
         store_works: Callable[[], bool] = lambda: True,
     ) -> None:
         self._store_thread = store_thread
         self._store_works = store_works
-        self._paces = paces
+        self._baselines = baselines
         self._router = router
         self._asking = asyncio.Lock()
         self._last = States()
@@ -142,9 +144,9 @@ class FunctionStates:
         if self._store_works():  # otherwise, stale metrics are better than none
             with contextlib.suppress(QueueFull, BadStore):
                 await self._read_store(now, current_versions, is_whole=is_whole)
-        latencies = self._paces.paces
+        latencies = self._baselines.latencies
         functions = {
-            name: _with_minutes(function, latencies.get(name, UNKNOWN))
+            name: _with_stored_metrics(function, latencies.get(name, UNKNOWN))
             for name, function in functions.items()
         }
         conditions = troubles(functions, latencies, self._dead, status.facts, self._awaiting)
@@ -164,22 +166,22 @@ class FunctionStates:
         self, now: float, current_versions: Mapping[str, Present], *, is_whole: bool
     ) -> None:
         """Refresh the baselines and job counts. Raises store errors."""
-        await asyncio.to_thread(self._paces.read, now, current_versions, compares_all=is_whole)
+        await asyncio.to_thread(self._baselines.read, now, current_versions, compares_all=is_whole)
         if now >= self._dead_at + JOBS_S:
             created = {name: current.created for name, current in current_versions.items()}
             self._dead, self._awaiting = await self._store_thread.run(
                 lambda store: (store.failed_by_function(created), store.awaiting())
             )
             self._last_calls = await asyncio.to_thread(
-                self._paces.last_calls, now, current_versions
+                self._baselines.last_calls, now, current_versions
             )
             self._dead_at = now
 
     def _lines(self, now: float) -> dict[str, list[float | None]]:
         first_minute = int(now // MINUTE_S) - LINE_MIN
         sparklines = {}
-        for name, rollups in self._paces.minutes.items():
-            buckets: list[list[CallMinute]] = [[] for _ in range(LINE_MIN)]
+        for name, rollups in self._baselines.rollups.items():
+            buckets: list[list[Rollup]] = [[] for _ in range(LINE_MIN)]
             for rollup in rollups:
                 if 0 <= (index := rollup.at // MINUTE_S - first_minute) < LINE_MIN:
                     buckets[index].append(rollup)
@@ -187,11 +189,11 @@ class FunctionStates:
         return sparklines
 
 
-def _with_minutes(status: FunctionStatus, latency: Pace) -> FunctionStatus:
+def _with_stored_metrics(status: FunctionStatus, latency: Latency) -> FunctionStatus:
     """Use the stored metrics if they cover more calls than the router's, as after its restart."""
     if latency.calls <= status.recent.calls:
         return status
-    recent = status.recent.with_figures(latency._asdict())
+    recent = status.recent.with_stats(latency._asdict())
     return replace(status, recent=recent, arrivals=latency.calls / RECENT_S)
 
 

@@ -20,7 +20,7 @@ from funker.protocol.key_permissions import FLEET, JOBS
 from funker.spec.signature import read as read_signature
 from funker.telemetry.function_conditions import is_stopped
 from funker.telemetry.latency_regression import OWN, QUEUE, Counts
-from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, START, CallMinute, quantile_ms
+from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, START, Rollup, quantile_ms
 
 #: Maximum number of points in a graph. Over longer spans, each point aggregates several minutes.
 POINTS = 180
@@ -96,7 +96,7 @@ class Function(DashboardRequest):
             raise FunctionNotFound(f"there is no function {name}", function=name)
         until = int(snapshot.at // MINUTE_S) * MINUTE_S
         rollups = await context.history.read(
-            lambda: context.minutes.since(until - self.minutes * MINUTE_S, name)
+            lambda: context.rollups.since(until - self.minutes * MINUTE_S, name)
         )
         recent_rollups = [
             rollup for rollup in rollups if rollup.at >= until - RECENT_MIN * MINUTE_S
@@ -139,11 +139,11 @@ def _is_shown(component: str, can_see: Sees) -> bool:
     return component in (OWN, QUEUE, START) or can_see(component)
 
 
-def _series(rollups: Sequence[CallMinute], until: int, minutes: int) -> dict[str, Any]:
+def _series(rollups: Sequence[Rollup], until: int, minutes: int) -> dict[str, Any]:
     """Aggregate the rollups of the `minutes` before `until` into one time series per metric."""
     step_s = math.ceil(minutes / POINTS) * MINUTE_S
     first = until - minutes * MINUTE_S
-    buckets: list[list[CallMinute]] = [[] for _ in range(first, until, step_s)]
+    buckets: list[list[Rollup]] = [[] for _ in range(first, until, step_s)]
     for rollup in rollups:
         if first <= rollup.at < until:
             buckets[(rollup.at - first) // step_s].append(rollup)

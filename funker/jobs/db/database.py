@@ -62,13 +62,13 @@ class Database:
     writer, SQLite never reports a conflict between two transactions.
     """
 
-    def __init__(self, place: str) -> None:
+    def __init__(self, location: str) -> None:
         """Connect and migrate. `location` is a file path or `postgresql://user:password@host/name`.
 
         Raises `BadStore` or `NewerStore` if the store is unusable, and `QueueFull` for a transient
         error.
         """
-        url = _url(place)
+        url = _url(location)
         self.is_shared = url.get_backend_name() == "postgresql"
         # The name appears in messages, so redact passwords, including those in query parameters.
         shown_url = url.difference_update_query(("password", "sslpassword"))

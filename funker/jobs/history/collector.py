@@ -16,13 +16,13 @@ from typing import Any, TypeVar
 
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.history.records import CallHistoryStore, HeardRouter, HistoryQuery
-from funker.jobs.history.rollup_store import MinutesStore
+from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue.store_thread import keep_trying
 from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import CallError
 from funker.protocol.key_permissions import FLEET, covers
 from funker.telemetry.payload_samples import CallContents
-from funker.telemetry.rollups import CallMinute
+from funker.telemetry.rollups import Rollup
 
 T = TypeVar("T")
 
@@ -38,15 +38,15 @@ class CallHistory:
     """Collects and queries the call history. Not thread-safe."""
 
     def __init__(
-        self, store: CallHistoryStore, minutes: MinutesStore, router: LoopTransport
+        self, store: CallHistoryStore, rollups: RollupStore, router: LoopTransport
     ) -> None:
         self._store = store
-        self._minutes = minutes
+        self._rollups = rollups
         self._router = router
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="funker-jobs-history")
         self._keepers = {
             "receipts": self._store_records,
-            "minutes": self._store_minutes,
+            "minutes": self._store_rollups,
             "contents": self._store_contents,
         }
 
@@ -118,7 +118,7 @@ class CallHistory:
         """
         while await self._run(lambda store: store.remove_old(before)):
             pass
-        await self._run(lambda _: self._minutes.remove_old(before))
+        await self._run(lambda _: self._rollups.remove_old(before))
 
     async def close(self) -> None:
         """Fetch the remaining records on shutdown, because the router may be stopping too."""
@@ -139,10 +139,10 @@ class CallHistory:
         )
         await keep_trying(lambda: self._run(lambda store: store.add(records, router)))
 
-    async def _store_minutes(self, reply: Mapping[str, Any]) -> None:
-        rollups = [CallMinute.from_json(row) for row in _rows(reply)]
+    async def _store_rollups(self, reply: Mapping[str, Any]) -> None:
+        rollups = [Rollup.from_json(row) for row in _rows(reply)]
         epoch = reply["epoch"]
-        await keep_trying(lambda: self._run(lambda _: self._minutes.add(rollups, epoch)))
+        await keep_trying(lambda: self._run(lambda _: self._rollups.add(rollups, epoch)))
 
     async def _store_contents(self, reply: Mapping[str, Any]) -> None:
         samples = [CallContents.from_json(row) for row in _rows(reply)]

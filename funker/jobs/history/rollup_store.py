@@ -13,7 +13,7 @@ import sqlalchemy as sa
 
 from funker.jobs.db.database import Database
 from funker.jobs.db.schema import metadata
-from funker.telemetry.rollups import MINUTE_S, CallMinute
+from funker.telemetry.rollups import MINUTE_S, Rollup
 
 #: Target number of rollups in a baseline. Longer histories are sampled at even intervals.
 SAMPLE = 300
@@ -22,7 +22,7 @@ _EPOCH = 8
 #: Rollup fields that are columns. The other fields are stored as JSON.
 _KEYS = ("function", "version", "at")
 
-_minutes = sa.Table(
+_rollups = sa.Table(
     "call_minutes",
     metadata,
     sa.Column("function", sa.Text, primary_key=True),
@@ -32,17 +32,17 @@ _minutes = sa.Table(
     sa.Column("counts", sa.Text, nullable=False),
     sqlite_with_rowid=False,
 )
-_c = _minutes.c
+_c = _rollups.c
 sa.Index("call_minutes_at", _c.at)
 
 
-class MinutesStore:
+class RollupStore:
     """The table of rollups. Methods raise the same errors as `Database.transaction`."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    def add(self, rollups: Sequence[CallMinute], epoch: str) -> None:
+    def add(self, rollups: Sequence[Rollup], epoch: str) -> None:
         """Store rollups from the router with this epoch."""
         rows = []
         for rollup in sorted(rollups, key=lambda rollup: rollup[:3]):
@@ -50,11 +50,11 @@ class MinutesStore:
             key = {name: fields.pop(name) for name in _KEYS}
             text = json.dumps(fields, separators=(",", ":"))
             rows.append({**key, "router": epoch[:_EPOCH], "counts": text})
-        self._database.upsert(_minutes, rows)
+        self._database.upsert(_rollups, rows)
 
-    def since(self, at: float, function: str = "") -> list[CallMinute]:
+    def since(self, at: float, function: str = "") -> list[Rollup]:
         """Return the rollups that start at or after `at`, oldest first."""
-        query = sa.select(_minutes).where(_c.at >= at).order_by(_c.at)
+        query = sa.select(_rollups).where(_c.at >= at).order_by(_c.at)
         return self._read(query.where(_c.function == function) if function else query)
 
     def newest(self) -> tuple[int, int]:
@@ -78,10 +78,10 @@ class MinutesStore:
             query = query.order_by(_c.at.desc()).limit(1)
             return connection.scalar(query)
 
-    def sample(self, function: str, version: int, since: float, at: float) -> list[CallMinute]:
+    def sample(self, function: str, version: int, since: float, at: float) -> list[Rollup]:
         """Return about `SAMPLE_SIZE` rollups of a version, evenly spaced from `since` to `at`."""
         filters = (_c.function == function, _c.version == version, _c.at >= since, _c.at < at)
-        query = sa.select(_minutes).where(*filters).order_by(_c.at)
+        query = sa.select(_rollups).where(*filters).order_by(_c.at)
         rollups = self._read(query.limit(SAMPLE))
         if len(rollups) < SAMPLE:
             return rollups
@@ -92,13 +92,13 @@ class MinutesStore:
 
     def remove_old(self, before: float) -> None:
         with self._database.transaction() as connection:
-            connection.execute(_minutes.delete().where(_c.at < before))
+            connection.execute(_rollups.delete().where(_c.at < before))
 
-    def _read(self, query: sa.Select[Any]) -> list[CallMinute]:
+    def _read(self, query: sa.Select[Any]) -> list[Rollup]:
         with self._database.reading() as connection:
             rows = connection.execute(query).all()
         return [
-            CallMinute.from_json(
+            Rollup.from_json(
                 {"function": function, "version": version, "at": at, **json.loads(counts)}
             )
             for function, at, version, _, counts in rows

@@ -201,8 +201,8 @@ _locked = sa.select(*_without_bodies).where(_c.id == sa.bindparam("id")).with_fo
 
 
 class Store(Database):
-    def __init__(self, place: str) -> None:
-        super().__init__(place)
+    def __init__(self, location: str) -> None:
+        super().__init__(location)
         self._me = secrets.token_hex(8) if self.is_shared else ""
         self._insert = self.insert(jobs).on_conflict_do_nothing().returning(_c.id)
 

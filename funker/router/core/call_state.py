@@ -68,7 +68,7 @@ from funker.router.core.fast_codec import header
 from funker.router.core.functions.access import UNDECIDED, Access
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.leases import Leases, leases_unsupported
-from funker.router.core.recovery import LOOK_S, Lost, NextStep, Place, Recovery
+from funker.router.core.recovery import LOOK_S, Location, Lost, NextStep, Recovery
 from funker.router.core.scheduling.deadlocks import Circles
 from funker.router.core.scheduling.load_shedding import hopeless, refusal
 from funker.router.core.scheduling.scheduler import Scheduler
@@ -722,7 +722,7 @@ class CallStates:
             self._add(call)
         if call.phase is not Phase.RECOVERING:
             self._begin_recovery(call, now)
-        self._continue_from(call, self._recovery.place(call, dispatch, now), now)
+        self._continue_from(call, self._recovery.locate(call, dispatch, now), now)
 
     def _begin_recovery(self, call: OpenCall, now: float) -> None:
         if call.phase is Phase.QUEUED:
@@ -732,7 +732,7 @@ class CallStates:
         self._recovery.begin(call, now)
         self._deadlines.set(call.id, min(call.deadline, now + LOOK_S))
 
-    def _continue_from(self, call: OpenCall, location: Place, now: float) -> None:
+    def _continue_from(self, call: OpenCall, location: Location, now: float) -> None:
         if isinstance(location, Replica):
             self._adopt(call, location, now)
         elif isinstance(location, Lost):
@@ -814,7 +814,7 @@ class CallStates:
                 # dispatch log again.
                 waiting.resent_at = now
                 dispatch = self._recovery.note_of(id, waiting.message, now)
-                self._continue_from(waiting, self._recovery.place(waiting, dispatch, now), now)
+                self._continue_from(waiting, self._recovery.locate(waiting, dispatch, now), now)
 
     def _on_held(self, id: str, replica: Replica, now: float) -> None:
         """Handle a call that a replica reports as held when it joins or reconnects."""

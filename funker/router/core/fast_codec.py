@@ -78,10 +78,10 @@ _ID = rb'\{"id":"([0-9a-f]{32})"'
 #: A JSON string of printable ASCII without quotes or escapes, short enough for a header.
 _TEXT = rb'"[ !#-\[\]-~]{0,1000}"'
 _COUNT = rb"(?:0|[1-9][0-9]{0,14})"
-_FIGURE = rb'"[a-z_]{1,20}":' + _COUNT
-_FIGURES = rb"\{" + _FIGURE + rb"(?:," + _FIGURE + rb"){0,20}\}"
-_TIMES = rb'(?:,"times":' + _FIGURES + rb")?"
-_PROCESS = rb'(?:,"process":' + _FIGURES + rb")?"
+_STAT = rb'"[a-z_]{1,20}":' + _COUNT
+_STATS = rb"\{" + _STAT + rb"(?:," + _STAT + rb"){0,20}\}"
+_TIMES = rb'(?:,"times":' + _STATS + rb")?"
+_PROCESS = rb'(?:,"process":' + _STATS + rb")?"
 _CONTENT_TYPE = rb'(?:,"content_type":' + _TEXT + rb")?"
 _REPLICA = rb'(?:,"replica":' + _TEXT + rb")?"
 _SEEN = rb'(?:,"seen":' + _COUNT + rb")?"
@@ -93,8 +93,8 @@ _headers = {
     b"PART": re.compile(_ID + rb',"at":' + _COUNT + rb"\}").fullmatch,
     b"MORE": re.compile(_ID + _SEEN + rb',"room":' + _COUNT + rb"\}").fullmatch,
 }
-_figures = {
-    name: re.compile(rb',"%s":(' % name.encode() + _FIGURES + rb")").search
+_stats_finders = {
+    name: re.compile(rb',"%s":(' % name.encode() + _STATS + rb")").search
     for name in ("times", "process")
 }
 #: Finds an HTTP 5xx status in a RESULT header.
@@ -121,7 +121,7 @@ def server_error(header: bytes) -> str:
     return f"responded with status {match[1].decode()}" if match else ""
 
 
-def read_figures(name: str, header: bytes) -> dict[str, int]:
+def read_stats(name: str, header: bytes) -> dict[str, int]:
     """Extract `times` or `process` from a RESULT header. Empty unless formatted as by `encode`."""
-    match = _figures[name](header)
+    match = _stats_finders[name](header)
     return loads(match[1]) if match else {}

@@ -58,7 +58,7 @@ class NextStep(Enum):
 
 
 #: The result of locating a call. If it is a replica, the router queries it for the outcome.
-Place = Replica | Lost | NextStep
+Location = Replica | Lost | NextStep
 
 
 class Recovery:
@@ -104,7 +104,7 @@ class Recovery:
         if now < self._started_at + RECOVERY_S:  # replicas have been able to join since the start
             call.awaited_since = max(self._started_at, now + LEAST_S - RECOVERY_S)
 
-    def place(self, call: OpenCall, dispatch: Handout | None, now: float) -> Place:
+    def locate(self, call: OpenCall, dispatch: Handout | None, now: float) -> Location:
         """Locate a call from its entry in a previous router's dispatch log."""
         call.handout = dispatch
         if dispatch is None or (dispatch == NOT_HANDED_OUT and call.message.accepted_by):
@@ -123,7 +123,7 @@ class Recovery:
         self.wait_for(dispatch.peer, call.id)
         return NextStep.WAIT
 
-    def look(self, call: OpenCall, now: float) -> Place:
+    def look(self, call: OpenCall, now: float) -> Location:
         """Try again to locate a call whose replica is missing.
 
         The replica may hold the only copy of the outcome but be slow to find this router, for
@@ -131,7 +131,7 @@ class Recovery:
         replica, unless the replica has been replaced.
         """
         if call.handout is None:  # fetching a dispatch log from another node takes a moment
-            location = self.place(call, self.note_of(call.id, call.message, call.resent_at), now)
+            location = self.locate(call, self.note_of(call.id, call.message, call.resent_at), now)
             if location is not NextStep.WAIT:
                 return location
         function = self._lookup.function_of(call, now)

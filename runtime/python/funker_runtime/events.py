@@ -5,7 +5,7 @@ These are plain values. `slot` is a zero-based slot number. `isolation: containe
 
 from __future__ import annotations
 
-from funker.protocol.messages import Call, Figures, HttpResponse, Message
+from funker.protocol.messages import Call, HttpResponse, Message, ProcessStats
 from funker.util.frozen_record import Record
 
 #: The router's peer id. No peer of the listening socket has an empty routing id.
@@ -68,7 +68,7 @@ class Returned(Event):
     http: HttpResponse | None = None
     #: Whether the body is a JSON array of the values that the handler yielded, as in a RESULT.
     items: bool = False
-    process: Figures = {}  # noqa: RUF012 - frozen
+    process: ProcessStats = {}  # noqa: RUF012 - frozen
 
 
 class ResultStreamStarted(Event):
@@ -103,7 +103,7 @@ class Raised(Event):
     exception_type: str
     traceback: str
     slot: int = 0
-    process: Figures = {}  # noqa: RUF012
+    process: ProcessStats = {}  # noqa: RUF012
     code: str = "function_error"
     permanent: bool = False
 
@@ -120,7 +120,7 @@ class Died(Event):
     output_tail: str
     slot: int = 0
     killed: bool = False
-    process: Figures = {}  # noqa: RUF012
+    process: ProcessStats = {}  # noqa: RUF012
 
 
 class PoolDied(Event):

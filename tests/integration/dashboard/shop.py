@@ -14,9 +14,9 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from funker.jobs.history.rollup_store import MinutesStore
+from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue.store import Store
-from funker.telemetry.rollups import MINUTE_S, CallMinute, place_of
+from funker.telemetry.rollups import MINUTE_S, Rollup, bucket_of
 from tests.integration.local.conftest import Machine
 from tests.ports import free_port
 
@@ -87,7 +87,7 @@ class Shop:
         machine.down()
         self._age()
         with contextlib.closing(Store(str(machine.state.jobs))) as store:
-            MinutesStore(store).add([*past(time.time())], "past")
+            RollupStore(store).add([*past(time.time())], "past")
         machine.backend.up({})
 
     def deploy(self, name: str, code: str, *options: str) -> None:
@@ -130,7 +130,7 @@ _NOTES: Mapping[tuple[str, int], str] = {
 }
 
 
-def past(now: float) -> Iterator[CallMinute]:
+def past(now: float) -> Iterator[Rollup]:
     """Yield the minutes of a day, with traffic as in a shop."""
     chance = random.Random(7)
     this = int(now // MINUTE_S)
@@ -158,9 +158,9 @@ def _minute(
     *,
     errors: int = 0,
     others: Mapping[str, int] | None = None,
-) -> CallMinute:
+) -> Rollup:
     times = [round(median_ms * chance.lognormvariate(0, 0.25)) for _ in range(calls - errors)]
     took: dict[int, int] = {}
     for ms in times:
-        took[place_of(ms)] = took.get(place_of(ms), 0) + 1
-    return CallMinute(function, version, at, calls, errors, calls, sum(times), took, others or {})
+        took[bucket_of(ms)] = took.get(bucket_of(ms), 0) + 1
+    return Rollup(function, version, at, calls, errors, calls, sum(times), took, others or {})

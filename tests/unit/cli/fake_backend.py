@@ -47,7 +47,7 @@ class FakeBackend(StoreBackend):
     """A `Backend` in memory. Tests can read what commands have changed."""
 
     name = "memory"
-    place = "this process"
+    location = "this process"
     network = "memory"
     registry = ""
 

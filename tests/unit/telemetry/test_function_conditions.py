@@ -8,7 +8,7 @@ import pytest
 
 from funker.protocol.status import Fact, FunctionStatus
 from funker.telemetry.function_conditions import about_quiet, troubles
-from funker.telemetry.latency_regression import Counts, Pace, is_failing, pace
+from funker.telemetry.latency_regression import Counts, Latency, compare_latency, is_failing
 
 ERROR = "ConnectionError: warehouse 'berlin' is closed"
 
@@ -119,18 +119,18 @@ def test_functions_that_wait_for_each_other_need_no_more_replicas(
 @pytest.mark.parametrize(
     ("its_pace", "words"),
     [
-        (Pace(False), ""),
-        (Pace(None), ""),
-        (Pace(True), "Slow"),
-        (Pace(True, slower_since=3), "Slow since version 3"),
+        (Latency(False), ""),
+        (Latency(None), ""),
+        (Latency(True), "Slow"),
+        (Latency(True, slower_since=3), "Slow since version 3"),
         (
-            Pace(True, spent={"": 1, "+queue": 9}),
+            Latency(True, spent={"": 1, "+queue": 9}),
             "Slow, as calls wait for a free replica",
         ),
-        (Pace(True, 3, spent={"": 1, "price": 9}), "Slow since version 3"),
+        (Latency(True, 3, spent={"": 1, "price": 9}), "Slow since version 3"),
     ],
 )
-def test_a_slower_function_is_named_with_the_version(its_pace: Pace, words: str) -> None:
+def test_a_slower_function_is_named_with_the_version(its_pace: Latency, words: str) -> None:
     assert said(state(), paces={"shop": its_pace})[0] == words
 
 
@@ -143,9 +143,9 @@ def test_causes_are_named_before_what_they_cause() -> None:
     }
     spent = {"": 10, "+queue": 0, "price": 80, "stock": 5}
     paces = {
-        "price": Pace(True, slower_since=3, median_ms=1400, was_ms=300),
-        "checkout": Pace(True, spent=spent),
-        "report": Pace(False, spent=spent),
+        "price": Latency(True, slower_since=3, median_ms=1400, was_ms=300),
+        "checkout": Latency(True, spent=spent),
+        "report": Latency(False, spent=spent),
     }
     found = troubles(functions, paces)
     words = {name: [(each.says, each.cause) for each in its] for name, its in found.items()}
@@ -163,10 +163,12 @@ def test_causes_are_named_before_what_they_cause() -> None:
 
 def test_a_version_that_began_to_fail_is_named() -> None:
     before, now = Counts(calls=1000, errors=2), Counts(calls=100, errors=60)
-    assert pace(now, before, Counts(), version=3).failing_since == 3
-    assert pace(now, Counts(calls=100, errors=55), Counts(), version=3).failing_since == 0
-    assert pace(now, Counts(calls=5), Counts(), version=3).failing_since == 0
-    its_pace = Pace(failing_since=3)
+    assert compare_latency(now, before, Counts(), version=3).failing_since == 3
+    assert (
+        compare_latency(now, Counts(calls=100, errors=55), Counts(), version=3).failing_since == 0
+    )
+    assert compare_latency(now, Counts(calls=5), Counts(), version=3).failing_since == 0
+    its_pace = Latency(failing_since=3)
     assert said(state(**recent(60, 100)), paces={"shop": its_pace}) == (
         "60 % fail since version 3: KeyError: 'x'",
         "bad",
@@ -190,11 +192,11 @@ def test_a_few_errors_prove_nothing(errors: int, calls: int, *, is_bad: bool) ->
 
 def test_all_who_wait_for_a_mended_function_recover_with_it() -> None:
     paces = {
-        "price": Pace(slow_version=3, mended_at=14 * 3600 + 240),
-        "checkout": Pace(True, spent={"price": 80}),
-        "shop": Pace(True, spent={"checkout": 80}),
-        "again": Pace(True, slower_since=4, slow_version=3, mended_at=60),
-        "circle": Pace(True, spent={"circle": 80}),
+        "price": Latency(slow_version=3, mended_at=14 * 3600 + 240),
+        "checkout": Latency(True, spent={"price": 80}),
+        "shop": Latency(True, spent={"checkout": 80}),
+        "again": Latency(True, slower_since=4, slow_version=3, mended_at=60),
+        "circle": Latency(True, spent={"circle": 80}),
     }
     found = troubles(dict.fromkeys(paces, state()), paces)
     assert [(each.level, each.says) for (each,) in found.values()] == [

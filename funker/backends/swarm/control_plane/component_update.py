@@ -50,19 +50,19 @@ def update(
     """
     with node_hold.holding(engine, components.part(service), nodes):
         if (replicas_wanted(service["Spec"]) or 1) == 1:
-            _replace(engine, service, spec, is_paced=False)
+            _replace(engine, service, spec, is_gated=False)
         else:
-            _replace(engine, service, spec, is_paced=True)
+            _replace(engine, service, spec, is_gated=True)
             write(engine, service, spec)  # without the delay; restarts nothing
 
 
-def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_paced: bool) -> None:
+def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_gated: bool) -> None:
     services = Services(engine)
     name = spec["Name"]
     initial_tasks = services.tasks(service)
     initial_task_ids = {task["ID"] for task in initial_tasks}
     step = 0
-    write(engine, service, _paced(spec, step) if is_paced else spec)
+    write(engine, service, _with_delay(spec, step) if is_gated else spec)
     service = services.existing(name)
     old_at_last_write = len(progress(service["Spec"], initial_tasks, engine.api.nodes()).old)
     probed: set[str] = set()
@@ -83,10 +83,10 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_pa
         is_complete = state.is_complete(probed)
         if is_complete and readiness.works(engine, service, since=last_progress_at):
             return
-        if is_paced and len(state.old) < old_at_last_write and state.may_replace_next(probed):
+        if is_gated and len(state.old) < old_at_last_write and state.may_replace_next(probed):
             step += 1
             old_at_last_write = len(state.old)
-            write(engine, service, _paced(spec, step))
+            write(engine, service, _with_delay(spec, step))
         now = time.monotonic()
         unschedulable_since = min(unschedulable_since, now) if state.scheduling_error else math.inf
         if now > unschedulable_since + _SCHEDULING_TIMEOUT_S:
@@ -96,7 +96,7 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_pa
             raise readiness.failed(engine, service, problem)
 
 
-def _paced(spec: Mapping[str, Any], step: int) -> dict[str, Any]:
+def _with_delay(spec: Mapping[str, Any], step: int) -> dict[str, Any]:
     """Add the delay between replicas. It varies by step, as the swarm ignores an unchanged spec."""
     delay = REPLICA_DELAY_S * NANOSECONDS + step
     return {**spec, "UpdateConfig": {**spec["UpdateConfig"], "Delay": delay}}

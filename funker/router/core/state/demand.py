@@ -109,7 +109,15 @@ class Histogram:
 
 
 class DemandMeter:
-    __slots__ = ("_departures", "_places", "_rate", "last_at", "recycle", "recycles", "service")
+    __slots__ = (
+        "_departures",
+        "_departures_by_slot",
+        "_rate",
+        "last_at",
+        "recycle",
+        "recycles",
+        "service",
+    )
 
     def __init__(self, since: float) -> None:
         self._rate = Rate(since)
@@ -121,7 +129,7 @@ class DemandMeter:
         self.recycle = Mean()
         self.recycles = Histogram()
         # Departure times of replicas that await a replacement: by task slot, and chronologically.
-        self._places: dict[str, deque[float]] = {}
+        self._departures_by_slot: dict[str, deque[float]] = {}
         self._departures: deque[tuple[float, str]] = deque()
 
     def arrived(self, now: float, number: int = 1) -> None:
@@ -134,22 +142,22 @@ class DemandMeter:
 
     def departed(self, replica: str, now: float) -> None:
         """Record that a one-shot replica has completed its call."""
-        task_slot = _place(replica)
+        task_slot = _task_slot(replica)
         self._forget(now)
         self._departures.append((now, task_slot))
-        self._places.setdefault(task_slot, deque()).append(now)
+        self._departures_by_slot.setdefault(task_slot, deque()).append(now)
 
     def joined(self, replica: str, now: float) -> None:
         """Record that a replica has joined, possibly as a replacement."""
         self._forget(now)
-        task_slot = _place(replica)
-        waiting = self._places.get(task_slot)
+        task_slot = _task_slot(replica)
+        waiting = self._departures_by_slot.get(task_slot)
         if waiting:
             recycle_s = now - waiting.popleft()
             self.recycle.add(recycle_s, now)
             self.recycles.add(recycle_s)
             if not waiting:
-                del self._places[task_slot]
+                del self._departures_by_slot[task_slot]
 
     def _forget(self, now: float) -> None:
         departures = self._departures
@@ -157,13 +165,13 @@ class DemandMeter:
             departures[0][0] < now - RECYCLE_MAX_S or len(departures) >= DEPARTURES
         ):
             at, task_slot = departures.popleft()
-            waiting = self._places.get(task_slot)
+            waiting = self._departures_by_slot.get(task_slot)
             if waiting and waiting[0] <= at:
                 waiting.popleft()
                 if not waiting:
-                    del self._places[task_slot]
+                    del self._departures_by_slot[task_slot]
 
 
-def _place(replica: str) -> str:
+def _task_slot(replica: str) -> str:
     """Return the NAME.SLOT prefix of NAME.SLOT.TASK. All names without dots share one slot."""
     return replica.rpartition(".")[0]

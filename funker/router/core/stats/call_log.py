@@ -16,14 +16,14 @@ from funker.protocol.call_record import CallRecord
 from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import Error
 from funker.protocol.status import FunctionStatus
-from funker.router.core.fast_codec import read_figures
+from funker.router.core.fast_codec import read_stats
 from funker.router.core.state.open_calls import OpenCall, Phase
 from funker.router.core.state.replicas import Replica
 from funker.router.core.stats.call_statistics import Totals
 from funker.router.core.stats.outbox import Handover
-from funker.router.core.stats.records import OUTPUT, ContentsRow, MinuteRow, RawContents, Receipt
+from funker.router.core.stats.records import OUTPUT, ContentsRow, RawContents, Receipt, RollupRow
 from funker.telemetry.payload_samples import CallContents
-from funker.telemetry.rollups import MINUTE_S, CallMinute
+from funker.telemetry.rollups import MINUTE_S, Rollup
 
 #: Maximum number of logged calls per function.
 CALLS = 200
@@ -33,7 +33,7 @@ FUNCTIONS = 1000
 BYTES = 64 << 20
 #: Number of recent calls from which the CPU usage per call is estimated.
 _LAST = 20
-_NO_FIGURES: Mapping[str, int] = {}
+_NO_STATS: Mapping[str, int] = {}
 #: Phases in which a call has been dispatched to a replica.
 _GIVEN = frozenset({Phase.SENT, Phase.ASKED, Phase.RUNNING})
 
@@ -60,8 +60,8 @@ def record(
     run_ms = round((now - started) * 1000)
     if call.sent_at is None and error is None and frames:
         # A previous router dispatched the call, so only the replica has measured the run time.
-        run_ms = read_figures("times", frames[1]).get("run", run_ms)
-    process = _NO_FIGURES if error is None else error.process
+        run_ms = read_stats("times", frames[1]).get("run", run_ms)
+    process = _NO_STATS if error is None else error.process
     # Positional construction is three times faster than keywords, and this is the hot path.
     return CallRecord._make(
         (
@@ -104,7 +104,7 @@ class CallLog:
         #: them.
         self.handovers = {
             "receipts": Handover(first, CallRecord._fields, name="calls"),
-            "minutes": Handover(first, CallMinute._fields),
+            "minutes": Handover(first, Rollup._fields),
             "contents": Handover(first, CallContents._fields),
         }
         self.receipts = self.handovers["receipts"]
@@ -128,7 +128,7 @@ class CallLog:
         *,
         at: float,
         header: bytes = b"",
-        others: Mapping[str, int] = _NO_FIGURES,
+        others: Mapping[str, int] = _NO_STATS,
         contents: RawContents | None = None,
     ) -> None:
         """Add a finished call. `at` is a Unix timestamp.
@@ -160,7 +160,7 @@ class CallLog:
         at: float,
         header: bytes = b"",
         number: int = 1,
-        others: Mapping[str, int] = _NO_FIGURES,
+        others: Mapping[str, int] = _NO_STATS,
     ) -> None:
         """Add finished calls to the statistics without logging them."""
         self.end_minute(at)
@@ -178,9 +178,9 @@ class CallLog:
             self._minute = minute
 
     def _hand_over(self, function: str, totals: Totals) -> None:
-        for rollup in totals.take_minutes(function, self._minute):
+        for rollup in totals.take_rollups(function, self._minute):
             if not is_reserved(function):
-                self.handovers["minutes"].add(MinuteRow(rollup))
+                self.handovers["minutes"].add(RollupRow(rollup))
 
     def learn(self, functions: Mapping[str, Mapping[str, Any]]) -> None:
         """Update each function's current version from the reconciler's reports."""

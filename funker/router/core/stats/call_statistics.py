@@ -19,7 +19,7 @@ from funker.protocol.errors import (
 from funker.protocol.status import RecentCalls
 from funker.router.core.fast_codec import server_error
 from funker.router.core.state.demand import Histogram
-from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, START, CallMinute, place_of, quantile_ms
+from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, START, Rollup, bucket_of, quantile_ms
 
 #: Number of versions per function whose image is remembered.
 VERSIONS = 8
@@ -48,8 +48,8 @@ class Totals:
         # The current version's counters for this minute and recent minutes, its last error, and the
         # successes since. The reconciler may report a new version late, so calls from an image that
         # isn't known to be older also count here, under that image.
-        self._now: defaultdict[str, Minute] = defaultdict(Minute)
-        self._before: deque[tuple[int, Mapping[str, Minute]]] = deque(maxlen=RECENT_MIN)
+        self._now: defaultdict[str, MinuteCounters] = defaultdict(MinuteCounters)
+        self._before: deque[tuple[int, Mapping[str, MinuteCounters]]] = deque(maxlen=RECENT_MIN)
         self._error = ""
         self._good = 0
         # Used to detect a new version, or a recreated function.
@@ -62,7 +62,7 @@ class Totals:
         # Recent version numbers by image.
         self._versions: dict[str, int] = {}
         # This minute's counters that are no longer part of the current version's, by version.
-        self._others: defaultdict[int, Minute] = defaultdict(Minute)
+        self._others: defaultdict[int, MinuteCounters] = defaultdict(MinuteCounters)
         # Images of earlier versions with which no replica has joined since they were superseded.
         self._older: set[str] = set()
 
@@ -109,7 +109,7 @@ class Totals:
             minute.queue_ms += queue_ms * number
             minute.run_ms += run_ms * number
             buckets = minute.took if outcome == "ok" and error is None else minute.unanswered
-            buckets[place_of(queue_ms + run_ms)] += number
+            buckets[bucket_of(queue_ms + run_ms)] += number
             if record.cold_ms:
                 minute.others[START] += record.cold_ms * number
             for name, ms in others.items():
@@ -162,12 +162,12 @@ class Totals:
         """Return whether the function was removed and recreated under the same name."""
         return created is not None and self._created is not None and created != self._created
 
-    def take_minutes(self, function: str, minute: int) -> Iterator[CallMinute]:
+    def take_rollups(self, function: str, minute: int) -> Iterator[Rollup]:
         """Yield one rollup per version for the calls since the last flush, and reset them."""
         self._before.append((minute, self._now))
         self._end_minute()
         by_version = self._others
-        self._others = defaultdict(Minute)
+        self._others = defaultdict(MinuteCounters)
         minute_start = minute * MINUTE_S
         # A removed function of the same name may own the part of the minute before `_created`.
         at = min(max(minute_start, ceil(self._created or 0)), minute_start + MINUTE_S - 1)
@@ -180,13 +180,13 @@ class Totals:
                 counters.took,
                 counters.others,
             )
-            yield CallMinute(function, version, at, *counts)
+            yield Rollup(function, version, at, *counts)
 
     def _end_minute(self) -> None:
         """Merge the current version's counters into the per-version counters of this minute."""
         for image, counts in self._now.items():
             self._others[self._versions.get(image, self.version)].include(counts)
-        self._now = defaultdict(Minute)
+        self._now = defaultdict(MinuteCounters)
 
     def recent(self, minute: int) -> RecentCalls:
         """Summarize the current version's calls in this minute and the few minutes before it."""
@@ -223,7 +223,7 @@ class Totals:
         return {"outcomes": self.outcomes, "queued": self.queued.to_json(), "runs": runs}
 
 
-class Minute:
+class MinuteCounters:
     """The mutable counters from which a `Rollup` is built."""
 
     def __init__(self) -> None:
@@ -238,7 +238,7 @@ class Minute:
         #: Milliseconds spent in cold starts and in calls to other functions, by function name.
         self.others: Counter[str] = Counter()
 
-    def include(self, other: Minute) -> None:
+    def include(self, other: MinuteCounters) -> None:
         self.calls += other.calls
         self.errors += other.errors
         self.queue_ms += other.queue_ms

@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import JSON
-from funker.router.core.fast_codec import read_figures
+from funker.router.core.fast_codec import read_stats
 from funker.router.core.stats.outbox import Row
 from funker.telemetry.payload_samples import CallContents, beginning, middle_cut
-from funker.telemetry.rollups import CallMinute
+from funker.telemetry.rollups import Rollup
 from funker.util.fast_json import loads
 
 _AT = CallRecord._fields.index("at")
@@ -39,7 +39,7 @@ class Receipt(Row):
         values[_AT] = round(self.at, 3)
         values[_OUTPUT] = self.output
         if self.header:
-            usage = read_figures("process", self.header)
+            usage = read_stats("process", self.header)
             values[_CPU] = usage.get("cpu_us")
             values[_MEMORY] = usage.get("memory")
         return values
@@ -48,15 +48,15 @@ class Receipt(Row):
         return CallRecord._make(self.values())
 
 
-class MinuteRow(Row):
-    __slots__ = ("minute",)
+class RollupRow(Row):
+    __slots__ = ("rollup",)
 
-    def __init__(self, rollup: CallMinute) -> None:
-        self.minute = rollup
+    def __init__(self, rollup: Rollup) -> None:
+        self.rollup = rollup
         super().__init__(rollup.at, _ENTRY + 100 * len(rollup.took) + 100 * len(rollup.others))
 
-    def values(self) -> CallMinute:
-        return self.minute
+    def values(self) -> Rollup:
+        return self.rollup
 
 
 class RawContents(NamedTuple):

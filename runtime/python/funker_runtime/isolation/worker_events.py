@@ -20,7 +20,7 @@ WARM_ROUNDS = 3
 #: The error codes that a worker may report instead of `function_error`.
 OTHER_CODES = ("payload_too_large", "bad_request")
 #: Upper bound on plausible usage values: over ten years in microseconds, or a petabyte.
-_MAX_FIGURE = 10**15
+_MAX_USAGE_VALUE = 10**15
 
 
 def event_from(
@@ -33,7 +33,7 @@ def event_from(
     # Avoids `match`, whose mapping patterns are five times slower.
     if type(message) is not dict:
         raise ValueError(f"invalid message from a worker: {message!r:.200}")
-    process = _figures(message.get("process"))
+    process = _valid_usage(message.get("process"))
     if type(head := message.get("answer")) is dict:
         if type(content_type := head.get("content_type")) is str and len(content_type) < 1024:
             results.check(head)
@@ -72,7 +72,7 @@ def load_failure(description: dict[str, Any], log: Callable[[str], None]) -> Loa
     return LoadFailed(message, traceback)
 
 
-def _figures(process: Any) -> dict[str, int]:
+def _valid_usage(process: Any) -> dict[str, int]:
     """Return the resource usage in a worker's report, without implausible values."""
     if type(process) is not dict:
         return {}
@@ -80,7 +80,7 @@ def _figures(process: Any) -> dict[str, int]:
     return {
         name: value
         for name, value in usage.items()
-        if type(value) is int and 0 <= value < _MAX_FIGURE
+        if type(value) is int and 0 <= value < _MAX_USAGE_VALUE
     }
 
 

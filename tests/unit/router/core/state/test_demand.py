@@ -157,9 +157,9 @@ def test_departures_are_bounded_in_number_and_time() -> None:
     demand = DemandMeter(0.0)
     for n in range(DEPARTURES + 10):
         demand.departed(f"add.{n}.aaa", 10.0)
-    assert len(demand._departures) == len(demand._places) == DEPARTURES
+    assert len(demand._departures) == len(demand._departures_by_slot) == DEPARTURES
     demand.departed("add.1.aaa", 100.0)
-    assert len(demand._departures) == len(demand._places) == 1
+    assert len(demand._departures) == len(demand._departures_by_slot) == 1
 
 
 @given(

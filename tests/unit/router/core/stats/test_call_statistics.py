@@ -18,7 +18,7 @@ def add(totals: Totals, run_ms: int, error: str = "") -> None:
 
 
 def end(totals: Totals, minute: int) -> None:
-    assert sum(counted.calls for counted in totals.take_minutes("add", minute)) == 10
+    assert sum(counted.calls for counted in totals.take_rollups("add", minute)) == 10
 
 
 def test_without_calls_nothing_is_recent() -> None:
