@@ -222,7 +222,7 @@ class Function(NamedTuple):
         """Send a call. A nonzero flow control `window`, in bytes, allows a streamed result."""
         call, body = self.upload(value, kwargs)
         if room:
-            call = self._in_parts(call, stream=room)
+            call = self._with_streaming(call, stream=room)
         return pool.transport(self.address).begin(call, body=body, cancel=cancel)
 
     async def _begin_in_loop(
@@ -246,12 +246,12 @@ class Function(NamedTuple):
             body = None
         call = admission.without_wait(call, waited_s)
         if room:
-            call = self._in_parts(call, stream=room)
+            call = self._with_streaming(call, stream=room)
         if self.address:
             return await event_loop.run_directly(call, self.address, body=body)
         return await (begin or event_loop.begin)(call, body=body)
 
-    def _in_parts(self, call: Call, **fields: Any) -> Call:
+    def _with_streaming(self, call: Call, **fields: Any) -> Call:
         """Add streaming fields to the call. An explicit `deadline` covers the entire stream."""
         return call.replace(firm=self.deadline is not None, **fields)
 
@@ -264,7 +264,7 @@ class Function(NamedTuple):
         data, body = read(value, max_body())
         call = self.request(data, kwargs)
         if body is not None:
-            call = self._in_parts(call, upload=True)
+            call = self._with_streaming(call, upload=True)
         return call, body
 
     def request(self, value: Any, kwargs: Mapping[str, Any]) -> Call:

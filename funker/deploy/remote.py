@@ -37,7 +37,7 @@ class KeyPlan(NamedTuple):
     """A function whose image is built and pushed."""
 
     #: The scope of `funker.fleet` to call.
-    part: str
+    scope: str
     #: The fields of the `deploy` request.
     fields: fleet_api.DeployFields
     warnings: tuple[str, ...]
@@ -109,7 +109,7 @@ class KeyDeployer:
         """
         deploys = [plan.fields for plan in plans]
         try:
-            errors = self._ask(fleet_api.begin(deploys, left_out=left_out, scope=plans[0].part))[
+            errors = self._ask(fleet_api.begin(deploys, left_out=left_out, scope=plans[0].scope))[
                 "errors"
             ]
         except DeployFailed as error:
@@ -125,7 +125,7 @@ class KeyDeployer:
     def apply(self, plan: KeyPlan) -> Deployment:
         """Deploy a planned function. Raises `TakenBack`, or another `FunkerError`."""
         announce(f"{plan.fields['config']['name']}: deploying through the controller")
-        result = self._ask(fleet_api.deploy(plan.fields, wait=True, scope=plan.part))
+        result = self._ask(fleet_api.deploy(plan.fields, wait=True, scope=plan.scope))
         return Deployment(**{**result, "warnings": (*result["warnings"], *plan.warnings)})
 
     def remove_preview(self, whole_name: str, keep: Sequence[str] = ()) -> fleet_api.RemovedPreview:

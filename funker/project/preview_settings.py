@@ -21,8 +21,8 @@ _RISKY = re.compile(r"(URL|URI|DSN|HOST|KEY|TOKEN|SECRET|PASSWORD)$", re.IGNOREC
 
 def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
     """Return settings for a function that scales to zero, has no schedule, and calls `names`."""
-    scale = _part(production, "scale")
-    triggers = _part(production, "triggers")
+    scale = _section(production, "scale")
+    triggers = _section(production, "triggers")
     max_replicas = str(production.get("replicas") or scale.get("max"))
     inherited_scale = {name: value for name, value in scale.items() if name != "idle"}
     allowed = parse_patterns(settled(production).get("may_call", ALL), field="may-call")
@@ -36,12 +36,14 @@ def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
 
 def risky_variables(production: Fields, preview: Fields) -> list[str]:
     """Return the variables that may expose production data, and that the preview doesn't set."""
-    preview_env = _part(preview, "env")
+    preview_env = _section(preview, "env")
     return [
-        name for name in _part(production, "env") if _RISKY.search(name) and name not in preview_env
+        name
+        for name in _section(production, "env")
+        if _RISKY.search(name) and name not in preview_env
     ]
 
 
-def _part(fields: Fields, name: str) -> Mapping[str, Any]:
+def _section(fields: Fields, name: str) -> Mapping[str, Any]:
     value = fields.get(name)
     return value if isinstance(value, Mapping) else {}

@@ -67,7 +67,11 @@ _LISTS: dict[str, type[Value]] = {
 }
 V = TypeVar("V", bound=Value)
 
-_PARTS: dict[str, type[Value]] = {"scale": ScalePolicy, "calls": CallPolicy, "triggers": Triggers}
+_SECTIONS: dict[str, type[Value]] = {
+    "scale": ScalePolicy,
+    "calls": CallPolicy,
+    "triggers": Triggers,
+}
 
 
 def _life(text: str) -> float:
@@ -549,7 +553,7 @@ class _Layer(NamedTuple):
 
 def _checked(name: str, fields: Fields, layers: list[_Layer]) -> FunctionConfig:
     """Validate the settings and return the config. Raises `FileError` with the error's position."""
-    for section, kind in _PARTS.items():
+    for section, kind in _SECTIONS.items():
         if section in fields:
             try:
                 kind.model_validate(fields[section])

@@ -16,7 +16,7 @@ def framed(chunk: bytes) -> bytes:
     return _LENGTH.pack(len(chunk)) + chunk
 
 
-class PartReader:
+class ChunkReader:
     """Incrementally splits a framed stream into chunks."""
 
     def __init__(self) -> None:
@@ -49,7 +49,7 @@ class PartReader:
                 fragments.append((fragment, not self._left))
         return fragments
 
-    def parts(self, data: bytes) -> list[bytes]:
+    def chunks(self, data: bytes) -> list[bytes]:
         """Return the chunks that `data` completes."""
         chunks = []
         for fragment, is_last in self.pieces(data):

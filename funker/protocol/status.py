@@ -30,7 +30,7 @@ def _reported(missing: object) -> Any:
 NO_START = "its last replica couldn't start"
 
 
-class _Part:
+class _NestedStatus:
     """Base class for nested status objects whose fields are all JSON values."""
 
     @classmethod
@@ -42,7 +42,7 @@ class _Part:
 
 
 @dataclass(kw_only=True)
-class ReplicaStatus(_Part):
+class ReplicaStatus(_NestedStatus):
     """A replica that is connected to the router."""
 
     replica: str = ""
@@ -61,7 +61,7 @@ class ReplicaStatus(_Part):
 
 
 @dataclass(frozen=True, kw_only=True)
-class RecentCalls(_Part):
+class RecentCalls(_NestedStatus):
     """Calls to a function's current version that finished in this minute or the previous five."""
 
     calls: int = 0
@@ -93,7 +93,7 @@ class RecentCalls(_Part):
 
 
 @dataclass(frozen=True, kw_only=True)
-class CrashLoop(_Part):
+class CrashLoop(_NestedStatus):
     """A function's processes keep dying after becoming ready, and no call is the cause."""
 
     #: Number of consecutive crashes.

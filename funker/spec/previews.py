@@ -27,7 +27,7 @@ LONGEST = 24
 _DIGITS = 6
 #: The expiry time is rounded up to a multiple of TTL / this number. Otherwise every deploy would
 #: change the label of every function.
-_PARTS = 14
+_EXPIRY_STEPS = 14
 
 
 def slug(branch: str) -> str:
@@ -80,5 +80,5 @@ def below(domain: str, host: str) -> str:
 
 def end_of(ttl_s: float, now: float) -> int:
     """Return the Unix time at which an environment deployed `now` expires. 0 if it has no TTL."""
-    step = max(1, int(ttl_s / _PARTS))
+    step = max(1, int(ttl_s / _EXPIRY_STEPS))
     return math.ceil((now + ttl_s) / step) * step if ttl_s else 0

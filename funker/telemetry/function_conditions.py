@@ -228,12 +228,12 @@ def _mended_at(name: str, latencies: Mapping[str, Latency], callers: tuple[str, 
         return latency.mended_at
     if name in callers or name not in latencies or latency.is_slower is False:
         return 0.0
-    return _mended_at(latency.main_part, latencies, (*callers, name))
+    return _mended_at(latency.bottleneck, latencies, (*callers, name))
 
 
 def _about_recovery(latency: Latency, at: float) -> Iterator[Trouble]:
     is_own = latency.mended_at == at and not latency.is_slower
-    cause = "" if is_own else latency.main_part
+    cause = "" if is_own else latency.bottleneck
     reason = f"because of {cause}" if cause else f"in version {latency.slow_version}"
     since = f"{datetime.fromtimestamp(at, UTC):%H:%M} UTC"
     yield Trouble(
@@ -255,7 +255,7 @@ def about_quiet(state: FunctionStatus, last_at: float, now: float) -> Iterator[T
 
 
 def _check_latency(name: str, latency: Latency, slow: set[str]) -> Iterator[Trouble]:
-    bottleneck = latency.main_part
+    bottleneck = latency.bottleneck
     median_ms = latency.median_ms
     baseline_ms = latency.was_ms
     if bottleneck in slow and bottleneck != name and latency.is_slower is not False:

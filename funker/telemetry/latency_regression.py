@@ -93,7 +93,7 @@ class Latency(NamedTuple):
     mended_at: float = 0.0
 
     @property
-    def main_part(self) -> str:
+    def bottleneck(self) -> str:
         """The key in `spent` with at least `BOTTLENECK_FRACTION` of the time, or else `OWN_KEY`."""
         key = max(self.spent, key=self.spent.__getitem__, default=OWN)
         return key if self.spent.get(key, 0) >= BLAME * sum(self.spent.values()) else OWN

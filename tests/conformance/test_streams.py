@@ -7,7 +7,7 @@ import json
 import pytest
 
 from funker.protocol.flow_control import WINDOW
-from funker.protocol.framing import PartReader
+from funker.protocol.framing import ChunkReader
 from funker.protocol.messages import BYTES, Cancel, Error, Message, More, Part, Result
 from tests.conformance.peers import Dial, Start
 from tests.conformance.replica import Replica
@@ -17,11 +17,11 @@ from tests.conformance.wire import Caller
 
 def taken(caller: Caller, *, until: type[Message] = Result) -> tuple[list[bytes], Message]:
     """Take all parts, with room for each, and return them with the final message."""
-    reader, parts, seen = PartReader(), [], 0
+    reader, parts, seen = ChunkReader(), [], 0
     while isinstance(message := caller.receive(Part, until), Part):
         assert message.at == seen
         seen += len(message.body or b"")
-        parts += reader.parts(message.body or b"")
+        parts += reader.chunks(message.body or b"")
         caller.send(More(id=message.id, seen=seen, room=seen + WINDOW))
     if isinstance(message, Result):
         assert message.end == seen
@@ -32,14 +32,14 @@ def test_each_part_comes_as_soon_as_it_is_made(replica: Replica, caller: Caller)
     go = replica.directory / "go"
     call = caller.call("parts", count=3, file=str(go), _stream=WINDOW)
     first = caller.receive(Part)
-    assert PartReader().parts(first.body) == [b"part 0\n"]
+    assert ChunkReader().chunks(first.body) == [b"part 0\n"]
     assert first.replica == "act.1"
     go.touch()
-    reader = PartReader()
-    reader.parts(first.body)
+    reader = ChunkReader()
+    reader.chunks(first.body)
     rest = []
     while isinstance(message := caller.receive(Part, Result), Part):
-        rest += reader.parts(message.body or b"")
+        rest += reader.chunks(message.body or b"")
     assert b"".join(rest) == b"part 1\npart 2\n"
     assert message.id == call.id
 

@@ -41,7 +41,7 @@ _SOCKET = "/var/run/docker.sock"
 def start(engine: Engine) -> bool:
     """Start the pruning job, and return whether it was started. Only one runs at a time."""
     with engine.errors():
-        reconciler = components.parts(engine).get("reconciler")
+        reconciler = components.services_by_component(engine).get("reconciler")
         needed = "\n".join(sorted(_needed(engine)))
         if reconciler is None or len(needed) > _MOST:
             return False

@@ -115,7 +115,7 @@ def call(
             try:
                 call_message = new_call()
                 if stream:
-                    replica = results.print_parts(
+                    replica = results.print_stream(
                         connection, call_message, output_format, body=request_body.rest
                     )
                 else:

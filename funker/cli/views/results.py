@@ -28,7 +28,7 @@ def print_result(body: bytes, content_type: str, output_format: Format) -> None:
         output.warn(f"the response is {len(body)} bytes of {content_type}: redirect it to a file")
 
 
-def print_parts(
+def print_stream(
     transport: Transport, call: Call, output_format: Format, *, body: Iterable[bytes] | None = None
 ) -> str:
     """Make a streaming call and print each chunk as it arrives. Return the replica's name.
@@ -37,32 +37,32 @@ def print_parts(
     request body of a call with `upload`. Raises `CallError`.
     """
     from funker.client.call_encoding import result_of
-    from funker.client.transport.stream import PartDecoder
+    from funker.client.transport.stream import ChunkDecoder
     from funker.client.transport.stream_reader import StreamReader
     from funker.protocol.flow_control import WINDOW
-    from funker.protocol.framing import PartReader
+    from funker.protocol.framing import ChunkReader
 
     response = transport.begin(call.replace(stream=WINDOW), body=body)
     if not isinstance(response, StreamReader):
         result = result_of(response)
         if result.items:
             for value in json.loads(result.body or b"[]"):
-                _print_part(value, output_format, is_item=True)
+                _print_chunk(value, output_format, is_item=True)
         else:
             print_result(result.body or b"", result.content_type, output_format)
         return result.replica
     if output_format is Format.TABLE and not response.head.items and not sys.stdout.isatty():
         # Don't decode, since later chunks may not be text.
-        reader = PartReader()
+        reader = ChunkReader()
         for data in response:
             output.data_bytes(b"".join([piece for piece, _ in reader.pieces(data)]))
         return response.head.replica
-    decoder = PartDecoder(response.head)
+    decoder = ChunkDecoder(response.head)
     chunk = None
     try:
         for data in response:
             for chunk in decoder.feed(data):
-                _print_part(chunk, output_format, is_item=response.head.items)
+                _print_chunk(chunk, output_format, is_item=response.head.items)
         decoder.end()
     finally:
         if isinstance(chunk, str) and not chunk.endswith("\n") and sys.stdout.isatty():
@@ -70,7 +70,7 @@ def print_parts(
     return response.head.replica
 
 
-def _print_part(chunk: Any, output_format: Format, *, is_item: bool) -> None:
+def _print_chunk(chunk: Any, output_format: Format, *, is_item: bool) -> None:
     if isinstance(chunk, bytes):
         if output_format is not Format.TABLE or sys.stdout.isatty():
             raise UsageError(

@@ -300,7 +300,7 @@ class RouterSession:
         # Whether the router supports batched ACKs, and streaming. Needed until 0.3, because 0.1.0
         # routers support neither.
         self._many_acks = False
-        self._parts = False
+        self._supports_streaming = False
         # The call IDs for the next batched ACK, and when it is due.
         self._late_acks: list[str] = []
         self._acks_by = 0.0
@@ -534,7 +534,7 @@ class RouterSession:
             case More(id=id) if id in self._open:
                 self._on_more(self._open[id], message, now)
             case Part(id=id) if id in self._open:
-                self._on_part(self._open[id], message, now)
+                self._on_chunk(self._open[id], message, now)
             case Bye(session=session) if session == self._epoch:
                 if self._late_acks:  # the router still forwards them
                     self._actions.append(SendToRouter(self.last_ack()))
@@ -546,7 +546,7 @@ class RouterSession:
                 if self._attached and id not in self._unsettled and id not in self._acked:
                     self._actions.append(SendToRouter(Cancel(id=id)))
             case Result(id=id, end=end) if id in self._open and end > self._open[id].inflow.seen:
-                if self._parts:
+                if self._supports_streaming:
                     self._ask_for_lost(self._open[id])
                 else:
                     reason = f"{self._router} is an earlier release, which can't stream results"
@@ -587,7 +587,7 @@ class RouterSession:
         self._actions.append(SendToRouter(Cancel(id=id)))
         self._fail(id, "replica_lost", "the replica shut down before the lease started", safe=True)
 
-    def _on_part(self, pending: _PendingCall, part: Part, now: float) -> None:
+    def _on_chunk(self, pending: _PendingCall, part: Part, now: float) -> None:
         was_streaming = pending.is_under_way
         offset = pending.inflow.seen
         if (new_bytes := pending.inflow.take(part)) is None:
@@ -682,7 +682,7 @@ class RouterSession:
         if pong.number < self._first_ping:
             return  # from an earlier connection
         self._silence_timeout.note_pong()
-        self._parts = pong.parts
+        self._supports_streaming = pong.parts
         moved = pong.epoch != self._epoch
         if moved:
             self._move(pong.epoch, previous_pong_at, now)
@@ -743,12 +743,12 @@ class RouterSession:
     def _send_call(self, pending: _PendingCall, now: float) -> None:
         if pending.call.keep_ms and self._noted != self._epoch:
             return  # sent after `RouterRecorded`
-        if pending.is_under_way and not self._parts:
+        if pending.is_under_way and not self._supports_streaming:
             message = f"{self._router} is an earlier release, which can't stream results"
             self._actions.append(SendToRouter(Cancel(id=pending.call.id)))
             self._fail(pending.call.id, "router_unavailable", message)
             return
-        if pending.body is not None and not self._parts:
+        if pending.body is not None and not self._supports_streaming:
             message = f"{self._router} is an earlier release, which can't stream bodies"
             self._fail(pending.call.id, "payload_too_large", message, safe=not pending.sent)
             return
@@ -766,7 +766,7 @@ class RouterSession:
                     accepted_by=pending.accepted_by,
                     missing_ms=max(0, round(missing_s * 1000)),  # since the silence began
                     routers=dict(pending.routers),
-                    stream=pending.room if self._parts else 0,
+                    stream=pending.room if self._supports_streaming else 0,
                     seen=pending.inflow.seen or int(pending.is_under_way),
                 )
             )

@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING, Any
 from funker.client.call_encoding import decode_result
 from funker.client.transport.stream_reader import StreamReader
 from funker.protocol.errors import ProtocolError
-from funker.protocol.framing import PartReader
+from funker.protocol.framing import ChunkReader
 from funker.protocol.messages import JSON, Error, Part, Result, media_type
 
 if TYPE_CHECKING:
     from funker.client.transport.async_stream_reader import AsyncStreamReader
 
 
-class PartDecoder:
+class ChunkDecoder:
     """Decodes a streamed result into the values that the handler yielded: JSON, str or bytes."""
 
     def __init__(self, head: Part) -> None:
-        self._reader = PartReader()
+        self._reader = ChunkReader()
         self._has_items = head.items
         mime_type = media_type(head.content_type)
         self._is_text = mime_type.startswith("text/") or mime_type == JSON
@@ -30,7 +30,7 @@ class PartDecoder:
     def feed(self, data: bytes) -> list[Any]:
         """Consume bytes, and return the values that are now complete. Raises `ProtocolError`."""
         try:
-            return [*self._decoded(self._reader.parts(data))]
+            return [*self._decoded(self._reader.chunks(data))]
         except (ValueError, RecursionError) as error:
             raise _unreadable(error) from None
 
@@ -72,7 +72,7 @@ class Stream:
         if not isinstance(outcome, StreamReader):
             yield from _at_once(outcome)
             return
-        decoder = PartDecoder(outcome.head)
+        decoder = ChunkDecoder(outcome.head)
         try:
             for data in outcome:
                 yield from decoder.feed(data)
@@ -86,7 +86,7 @@ class Stream:
             for chunk in _at_once(outcome):
                 yield chunk
             return
-        decoder = PartDecoder(outcome.head)
+        decoder = ChunkDecoder(outcome.head)
         try:
             async for data in outcome:
                 for chunk in decoder.feed(data):

@@ -26,7 +26,7 @@ from funker.mcp.messages import Message, Refused
 from funker.mcp.tool_schema import mistakes
 from funker.protocol.errors import CallError, PayloadTooLarge, Unauthorized
 from funker.protocol.flow_control import WINDOW
-from funker.protocol.framing import PartReader
+from funker.protocol.framing import ChunkReader
 from funker.protocol.messages import JSON, Call, Cancel, Error, Result
 
 #: Interval of heartbeats during a tool call. Clients time out after 60 s without one.
@@ -159,14 +159,14 @@ class _Running:
 
     async def _whole(self, reader: AsyncStreamReader) -> Result:
         """Collect a streamed result into one `Result`, reporting each chunk as progress."""
-        chunk_reader = PartReader()
+        chunk_reader = ChunkReader()
         chunks = []
         size = 0
         try:
             async for data in reader:
                 if (size := size + len(data)) > max_body():
                     raise PayloadTooLarge(f"the result has more than {max_body()} bytes")
-                for chunk in chunk_reader.parts(data):
+                for chunk in chunk_reader.chunks(data):
                     chunks.append(chunk)
                     if self._token is not None:
                         await self._sign(chunk[:1000].decode(errors="replace"))

@@ -94,7 +94,7 @@ class Received:
     """A request whose body may still be arriving, with methods to write its response."""
 
     __slots__ = (
-        "_parts",
+        "_chunks",
         "connection",
         "framing",
         "head",
@@ -114,10 +114,10 @@ class Received:
         self.size = 0
         #: Body bytes that the handler hasn't taken yet.
         self.held = 0
-        self._parts: list[bytes] = []
+        self._chunks: list[bytes] = []
 
     def add(self, data: bytes) -> None:
-        self._parts.append(data)
+        self._chunks.append(data)
         self.size += len(data)
         self.held += len(data)
 
@@ -125,8 +125,8 @@ class Received:
         """Remove and return the buffered part of the body."""
         if not self.held:
             return b""
-        data = b"".join(self._parts)
-        self._parts.clear()
+        data = b"".join(self._chunks)
+        self._chunks.clear()
         self.held = 0
         self.connection.update_reading()
         return data

@@ -16,7 +16,7 @@ from funker.gateway.http.types import Header
 log = logging.getLogger(__name__)
 
 #: Large response bodies are written in chunks of this many bytes, to allow for backpressure.
-PART = 256 * 1024
+WRITE_CHUNK_BYTES = 256 * 1024
 
 
 class Conversation(RequestHandler):
@@ -96,12 +96,12 @@ class Conversation(RequestHandler):
     async def respond(self, status: int, headers: Sequence[Header], body: bytes) -> None:
         """Send a complete response."""
         response_head = self._begin(status, headers)
-        if len(body) <= PART:
-            self._end(response_head + self._framing.part(body))
+        if len(body) <= WRITE_CHUNK_BYTES:
+            self._end(response_head + self._framing.chunk(body))
             return
         self._received.write(response_head)
-        for offset in range(0, len(body), PART):
-            await self.write(body[offset : offset + PART])
+        for offset in range(0, len(body), WRITE_CHUNK_BYTES):
+            await self.write(body[offset : offset + WRITE_CHUNK_BYTES])
         self._end(b"")
 
     async def begin(self, status: int, headers: Sequence[Header]) -> None:
@@ -110,10 +110,10 @@ class Conversation(RequestHandler):
     async def write(self, data: bytes) -> None:
         """Send a chunk of the body, waiting first if the write buffer is full."""
         await self._is_writable.wait()
-        self._received.write(self._framing.part(data))
+        self._received.write(self._framing.chunk(data))
 
     async def end(self, data: bytes = b"") -> None:
-        self._end(self._framing.part(data))
+        self._end(self._framing.chunk(data))
 
     def break_off(self) -> None:
         """Close the connection so that the client can tell that the response is incomplete."""

@@ -67,7 +67,7 @@ class ResponseSerializer:
                 lines += b"transfer-encoding: chunked\r\n"
         return lines + (b"\r\n" if self.keeps_alive else b"connection: close\r\n\r\n")
 
-    def part(self, data: bytes) -> bytes:
+    def chunk(self, data: bytes) -> bytes:
         """Serialize a chunk of the body. After an upgrade, the bytes pass unchanged."""
         if not self._has_body or not data:
             return b""

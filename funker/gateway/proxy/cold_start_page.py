@@ -50,7 +50,9 @@ class ColdStartPage(RequestHandler):
         name = self._request.target.function
         page = html_pages.starting(name, waited_s=waited_s, start_s=self._start_s).encode()
         # Not 200, or caches and search engines would mistake this page for the app.
-        self._received.write(self._received.begin(503, headers) + self._received.framing.part(page))
+        self._received.write(
+            self._received.begin(503, headers) + self._received.framing.chunk(page)
+        )
         if (lease := self._pool.take(self)) is not None:
             self.admit(lease)
 
@@ -74,4 +76,4 @@ class ColdStartPage(RequestHandler):
 
     def _end(self, html: bytes) -> None:
         self.is_waiting = False
-        self._received.end(self._received.framing.part(html))
+        self._received.end(self._received.framing.chunk(html))

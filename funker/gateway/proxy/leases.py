@@ -29,7 +29,7 @@ from funker.protocol.errors import (
     Unauthorized,
 )
 from funker.protocol.flow_control import WINDOW
-from funker.protocol.framing import PartReader
+from funker.protocol.framing import ChunkReader
 from funker.protocol.messages import Call, Error, Served
 from funker.telemetry.proxy_stats import Receipt, ServedRequests
 
@@ -125,9 +125,9 @@ class Lease:
         if not isinstance(outcome, AsyncStreamReader):
             raise ProtocolError("the replica didn't send the address of its web server")
         self._reader = outcome
-        chunk_reader = PartReader()
+        chunk_reader = ChunkReader()
         async for data in outcome:
-            for grant in chunk_reader.parts(data):
+            for grant in chunk_reader.chunks(data):
                 self._begin(**json.loads(grant))
 
     def _begin(

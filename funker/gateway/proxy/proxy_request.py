@@ -244,10 +244,10 @@ class Exchange(RequestHandler):
         elif self._request.is_head:
             self.on_end()
 
-    def on_part(self, data: bytes) -> None:
+    def on_chunk(self, data: bytes) -> None:
         self._response_size += len(data)
         self._extend()
-        self._out.append(self._framing.part(data))
+        self._out.append(self._framing.chunk(data))
 
     def on_end(self) -> None:
         if self._framing.is_begun and not self.is_tunnel and not self._is_over:
@@ -367,7 +367,7 @@ class Exchange(RequestHandler):
         if self._trace is not None:
             self._trace.end(status, 0, error.code, error.message)
         self._is_over = True
-        self._received.end(self._received.begin(status, headers) + self._framing.part(body))
+        self._received.end(self._received.begin(status, headers) + self._framing.chunk(body))
 
     def _release_lease(self, code: str = "", message: str = "") -> None:
         """Record the request's stats, and release the lease for the next request."""

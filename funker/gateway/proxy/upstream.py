@@ -32,7 +32,7 @@ class UpstreamCallbacks(Protocol):
     """Receives the events of an `UpstreamConnection`. Header names are lowercase."""
 
     def on_head(self, status: int, reason: bytes, headers: list[Header]) -> None: ...
-    def on_part(self, data: bytes) -> None: ...
+    def on_chunk(self, data: bytes) -> None: ...
     def on_end(self) -> None: ...
     def on_lost(self, *, is_whole: bool, problem: str) -> None: ...
     def on_body(self) -> None: ...
@@ -110,14 +110,14 @@ class ServerConnection(asyncio.Protocol):
                 self.opened.set_result(None)  # the port forwarder has accepted the key
             return
         if self.is_tunnel:
-            owner.on_part(data)
+            owner.on_chunk(data)
         else:
             try:
                 self._parser.feed_data(data)
             except httptools.HttpParserUpgrade as upgrade:
                 self.is_tunnel = True
                 if rest := data[upgrade.args[0] :]:
-                    owner.on_part(rest)
+                    owner.on_chunk(rest)
             except httptools.HttpParserError as error:
                 self._problem = str(error.__context__ or error)
                 self.transport.abort()
@@ -170,7 +170,7 @@ class ServerConnection(asyncio.Protocol):
 
     def on_body(self, body: bytes) -> None:
         if self.owner is not None and not self._has_more:
-            self.owner.on_part(body)
+            self.owner.on_chunk(body)
 
     def on_message_complete(self) -> None:
         self._is_whole = self._parser.get_status_code() >= 200

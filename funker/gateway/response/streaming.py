@@ -16,7 +16,7 @@ from funker.gateway.http.cycle import Conversation
 from funker.gateway.request.function_request import EVENT_ID, Request
 from funker.gateway.response.from_outcome import respond
 from funker.protocol.errors import CallError, ProtocolError, RouterUnavailable
-from funker.protocol.framing import PartReader
+from funker.protocol.framing import ChunkReader
 from funker.protocol.messages import Error, Result, media_type
 
 EVENTS = "text/event-stream"
@@ -88,7 +88,7 @@ class _Body:
     _ends_line = True
 
     def __init__(self) -> None:
-        self._reader = PartReader()
+        self._reader = ChunkReader()
 
     def more(self, data: bytes) -> bytes:
         encoded = b"".join([piece for piece, _ in self._reader.pieces(data)])
@@ -117,7 +117,7 @@ class _Array(_Body):
 
     def more(self, data: bytes) -> bytes:
         fragments = []
-        for chunk in self._reader.parts(data):
+        for chunk in self._reader.chunks(data):
             fragments += [self._before, chunk]
             self._before = b","
         return b"".join(fragments)
@@ -137,7 +137,7 @@ class _Events(_Body):
         self._before = f"id: {EVENT_ID}{call_id}\n".encode()
 
     def more(self, data: bytes) -> bytes:
-        events = b"".join(map(_event, self._reader.parts(data)))
+        events = b"".join(map(_event, self._reader.chunks(data)))
         if events:
             events = self._before + events
             self._before = b""

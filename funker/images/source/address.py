@@ -35,7 +35,7 @@ _AUTHORITY = re.compile(
 #: Hosts of container registries, whose image references look like short git addresses.
 _REGISTRY = re.compile(r"(?:registry(?:-\d)?\..+|(?:.+\.)?(?:docker|ghcr|gcr|quay)\.io)", re.I)
 #: Hosts on which a repository is always OWNER/REPO, so a longer path must be a missing `//`.
-_TWO_PARTS = ("github.com", "bitbucket.org")
+_OWNER_REPO_HOSTS = ("github.com", "bitbucket.org")
 #: The `@` before a ref. An `@` that starts a path segment is literal: `packages/@scope/add`.
 _REF_SIGN = re.compile(r"(?<=[^/@])@")
 _BAD_IN_REF = re.compile(
@@ -164,7 +164,7 @@ def _check_path(shown: str, head: str, path: str) -> str:
         )
     host = re.split(r"[/@:]", head.rstrip("/:"))[-1].lower()
     parts = path.strip("/").split("/")
-    if host not in _TWO_PARTS or len(parts) == 2:
+    if host not in _OWNER_REPO_HOSTS or len(parts) == 2:
         return path
     if len(parts) == 1:
         raise AddressError(f"{shown}: the address names no repository", hint=_WRITE)

@@ -25,7 +25,7 @@ LABELS = ("com.openfaas.",)
 #: Operator-only fields. They keep the values of the running function.
 OPERATORS = FunctionSettings.model_fields.keys() - DEPLOYERS
 #: Operator-only subfields of fields that deployers may set, such as `("calls", "record")`.
-_PARTS = [
+_OPERATOR_SUBFIELDS = [
     (group, subfield)
     for setting in SETTINGS.values()
     if setting.deployers == "keep"
@@ -53,7 +53,7 @@ def with_operators(
     for field in sorted(explicit.keys() - DEPLOYERS):
         if field not in OPERATORS or getattr(config, field) != preserved[field]:
             raise SpecError(field, "only an operator can set this", hint=_BY_HAND)
-    for group, subfield in _PARTS:
+    for group, subfield in _OPERATOR_SUBFIELDS:
         policy = getattr(config, group)
         value = getattr(getattr(current, group), subfield)
         if subfield in explicit.get(group, ()) and getattr(policy, subfield) != value:
@@ -103,7 +103,7 @@ def settings_said(
     """
     settings = {name: value for name, value in requested.items() if name in DEPLOYERS}
     settings |= {name: value for name, value in previous.items() if name in OPERATORS}
-    for group, subfield in _PARTS:
+    for group, subfield in _OPERATOR_SUBFIELDS:
         options = {**(settings.get(group) or {})}
         options.pop(subfield, None)
         if subfield in (previous_options := previous.get(group) or {}):

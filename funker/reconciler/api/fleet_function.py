@@ -69,7 +69,7 @@ class FleetFunction:
 
     async def __call__(self, call: Call) -> object:
         """Handle a call on behalf of `BuiltinFunction`. Raises `FunkerError`."""
-        request_type, fields = read_request(call, PARTS.get(call.function, REQUESTS))
+        request_type, fields = read_request(call, SCOPES.get(call.function, REQUESTS))
         if request_type.is_deployers and not self.context.remote_deploy:
             raise Unauthorized(
                 f"{request_type.do}: remote deploys are disabled on this control plane",
@@ -102,7 +102,7 @@ def serve(environ: Mapping[str, str], handler: FleetFunction) -> list[PlatformFu
     keys = own_keys(environ)
     return [
         PlatformFunction(name, handler, router=router, keys=keys, slots=SLOTS)
-        for name in (FLEET, *PARTS)
+        for name in (FLEET, *SCOPES)
     ]
 
 
@@ -127,7 +127,7 @@ REQUESTS: Mapping[str, type[FleetRequest]] = {
     )
 }
 #: The requests of each restricted scope. A key can be granted a scope instead of the entire API.
-PARTS: Mapping[str, Mapping[str, type[FleetRequest]]] = {
+SCOPES: Mapping[str, Mapping[str, type[FleetRequest]]] = {
     DEPLOY: {request.do: request for request in (Begin, Deploy)},
     PREVIEW: {request.do: request for request in (BeginPreview, DeployPreview, RmPreview)},
 }

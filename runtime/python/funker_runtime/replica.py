@@ -294,7 +294,7 @@ class Replica:
             case More(id=id) if id in self._runs:
                 self._on_more(self._runs[id], message, now)
             case Part(id=id) if id in self._runs:
-                self._on_body_part(self._runs[id], message, now)
+                self._on_body_chunk(self._runs[id], message, now)
             case Pong() if peer == ROUTER:
                 if self._router.note_pong(message, now):
                     self._announce(now)
@@ -398,7 +398,7 @@ class Replica:
 
             run.body = Inflow()
             run.room = WINDOW
-            run.part_crossed(now)
+            run.record_chunk(now)
             self._ask_for_body(run)
         self._note(run)
 
@@ -442,7 +442,7 @@ class Replica:
         if run is None or run.stream is None or run.outcome is not None:
             return
         chunk = run.stream.add(data)
-        run.part_crossed(now)
+        run.record_chunk(now)
         self._send(run.caller, chunk)
 
     def _on_more(self, run: Run, more: More, now: float) -> None:
@@ -453,10 +453,10 @@ class Replica:
         if more.again:
             self._repeat_messages(run)
         if has_grown and run.is_undecided and run.slot is not None:
-            run.part_crossed(now)
+            run.record_chunk(now)
             self._actions.append(ExtendWindow(more.room, run.slot.number))
 
-    def _on_body_part(self, run: Run, chunk: Part, now: float) -> None:
+    def _on_body_chunk(self, run: Run, chunk: Part, now: float) -> None:
         """Handle PART: the caller has sent a chunk of the request body."""
         if run.body is None or run.slot is None or run.body.is_whole:
             return
@@ -466,7 +466,7 @@ class Replica:
             if run.body.is_new_gap():
                 self._ask_for_body(run, again=True)
         elif data or chunk.last:
-            run.part_crossed(now)
+            run.record_chunk(now)
             self._actions.append(GiveBody(data, chunk.last, run.slot.number))
 
     def _on_body_taken(self, run: Run | None, size: int, now: float) -> None:
@@ -478,7 +478,7 @@ class Replica:
         if size + WINDOW // 2 > run.room:
             run.room = size + WINDOW
             self._ask_for_body(run)
-        run.part_crossed(now)
+        run.record_chunk(now)
 
     def _ask_for_body(self, run: Run, *, again: bool = False) -> None:
         assert run.body is not None

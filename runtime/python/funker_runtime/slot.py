@@ -107,7 +107,7 @@ class Run:
         self.give_back_at = NEVER
         self.overdue_at = min(now + self.timeout, self.deadline_at)
 
-    def part_crossed(self, now: float) -> None:
+    def record_chunk(self, now: float) -> None:
         """Extend the deadline after a chunk of the result or of the request body.
 
         From now on the timeout applies to each chunk, and the stream as a whole has none. While the

@@ -14,7 +14,7 @@ import pytest
 
 from funker.backends.swarm.relay.client import RelayClient
 from funker.client.call_encoding import request
-from funker.client.transport.stream import PartDecoder
+from funker.client.transport.stream import ChunkDecoder
 from funker.client.transport.stream_reader import StreamReader
 from funker.protocol.errors import FunctionError, ReplicaLost
 from funker.protocol.flow_control import WINDOW
@@ -97,7 +97,7 @@ def begun(relay, function, **given):
 
 
 def read(reader):
-    decoder = PartDecoder(reader.head)
+    decoder = ChunkDecoder(reader.head)
     return [part for data in reader for part in decoder.feed(data)]
 
 

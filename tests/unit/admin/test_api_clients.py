@@ -18,7 +18,7 @@ SERVERS = {
     DASHBOARD_FUNCTION: dashboard_function.REQUESTS,
     SIGN_IN: {SignIn.do: SignIn},
     FLEET: fleet_function.REQUESTS,
-    **fleet_function.PARTS,
+    **fleet_function.SCOPES,
 }
 DEPLOY_FIELDS = {
     "config": {"name": "add", "image": "add:1"},

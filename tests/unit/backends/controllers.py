@@ -169,14 +169,18 @@ class SwarmController(Controller):
         return []
 
     def _registry(self) -> list[dict[str, Any]]:
-        return [each for each in self.services if components.part(each) in builtin_registry.PARTS]
+        return [
+            each
+            for each in self.services
+            if components.component_of(each) in builtin_registry.COMPONENTS
+        ]
 
     def details(self) -> Details:
         found = {" network": self._subnet}
         for service in self.services:
             spec, container = service["Spec"], container_of(service)
-            part = components.part(service)
-            if part in builtin_registry.PARTS:
+            part = components.component_of(service)
+            if part in builtin_registry.COMPONENTS:
                 found[f" {part}"] = container["Image"]
                 continue
             found |= {f"{part} {name}": value for name, value in variables_of(spec).items()}

@@ -25,7 +25,7 @@ from funker.progress_log import announce
 
 NETWORK = "funker-registry"
 #: The registry, and the proxy (`registry-door`) that forwards to it on each node.
-PARTS = ("registry", "registry-door")
+COMPONENTS = ("registry", "registry-door")
 
 _IMAGE = "registry:3"
 #: Timeout for a started registry to respond.
@@ -38,7 +38,9 @@ def up(engine: Engine, base: str, before: Sequence[Service]) -> list[str]:
     `base` is the base image, and `before` are the controller's current services. Returns a line for
     each change.
     """
-    current = next((service for service in before if components.part(service) == "registry"), None)
+    current = next(
+        (service for service in before if components.component_of(service) == "registry"), None
+    )
     images = {
         "FUNKER_REGISTRY_IMAGE": os.environ.get("FUNKER_REGISTRY_IMAGE") or _image(current),
         "FUNKER_BASE": base or DEFAULT_BASE,
@@ -47,7 +49,7 @@ def up(engine: Engine, base: str, before: Sequence[Service]) -> list[str]:
     variables["FUNKER_REGISTRY_PLACEMENT"] = _placement(engine, current)
     variables["FUNKER_REGISTRY_SUBNET"] = os.environ.get("FUNKER_REGISTRY_SUBNET", "")
     stack = compose.load([packaged.text("compose.registry.yaml")], variables)
-    rolling_update.prepare(engine, compose.specs_by_part(stack, STACK), before)
+    rolling_update.prepare(engine, compose.specs_by_component(stack, STACK), before)
 
     def attempt(removed_networks: Collection[str]) -> list[str]:
         network = ensure_network(
@@ -58,8 +60,8 @@ def up(engine: Engine, base: str, before: Sequence[Service]) -> list[str]:
 
     with rolling_update.RollingUpdate(engine) as update, engine.errors():
         lines = without_gone(attempt)
-        services = components.parts(engine)
-        for component in PARTS:
+        services = components.services_by_component(engine)
+        for component in COMPONENTS:
             readiness.started(engine, services[component])
         _wait_until_ready(engine)
     return lines
@@ -71,7 +73,7 @@ def users(services: Sequence[Service]) -> list[str]:
         service["Spec"]["Name"]
         for service in services
         if str(container_of(service)["Image"]).startswith(f"{components.OWN_REGISTRY}/")
-        and not components.part(service)
+        and not components.component_of(service)
     ]
 
 

@@ -48,7 +48,7 @@ def update(
 
     New replicas only start on the nodes with the IDs in `nodes`, or anywhere if that is empty.
     """
-    with node_hold.holding(engine, components.part(service), nodes):
+    with node_hold.holding(engine, components.component_of(service), nodes):
         if (replicas_wanted(service["Spec"]) or 1) == 1:
             _replace(engine, service, spec, is_gated=False)
         else:

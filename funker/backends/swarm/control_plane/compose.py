@@ -60,7 +60,7 @@ def service_specs(stack: File, name: str, resource_ids: Identities) -> list[dict
     ]
 
 
-def specs_by_part(stack: File, name: str) -> dict[str, dict[str, Any]]:
+def specs_by_component(stack: File, name: str) -> dict[str, dict[str, Any]]:
     """Return the service specs by component name, with empty IDs for networks and secrets."""
     empty_ids = Identities(networks=defaultdict(str), secrets=defaultdict(str))
     return dict(zip(stack["services"], service_specs(stack, name, empty_ids), strict=True))

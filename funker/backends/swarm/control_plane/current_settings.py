@@ -15,7 +15,7 @@ from typing import Any
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.backends.swarm.control_plane.jobs_node import CONSTRAINT, in_database
-from funker.backends.swarm.services.components import OWN_REGISTRY, part, published
+from funker.backends.swarm.services.components import OWN_REGISTRY, component_of, published
 from funker.backends.swarm.services.service_reader import (
     Service,
     constraints_of,
@@ -33,7 +33,7 @@ _ANYWHERE = ("node.platform.os==linux", "node.role==manager")
 
 def read_settings(services: Iterable[Service]) -> dict[str, str]:
     """Return the variables that configured the services. An empty value means the default."""
-    by_component = {part(service): service for service in services}
+    by_component = {component_of(service): service for service in services}
     settings = {
         name: value
         for service in by_component.values()

@@ -117,7 +117,10 @@ def label_node(engine: Engine, specs: Mapping[str, Spec], choice: Wish) -> list[
 
 def label_node_unattended(engine: Engine) -> None:
     """Label the node for a stack that was deployed without `funker up`. Only logs errors."""
-    specs = {component: service["Spec"] for component, service in components.parts(engine).items()}
+    specs = {
+        component: service["Spec"]
+        for component, service in components.services_by_component(engine).items()
+    }
     if specs.keys() >= {"jobs", "reconciler", "router"}:
         try:
             label_node(engine, specs, Wish(latest=True))
@@ -156,7 +159,7 @@ def choose(state: Facts, choice: Wish) -> Node:
 def problem(engine: Engine) -> BackendError | None:
     """Return the error that keeps the job service from running, or None."""
     with engine.errors():
-        if (service := components.parts(engine).get("jobs")) is None:
+        if (service := components.services_by_component(engine).get("jobs")) is None:
             return None
         tasks = Services(engine).tasks(service)
         return why_waiting(service, tasks, engine.api.nodes(), now=time.time())

@@ -24,7 +24,7 @@ from funker.backends.swarm.services.service_reader import replicas_wanted
 from funker.backends.swarm.services.tasks import Task, state_of
 
 #: Components whose address is known to clients, or that have a node-local volume.
-PARTS = ("router", "gateway", "caddy", "registry")
+COMPONENTS = ("router", "gateway", "caddy", "registry")
 
 _PREFIX = "funker.avoid."
 #: Attempts to update a node when concurrent updates by the swarm cause version conflicts.

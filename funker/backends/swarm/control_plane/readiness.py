@@ -55,7 +55,7 @@ def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
 
     `skip` names the components that can't run at the moment.
     """
-    services = components.parts(engine)
+    services = components.services_by_component(engine)
     watches = {
         component: started(engine, service)
         for component, service in services.items()
@@ -80,7 +80,7 @@ def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
 
 def is_listening(engine: Engine, service: Service, task: Task) -> bool:
     """Whether a running replica accepts connections. Always True for components without a port."""
-    component = components.part(service)
+    component = components.component_of(service)
     variables = variables_of(service["Spec"])
     port = {
         **_PORTS,
@@ -104,7 +104,7 @@ def is_listening(engine: Engine, service: Service, task: Task) -> bool:
 
 def works(engine: Engine, service: Service, *, since: float) -> bool:
     """Whether a component is functional. `since` is when its new replicas were up (monotonic)."""
-    match components.part(service):
+    match components.component_of(service):
         case "router":
             return _router_status(engine, questions=1) is not None
         case "reconciler":
@@ -121,7 +121,7 @@ def works(engine: Engine, service: Service, *, since: float) -> bool:
 def all_gateways(engine: Engine) -> None:
     """Wait until the desired numbers of gateway and router replicas are running."""
     for service in components.services(engine):
-        if components.part(service) not in ("gateway", "router"):
+        if components.component_of(service) not in ("gateway", "router"):
             continue
         desired = replicas_wanted(service["Spec"]) or 0
         deadline = time.monotonic() + _READY_TIMEOUT_S
@@ -160,7 +160,9 @@ def job_service_responds(engine: Engine, timeout_s: float) -> bool:
 
 def silent_jobs(engine: Engine) -> ControllerFailed:
     """Return the error for a job service that runs but doesn't respond, e.g. for its database."""
-    return failed(engine, components.parts(engine)["jobs"], "runs, but doesn't respond")
+    return failed(
+        engine, components.services_by_component(engine)["jobs"], "runs, but doesn't respond"
+    )
 
 
 def _router_status(engine: Engine, *, questions: int = _QUESTIONS) -> RouterStatus | None:

@@ -47,7 +47,7 @@ def prepare(engine: Engine, specs: Mapping[str, Spec], before: Sequence[Service]
 
     `specs` are keyed by component. Changes no service. Raises `BackendError`.
     """
-    current = {components.part(service): service for service in before}
+    current = {components.component_of(service): service for service in before}
     if not current.keys() & specs.keys():
         return
     nodes = engine.api.nodes()
@@ -66,7 +66,7 @@ def prepare(engine: Engine, specs: Mapping[str, Spec], before: Sequence[Service]
 def _check_nodes(
     engine: Engine, spec: Spec, eligible: Sequence[Mapping[str, Any]], current: Service | None
 ) -> None:
-    component = components.part({"Spec": spec})
+    component = components.component_of({"Spec": spec})
     name = spec["Name"]
     if not eligible:
         constraints = [
@@ -147,7 +147,7 @@ class RollingUpdate:
         for spec in specs:
             if service := self._services.named(spec["Name"]):
                 check_owners([service])
-                running[components.part({"Spec": spec})] = service, spec
+                running[components.component_of({"Spec": spec})] = service, spec
                 self._had_services |= spec["Name"] not in self._created
             else:
                 announce(f"creating the service {spec['Name']}")
@@ -165,9 +165,9 @@ class RollingUpdate:
         return lines
 
     def _update(self, service: Service, spec: Spec, port_conflicts: Collection[str]) -> None:
-        component = components.part(service)
+        component = components.component_of(service)
         step = _Step(service=service, spec=spec)
-        if component in node_hold.PARTS:
+        if component in node_hold.COMPONENTS:
             tasks = self._services.tasks(service)
             nodes = self._engine.api.nodes()
             step.nodes = node_hold.choose(spec, tasks, nodes, port_conflicts)
@@ -246,9 +246,9 @@ class RollingUpdate:
 def _restorable(service: Service) -> Spec:
     """Return the previous spec, adding the `node_hold` constraint that earlier releases lack."""
     spec = copy.deepcopy(service["Spec"])
-    component = components.part(service)
+    component = components.component_of(service)
     constraints = constraints_of(spec)
-    if component in node_hold.PARTS and node_hold.constraint(component) not in constraints:
+    if component in node_hold.COMPONENTS and node_hold.constraint(component) not in constraints:
         # Insert it second: `current_settings` reads the first constraint, and Caddy's last one.
         placement = spec["TaskTemplate"].setdefault("Placement", {})
         placement["Constraints"] = [

@@ -33,7 +33,7 @@ _PORT_CHECK_TIMEOUT_S = 30.0
 def change_of(service: Service, desired_spec: Mapping[str, Any]) -> tuple[Mapping[str, Any], str]:
     """Return the spec to write, and a summary of its changes, which is empty if there are none."""
     current = service["Spec"]
-    if components.part(service) == "gateway":
+    if components.component_of(service) == "gateway":
         desired_spec = current_settings.as_operated(dict(desired_spec), current)
     return desired_spec, "" if same(desired_spec, current) else _difference(desired_spec, current)
 
@@ -45,7 +45,7 @@ def check_owners(services: Iterable[Service]) -> None:
         stack = stack_of(service)
         if stack == STACK:
             continue
-        if components.part(service):
+        if components.component_of(service):
             raise NameTaken(
                 f"a controller is up already: {name}, of the stack {stack or '(none)'}",
                 hint=f"Take it down first (`funker down`), or change the stack {stack} with "
@@ -101,7 +101,7 @@ def check_port(
     status = (
         "is taken" if any(fragment in problem for fragment in _TAKEN) else f"({problem}) isn't free"
     )
-    hint = _REMEDIES.get(components.part({"Spec": desired_spec}), "Choose another.")
+    hint = _REMEDIES.get(components.component_of({"Spec": desired_spec}), "Choose another.")
     raise ControllerFailed(
         f"the port {port} {status} on {hostnames}", hint=f"{hint} Nothing was changed."
     )

@@ -114,7 +114,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
             caddy = variables.get("FUNKER_CADDY_IMAGE", _CADDY)
             variables["FUNKER_CADDY_IMAGE"] = for_nodes(engine, caddy, before)
         stack = auth.added_to(_stack(variables, has_store=bool(store)))
-        specs = compose.specs_by_part(stack, STACK)
+        specs = compose.specs_by_component(stack, STACK)
         rolling_update.prepare(engine, specs, before)
         port_conflicts = _try_ports(engine, before, specs)
         lines += jobs_node.label_node(engine, specs, store_choice)
@@ -125,7 +125,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
         ):
             subnet = overrides.get("FUNKER_SUBNET", "")
             lines += _make(engine, stack, subnet, {**store, **auth.secrets}, update, port_conflicts)
-            if not any(components.part(service) in specs for service in before):
+            if not any(components.component_of(service) in specs for service in before):
                 _keep(engine, settings)  # so that a retry can resume a failed first `up`
             are_jobs_blocked = jobs_node.problem(engine) is not None
             unneeded = [] if "caddy" in specs else ["caddy"]
@@ -155,7 +155,9 @@ def down(engine: Engine) -> list[str]:
         registry_users = builtin_registry.users(engine.api.services())
     all_services = components.services(engine)
     registry = [
-        service for service in all_services if components.part(service) in builtin_registry.PARTS
+        service
+        for service in all_services
+        if components.component_of(service) in builtin_registry.COMPONENTS
     ]
     to_remove = [
         service for service in all_services if not (registry_users and service in registry)
@@ -252,7 +254,10 @@ def _jobs_label_restored(
     desired_specs: Mapping[str, Any],
 ) -> Iterator[None]:
     """If a switch to PostgreSQL fails, pin the job service to its volume's node again."""
-    saved = {**desired_specs, **{components.part(service): service["Spec"] for service in before}}
+    saved = {
+        **desired_specs,
+        **{components.component_of(service): service["Spec"] for service in before},
+    }
     is_move = jobs_node.in_database(desired_specs["jobs"]) and not jobs_node.in_database(
         saved["jobs"]
     )
@@ -288,7 +293,7 @@ def _try_ports(
     Returns the IDs of the nodes on which such a port is in use, by component. Raises
     `ControllerFailed` if too few nodes remain.
     """
-    current = {components.part(service): service for service in before}
+    current = {components.component_of(service): service for service in before}
     port_conflicts = {}
     for component, spec in desired_specs.items():
         ports = components.ports({"Spec": spec})
@@ -384,7 +389,7 @@ def _remove_caddy(
     to_remove = [
         service
         for service in before
-        if components.part(service) == "caddy" and "caddy" not in desired_specs
+        if components.component_of(service) == "caddy" and "caddy" not in desired_specs
     ]
     for service in to_remove:
         Services(engine).remove(service)

@@ -11,8 +11,8 @@ from funker.backends.swarm.services.service_reader import Service, container_of,
 from funker.backends.swarm.services.tasks import state_of
 
 #: The container label whose value is the name of a controller component, such as `router`.
-PART_LABEL = "funker.control"
-ANCHOR_LABEL = f"{PART_LABEL}=anchor"
+COMPONENT_LABEL = "funker.control"
+ANCHOR_LABEL = f"{COMPONENT_LABEL}=anchor"
 #: The address of the built-in registry (compose.registry.yaml), the same on every node.
 OWN_REGISTRY = "127.0.0.1:5000"
 
@@ -20,23 +20,23 @@ OWN_REGISTRY = "127.0.0.1:5000"
 def services(engine: Engine) -> list[Service]:
     with engine.errors():
         existing: list[Service] = engine.api.services()
-    return sorted(filter(part, existing), key=lambda service: str(service["Spec"]["Name"]))
+    return sorted(filter(component_of, existing), key=lambda service: str(service["Spec"]["Name"]))
 
 
-def parts(engine: Engine) -> dict[str, Service]:
+def services_by_component(engine: Engine) -> dict[str, Service]:
     """Return the controller's services by component name."""
-    return {part(service): service for service in services(engine)}
+    return {component_of(service): service for service in services(engine)}
 
 
-def part(service: Service) -> str:
+def component_of(service: Service) -> str:
     """Return the service's component name, such as `router`. Empty for any other service."""
     labels: Mapping[str, str] = container_of(service).get("Labels") or {}
-    return labels.get(PART_LABEL, "")
+    return labels.get(COMPONENT_LABEL, "")
 
 
 def registry(engine: Engine) -> str:
     """Return the controller's registry. Without a controller, the built-in one if it is running."""
-    by_component = parts(engine)
+    by_component = services_by_component(engine)
     if "reconciler" not in by_component:
         return OWN_REGISTRY if "registry" in by_component else ""
     return variables_of(by_component["reconciler"]["Spec"]).get("FUNKER_REGISTRY", "")
@@ -54,19 +54,19 @@ def published(service: Service) -> int:
 
 def https_port(engine: Engine) -> int:
     """Return Caddy's HTTPS port, or 0 if Caddy isn't deployed."""
-    caddy = parts(engine).get("caddy")
+    caddy = services_by_component(engine).get("caddy")
     return int(variables_of(caddy["Spec"])["FUNKER_HTTPS_PORT"]) if caddy else 0
 
 
 def variable(engine: Engine, component: str, name: str) -> str:
     """Return an environment variable of a controller component, or an empty string."""
-    service = parts(engine).get(component)
+    service = services_by_component(engine).get(component)
     return variables_of(service["Spec"]).get(name, "") if service else ""
 
 
 def address(engine: Engine, name: str) -> str:
     """Return a component's published `host:port`, or an empty string if it isn't reachable."""
-    service = parts(engine).get(name)
+    service = services_by_component(engine).get(name)
     if service is None or not (port := published(service)):
         return ""
     with engine.errors():
@@ -89,7 +89,7 @@ def anchors(engine: Engine) -> list[dict[str, Any]]:
 
 def anchor_starts(engine: Engine) -> bool:
     """Whether this node's anchor is about to start."""
-    service = parts(engine).get("anchor")
+    service = services_by_component(engine).get("anchor")
     if service is None or anchors(engine):
         return False
     with engine.errors():

@@ -9,7 +9,7 @@ from typing import Any
 
 from funker.backends.models import DeployedFunction, NodeReport
 from funker.backends.swarm.services import lint
-from funker.backends.swarm.services.components import part
+from funker.backends.swarm.services.components import component_of
 from funker.backends.swarm.services.network import is_attachable, is_ours
 from funker.backends.swarm.services.placement import (
     Node,
@@ -180,7 +180,9 @@ def node_reports(
     functions = {
         service["ID"]: service["Spec"]["Name"] for service in services if is_function(service)
     }
-    components = {service["ID"]: part(service) for service in services if part(service)}
+    components = {
+        service["ID"]: component_of(service) for service in services if component_of(service)
+    }
     running: defaultdict[str, Counter[str]] = defaultdict(Counter)
     missing_images: defaultdict[str, set[str]] = defaultdict(set)
     anchor_nodes = set()

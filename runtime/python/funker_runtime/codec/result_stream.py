@@ -40,7 +40,7 @@ class Delivery:
         self._is_whole = not call.get("stream")
         self._head = head
         self._socket: socket.socket | None = None
-        self._parts: list[bytes] = []
+        self._chunks: list[bytes] = []
         self._size = 0
 
     def write(self, chunk: bytes) -> bool:
@@ -106,18 +106,18 @@ class Delivery:
             # Count a bracket or comma before each item, and the closing bracket.
             if self._head.get("items"):
                 self._size = (self._size or 1) + 1
-            self._parts.append(chunk)
+            self._chunks.append(chunk)
             self._size += len(chunk)
         # A streamed result has no limit on its total size.
         return self._size <= self._max_body
 
     def _final_result(self) -> EncodedResult:
         if self._head.get("items") and self._socket is None:
-            return self._head, b"[%s]" % b",".join(self._parts)
-        return self._head, b"".join(self._parts)
+            return self._head, b"[%s]" % b",".join(self._chunks)
+        return self._head, b"".join(self._chunks)
 
 
-class _PartEncoder:
+class _ChunkEncoder:
     """Encodes the values that a handler yields. The first one determines the content type."""
 
     def __init__(self, call: Mapping[str, Any], head: dict[str, Any], values: Any) -> None:
@@ -170,7 +170,7 @@ class _PartEncoder:
 
 def deliver(chunks: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any]) -> EncodedResult:
     """Send a result's chunks as the handler produces them. Raises the handler's exceptions."""
-    encoder = _PartEncoder(call, head, chunks)
+    encoder = _ChunkEncoder(call, head, chunks)
     writer = encoder.delivery
     try:
         for chunk in chunks:
@@ -191,7 +191,7 @@ async def deliver_async(
     chunks: Iterator[Any] | AsyncIterator[Any], head: dict[str, Any], call: Mapping[str, Any]
 ) -> EncodedResult:
     """Like `stream`, but for an event loop."""
-    encoder = _PartEncoder(call, head, chunks)
+    encoder = _ChunkEncoder(call, head, chunks)
     writer = encoder.delivery
     try:
         async for chunk in chunks if isinstance(chunks, AsyncIterator) else _each(chunks):

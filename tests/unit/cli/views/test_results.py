@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from funker.cli.output import Format
-from funker.cli.views.results import print_parts
+from funker.cli.views.results import print_stream
 from funker.client.call_encoding import request
 from funker.client.transport.stream_reader import StreamReader
 from funker.protocol.framing import framed
@@ -20,5 +20,5 @@ def test_what_begins_as_text_may_go_on_as_bytes(capfdbinary: pytest.CaptureFixtu
     for part in (b"%PDF-1.7\n", b"\xe2\xff\x00"):
         reader.end(Part(id=call.id, body=framed(part)))
     reader.end(Result(id=call.id))
-    print_parts(SimpleNamespace(begin=lambda *_, **__: reader), call, Format.TABLE)  # type: ignore[arg-type]
+    print_stream(SimpleNamespace(begin=lambda *_, **__: reader), call, Format.TABLE)  # type: ignore[arg-type]
     assert capfdbinary.readouterr().out == b"%PDF-1.7\n\xe2\xff\x00"

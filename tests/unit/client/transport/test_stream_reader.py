@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from funker.client.transport.async_stream_reader import AsyncStreamReader
-from funker.client.transport.stream import PartDecoder
+from funker.client.transport.stream import ChunkDecoder
 from funker.client.transport.stream_reader import StreamReader
 from funker.protocol.errors import FunctionError, ProtocolError
 from funker.protocol.flow_control import WINDOW
@@ -111,7 +111,7 @@ def test_a_reader_waits_for_parts_from_another_thread() -> None:
 def test_parts_are_the_values_that_the_function_yields(
     content_type: str, items: bool, parts: list[bytes], values: list[Any]
 ) -> None:
-    decoder = PartDecoder(Part(id=ID, content_type=content_type, items=items))
+    decoder = ChunkDecoder(Part(id=ID, content_type=content_type, items=items))
     assert decoder.feed(b"".join(map(framed, parts))) == values
 
 
@@ -119,13 +119,13 @@ def test_parts_are_the_values_that_the_function_yields(
 def test_a_part_that_contradicts_its_content_type_is_a_protocol_error(
     content_type: str, items: bool
 ) -> None:
-    decoder = PartDecoder(Part(id=ID, content_type=content_type, items=items))
+    decoder = ChunkDecoder(Part(id=ID, content_type=content_type, items=items))
     with pytest.raises(ProtocolError, match="a part of the answer can't be read"):
         decoder.feed(framed(b"\xff"))
 
 
 def test_an_answer_that_ends_within_a_character_is_a_protocol_error() -> None:
-    decoder = PartDecoder(FIRST)
+    decoder = ChunkDecoder(FIRST)
     assert decoder.feed(framed("grü".encode()[:-1])) == ["gr"]
     with pytest.raises(ProtocolError, match="a part of the answer can't be read"):
         decoder.end()
@@ -134,6 +134,6 @@ def test_an_answer_that_ends_within_a_character_is_a_protocol_error() -> None:
 def test_a_value_may_be_larger_than_a_message() -> None:
     value = ["x" * 1000] * 1000
     sent = framed(json.dumps(value).encode())
-    decoder = PartDecoder(Part(id=ID, items=True))
+    decoder = ChunkDecoder(Part(id=ID, items=True))
     half = len(sent) // 2
     assert (decoder.feed(sent[:half]), decoder.feed(sent[half:])) == ([], [value])

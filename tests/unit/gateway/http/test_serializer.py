@@ -22,7 +22,7 @@ SIZED, CHUNKED, CLOSE = b"content-length: 12", b"transfer-encoding: chunked", b"
 def response(framing: ResponseSerializer, status: int, headers: list, **options: bytes) -> bytes:
     """Return a whole response. Its body is `BODY`, in parts of which one is empty."""
     head = framing.begin(status, headers, date=b"today", **options)
-    return head + b"".join(map(framing.part, (BODY[:1], b"", BODY[1:]))) + framing.end()
+    return head + b"".join(map(framing.chunk, (BODY[:1], b"", BODY[1:]))) + framing.end()
 
 
 @pytest.mark.parametrize(
@@ -91,4 +91,4 @@ def test_a_probe_before_the_head_sends_its_first_bytes_once():
 def test_a_probe_within_the_body_only_pads_the_size_of_a_chunk(headers, expected):
     framing = ResponseSerializer(GET)
     framing.begin(200, headers, date=b"today")
-    assert framing.probe() + framing.part(b"a") == expected
+    assert framing.probe() + framing.chunk(b"a") == expected

@@ -18,7 +18,7 @@ PORT_IN_USE = "no suitable node (host-mode port already in use on 2 nodes)"
 
 def specs(image: str = "new", **variables: str) -> dict[str, dict[str, Any]]:
     stack = compose.load([*map(packaged.text, FILES)], {"FUNKER_IMAGE": image, **variables})
-    return compose.specs_by_part(stack, "funker")
+    return compose.specs_by_component(stack, "funker")
 
 
 def nodes(**states: str) -> list[dict[str, Any]]:
@@ -55,11 +55,11 @@ def tasks(text: str, part: str = "gateway", gateways: str = "") -> list[dict[str
 
 def test_every_component_has_a_place_in_the_order_and_those_that_stay_have_the_constraint() -> None:
     registry = compose.load([packaged.text("compose.registry.yaml")], {})
-    parts = {**specs(), **compose.specs_by_part(registry, "funker")}
+    parts = {**specs(), **compose.specs_by_component(registry, "funker")}
     assert sorted(parts) == sorted(ORDER)
     assert ORDER[-1] == "gateway"
     held = [name for name in parts if node_hold.constraint(name) in constraints_of(parts[name])]
-    assert sorted(held) == sorted(node_hold.PARTS)
+    assert sorted(held) == sorted(node_hold.COMPONENTS)
 
 
 @pytest.mark.parametrize(

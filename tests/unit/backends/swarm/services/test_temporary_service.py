@@ -25,7 +25,7 @@ from funker.backends.swarm.control_plane import jobs_volumes, migrate_0_1, servi
 from funker.backends.swarm.control_plane.jobs_volumes import JobsVolume
 from funker.backends.swarm.rollout import preflight, replica_readiness
 from funker.backends.swarm.rollout.preflight import TRIAL_LABEL
-from funker.backends.swarm.services.components import PART_LABEL
+from funker.backends.swarm.services.components import COMPONENT_LABEL
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.service_settings import SwarmFacts
 from funker.backends.swarm.services.service_spec import service_spec
@@ -53,7 +53,7 @@ def part(name: str, **more: Any) -> dict[str, Any]:
         "TaskTemplate": {
             "ContainerSpec": {
                 "Image": "funker-controller@sha256:" + "b" * 64,
-                "Labels": {PART_LABEL: name},
+                "Labels": {COMPONENT_LABEL: name},
                 "Command": ["python3", "-m", f"funker.{name}.server"],
                 "Env": ["FUNKER_IMAGES_KEEP=7d", "FUNKER_BASE=debian"],
                 "User": "65532:65532",
