@@ -23,7 +23,7 @@ from funker.protocol.key_permissions import Key
 from funker.protocol.messages import Call, Error, Pong, Result
 from funker.spec import FunctionSpec
 from funker.spec.content import Kind
-from funker.spec.versions import NOTHING_SAID, About, Version
+from funker.spec.versions import NO_DEPLOY_INFO, About, Version
 
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
@@ -89,7 +89,7 @@ class FunctionManager(Protocol):
         self,
         spec: FunctionSpec,
         *,
-        about: About = NOTHING_SAID,
+        about: About = NO_DEPLOY_INFO,
         seen: Seen | None = None,
         permit: Permit = nullcontext,
     ) -> Deployment:

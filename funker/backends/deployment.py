@@ -29,7 +29,7 @@ from funker.spec import FunctionSpec, startup_hints
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.function import FunctionSettings
 from funker.spec.versions import (
-    NOTHING_SAID,
+    NO_DEPLOY_INFO,
     About,
     Version,
     is_same,
@@ -111,7 +111,7 @@ def begin(
     running: Running | None,
     versions: VersionStore,
     *,
-    about: About = NOTHING_SAID,
+    about: About = NO_DEPLOY_INFO,
     back_to: int = 0,
 ) -> FunctionSpec:
     """Return the spec to pass to `deploy`, with labels that describe its version.

@@ -83,7 +83,7 @@ class History:
         # Messages about gaps in the history. The dict serves as an ordered set.
         self._gaps: dict[str, None] = {}
 
-    def tell_gaps(self) -> None:
+    def report_gaps(self) -> None:
         """Print a note for each gap in the records that were searched."""
         for text in self._gaps:
             output.note(text)
@@ -185,7 +185,7 @@ class History:
             job_calls = [call for call in recent if (call.source or "").endswith(f":{id_prefix}")]
             matches = job_calls[:1] or ([] if name else matches)
         if not matches:
-            self.tell_gaps()
+            self.report_gaps()
             raise self._unknown or Forgotten(
                 f"call {id} of {name or 'any function'} isn't on record",
                 hint=f"{list_command} lists the calls on record.",

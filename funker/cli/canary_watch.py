@@ -54,7 +54,7 @@ def watch(backend: Backend, previous_versions: Mapping[str, int], weight: float)
                 for name, last_line in [*last_lines.items()]:
                     if canary_of(name) not in deployed:
                         del last_lines[name]
-                        code = _told(backend, name, previous_versions[name]) or code
+                        code = _report_decision(backend, name, previous_versions[name]) or code
                         continue
                     new = _line(statuses, canary_of(name))
                     old = _line(statuses, name)
@@ -82,7 +82,7 @@ def canaries_of(names: Sequence[str], functions: Sequence[DeployedFunction]) -> 
     ]
 
 
-def _told(backend: Backend, name: str, previous_version: int) -> int:
+def _report_decision(backend: Backend, name: str, previous_version: int) -> int:
     """Print the controller's decision. Return the exit code."""
     newest = next(iter(backend.versions(name)), None)
     if newest is None or newest.number == previous_version:

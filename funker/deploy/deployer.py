@@ -34,7 +34,7 @@ from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_own
 from funker.spec.reserved_names import check_function_name
 from funker.spec.signature import LABEL as SIGNATURE
-from funker.spec.versions import NOTHING_SAID, About, find_given_up, is_same
+from funker.spec.versions import NO_DEPLOY_INFO, About, find_given_up, is_same
 
 F = TypeVar("F", Secret, Config)
 
@@ -80,7 +80,7 @@ class Deployer:
     """Deploys the functions of a project, or single functions. Thread-safe."""
 
     backend: Backend
-    about: About = NOTHING_SAID
+    about: About = NO_DEPLOY_INFO
     #: Whether to fetch the newest commits of git sources.
     update: bool = False
     #: Whether the user named the functions explicitly, which allows redeploying rolled-back

@@ -24,7 +24,7 @@ from funker.protocol.key_files import keys_in
 from funker.protocol.key_permissions import DEPLOY, PREVIEW
 from funker.spec import FunctionConfig, SpecError
 from funker.spec.environments import is_preview
-from funker.spec.versions import NOTHING_SAID, About
+from funker.spec.versions import NO_DEPLOY_INFO, About
 
 #: Timeout of a deploy request. It is long because nodes may have to pull an image.
 _DEPLOY_TIMEOUT_S = 600.0
@@ -52,7 +52,7 @@ class KeyDeployer:
         *,
         workshop: Callable[[], Backend],
         environ: Mapping[str, str],
-        about: About = NOTHING_SAID,
+        about: About = NO_DEPLOY_INFO,
         is_named: bool = False,
         update: bool = False,
     ) -> None:

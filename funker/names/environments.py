@@ -107,7 +107,7 @@ class Environments:
             if environment is source or environment.project != source.project
         ]
 
-    def hears(self, function: str, environments: Collection[Environment]) -> bool:
+    def receives_events(self, function: str, environments: Collection[Environment]) -> bool:
         """Whether the function receives events sent to `environments` (empty for production).
 
         A production function also receives the events of environments that have no copy of it. It

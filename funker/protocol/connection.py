@@ -24,7 +24,7 @@ from funker.protocol.messages import Message, decode, encode
 #: oversized bodies fail with an error instead of a closed connection.
 SPARE = 1024 * 1024
 #: Interval between ZMTP heartbeats.
-HEARTBEAT_MS = 5000
+HEARTBEAT_INTERVAL_MS = 5000
 #: A connection that is silent for this long is closed. Shorter timeouts close connections while
 #: large bodies are in transit.
 HEARTBEAT_TIMEOUT_MS = 30000
@@ -146,7 +146,7 @@ class Connection:
     def changes(self) -> list[ConnectionChange]:
         """Return the changes since the last call."""
         changes: list[ConnectionChange] = []
-        for event in heard(self.monitor):
+        for event in read_monitor_events(self.monitor):
             if event == zmq.EVENT_CONNECT_RETRIED:
                 # ZeroMQ would retry this router forever, but another one may have taken over.
                 if time.monotonic() >= self._dialled_at + CHOSEN_S:
@@ -296,11 +296,11 @@ def guard(sock: zmq.Socket[bytes], max_body: int) -> None:
 
 def notice_silence(sock: zmq.Socket[bytes]) -> None:
     """Enable ZMTP heartbeats, to detect peers that vanish without closing the connection."""
-    sock.setsockopt(zmq.HEARTBEAT_IVL, HEARTBEAT_MS)
+    sock.setsockopt(zmq.HEARTBEAT_IVL, HEARTBEAT_INTERVAL_MS)
     sock.setsockopt(zmq.HEARTBEAT_TIMEOUT, HEARTBEAT_TIMEOUT_MS)
 
 
-def heard(monitor: zmq.Socket[bytes]) -> list[int]:
+def read_monitor_events(monitor: zmq.Socket[bytes]) -> list[int]:
     """Return the pending events of a socket monitor."""
     # Parsed here, because importing zmq.utils.monitor takes 25 ms.
     events = []

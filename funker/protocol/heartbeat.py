@@ -79,7 +79,7 @@ class RouterPresence:
         # The router's id, which changes on every start.
         self._epoch = ""
         self._stamp = 0
-        self._heard_at = 0.0
+        self._last_seen = 0.0
         self._silence_timeout = SilenceTimeout()
         self._ping_at = 0.0
         # End of the period in which callers may resend the previous router's calls to this one.
@@ -88,7 +88,7 @@ class RouterPresence:
     def connected(self, now: float) -> None:
         """Record a new connection, which may lead to a different router."""
         self.is_up = True
-        self._heard_at = now
+        self._last_seen = now
         self.link += 1
         if self._epoch:  # the next PONG shows whether the router has changed
             self._asked_until = NEVER
@@ -108,7 +108,7 @@ class RouterPresence:
 
         If this router also dies during that period, callers resend them to the next one.
         """
-        return self._heard_at < self._asked_until
+        return self._last_seen < self._asked_until
 
     def relies(self, now: float) -> bool:
         """Return whether a router may still depend on this replica for a call."""
@@ -116,10 +116,10 @@ class RouterPresence:
 
     def is_gone(self, now: float) -> bool:
         """Return whether routers have been silent for too long to keep waiting for one."""
-        return now >= self._heard_at + HOLD_S
+        return now >= self._last_seen + HOLD_S
 
-    def note_heard(self, now: float) -> None:
-        self._heard_at = now
+    def record_activity(self, now: float) -> None:
+        self._last_seen = now
 
     def note_pong(self, pong: Pong, now: float) -> bool:
         """Record a PONG. Return whether READY must be sent again.
@@ -142,11 +142,11 @@ class RouterPresence:
 
     def due(self) -> float:
         """Return when `is_silent` or `is_ping_due` becomes true if nothing else happens."""
-        silent_at = self._heard_at + self._silence_timeout.seconds
+        silent_at = self._last_seen + self._silence_timeout.seconds
         return min(self._ping_at, silent_at) if self.is_up else NEVER
 
     def is_silent(self, now: float) -> bool:
-        return self.is_up and now >= self._heard_at + self._silence_timeout.seconds
+        return self.is_up and now >= self._last_seen + self._silence_timeout.seconds
 
     def is_to_be_asked(self, now: float) -> bool:
         return self.is_up and now >= self._ping_at

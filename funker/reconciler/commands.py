@@ -20,7 +20,7 @@ class SetReplicas:
 
 
 @dataclass(frozen=True, slots=True)
-class TellOperator:
+class LogMessage:
     """Log a message, optionally about a function."""
 
     text: str
@@ -62,5 +62,5 @@ class WithdrawCanary:
 
 
 Command = (
-    RollBack | RevertDeploy | ReleaseCanary | Revive | SetReplicas | TellOperator | WithdrawCanary
+    RollBack | RevertDeploy | ReleaseCanary | Revive | SetReplicas | LogMessage | WithdrawCanary
 )

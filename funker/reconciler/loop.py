@@ -31,12 +31,12 @@ from funker.protocol.errors import FunkerError
 from funker.reconciler.api import fleet_function
 from funker.reconciler.commands import (
     Command,
+    LogMessage,
     ReleaseCanary,
     RevertDeploy,
     Revive,
     RollBack,
     SetReplicas,
-    TellOperator,
     WithdrawCanary,
 )
 from funker.reconciler.expiry import Expiry
@@ -208,7 +208,7 @@ class Reconciler:
         """Send the latest snapshot to the router, and execute the commands that follow."""
         status = await self._report()
         has_jobs_update = status is not None and await self._explain_jobs(status.get("jobs_age_s"))
-        commands = [*commands, *self._planner.hear(status, time.monotonic(), time.time())]
+        commands = [*commands, *self._planner.on_status(status, time.monotonic(), time.time())]
         if await self._carry_out(commands) or has_jobs_update:
             await self._report()
 
@@ -242,7 +242,7 @@ class Reconciler:
         }
         for command in commands:
             match command:
-                case TellOperator(text, function):
+                case LogMessage(text, function):
                     log.info(text, extra={"function": function})
                 case SetReplicas(name, replicas, reason):
                     log.debug(

@@ -21,7 +21,7 @@ from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
 from funker.protocol.status import NO_START, Fact, FunctionStatus, RouterStatus, functions_from_json
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
-from funker.reconciler.commands import Command, Revive, RollBack, TellOperator
+from funker.reconciler.commands import Command, LogMessage, Revive, RollBack
 from funker.reconciler.key_grace_period import FormerKeys
 from funker.reconciler.rollout.auto_rollback import AutoRollback
 from funker.reconciler.rollout.canary_decision import Canaries
@@ -71,19 +71,17 @@ class Planner:
         states = self._functions
         names = {function.name for function in observed}
         if not self._started:
-            commands.append(TellOperator(f"found {_listed(sorted(names))}"))
+            commands.append(LogMessage(f"found {_listed(sorted(names))}"))
         for name in sorted(states.keys() - names):
             del states[name]
             self._autoscaler.forget(name)
-            commands.append(TellOperator(f"{name} is gone", name))
+            commands.append(LogMessage(f"{name} is gone", name))
         for function in observed:
             if (state := states.get(function.name)) is None:
                 state = states[function.name] = _KnownFunction(function)
                 if self._started:
                     commands.append(
-                        TellOperator(
-                            f"{function.name} is new: {_replicas(function)}", function.name
-                        )
+                        LogMessage(f"{function.name} is new: {_replicas(function)}", function.name)
                     )
             expected_before = self._autoscaler.expects(function.name)
             commands += self._autoscaler.see(function, now)
@@ -99,7 +97,7 @@ class Planner:
         self._started = True
         return commands
 
-    def hear(
+    def on_status(
         self, status: Mapping[str, Any] | None, now: float, unix: float = 0.0
     ) -> list[Command]:
         """Process the router's reply to a snapshot, or None if there was no reply.
@@ -113,7 +111,7 @@ class Planner:
             commands += state.troubled(function_status, self._autoscaler.trouble(name), now)
             if status:
                 commands += state.check_versions(function_status, now)
-                if revert := state.watch.hear(state.seen, function_status, unix):
+                if revert := state.watch.observe(state.seen, function_status, unix):
                     commands.append(revert)
         if not status:
             return commands
@@ -121,8 +119,8 @@ class Planner:
         canary_labels = {
             name: values[CANARY_LABEL] for name, values in labels.items() if share_of(values)
         }
-        commands += self._canaries.hear(canary_labels, router.functions, now)
-        return commands + self._autoscaler.hear(router.functions, now)
+        commands += self._canaries.evaluate(canary_labels, router.functions, now)
+        return commands + self._autoscaler.on_status(router.functions, now)
 
     def retry_canary(self, name: str) -> None:
         """Reevaluate a canary whose promotion or abort has failed."""
@@ -135,7 +133,7 @@ class Planner:
 
     def on_demand(self, functions: Mapping[str, Mapping[str, Any]], now: float) -> list[Command]:
         """Process the metrics of functions whose calls are queued for lack of replicas."""
-        return self._autoscaler.hear(functions_from_json(functions), now)
+        return self._autoscaler.on_status(functions_from_json(functions), now)
 
     def on_scaled(self, name: str, replicas: int, now: float) -> None:
         self._autoscaler.on_scaled(name, replicas, now)
@@ -198,7 +196,7 @@ class Planner:
             return []
         state.was_revived = True
         return [
-            TellOperator(
+            LogMessage(
                 f"{name}: started replicas that had exited for good; its restart policy should be "
                 "`any`, without a limit of attempts",
                 name,
@@ -207,11 +205,11 @@ class Planner:
 
     def on_not_revived(self, name: str, reason: str) -> list[Command]:
         text = f"its replicas can't be started: {reason}"
-        logged = self._functions[name].said_troubles
+        logged = self._functions[name].logged_problems
         if text in logged:
             return []
         logged.add(text)
-        return [TellOperator(f"{name}: {text}", name)]
+        return [LogMessage(f"{name}: {text}", name)]
 
     def _router(self, epoch: str, now: float) -> list[Command]:
         previous_epoch = self._epoch
@@ -219,7 +217,7 @@ class Planner:
         if previous_epoch and epoch and epoch != previous_epoch:
             self._autoscaler.on_new_router(now)
             self._former_keys.on_new_router(now)
-            return [TellOperator(f"the router has restarted (epoch {epoch})")]
+            return [LogMessage(f"the router has restarted (epoch {epoch})")]
         return []
 
 
@@ -268,7 +266,7 @@ class _KnownFunction:
     revival: _Revival = field(default_factory=_Revival)
     was_revived: bool = False
     #: The problems that have already been logged.
-    said_troubles: set[str] = field(default_factory=set)
+    logged_problems: set[str] = field(default_factory=set)
     #: When the function last had a problem.
     last_trouble: float = 0.0
     #: Why no replica could start. Cleared once a replica runs.
@@ -299,7 +297,7 @@ class _KnownFunction:
             changes.append(f"its image is {function.image}")
         if function.routed and not previous.routed:
             changes.append("its replicas can join the router now")
-        return [TellOperator(f"{function.name}: {change}", function.name) for change in changes]
+        return [LogMessage(f"{function.name}: {change}", function.name) for change in changes]
 
     def troubled(self, status: FunctionStatus, scaling_problem: str, now: float) -> list[Command]:
         """Log new problems, and log once when all problems are resolved."""
@@ -313,37 +311,39 @@ class _KnownFunction:
             problems.append(f"crash loop: the process {status.crash_loop.how}")
         if problems:
             self.last_trouble = now
-        elif self.said_troubles and now - self.last_trouble >= STEADY:
-            self.said_troubles.clear()
-            return [TellOperator(f"{function.name}: all problems are resolved", function.name)]
-        new_problems = [problem for problem in problems if problem not in self.said_troubles]
-        self.said_troubles.update(new_problems)
+        elif self.logged_problems and now - self.last_trouble >= STEADY:
+            self.logged_problems.clear()
+            return [LogMessage(f"{function.name}: all problems are resolved", function.name)]
+        new_problems = [problem for problem in problems if problem not in self.logged_problems]
+        self.logged_problems.update(new_problems)
         return [
-            TellOperator(f"{function.name}: {problem}", function.name) for problem in new_problems
+            LogMessage(f"{function.name}: {problem}", function.name) for problem in new_problems
         ]
 
     def check_versions(self, status: FunctionStatus, now: float) -> list[Command]:
         """Track the version's error rate, and roll back a stack function that is broken."""
         name = self.seen.name
         successes = status.calls - status.errors
-        self.regression.hear(f"{self.seen.image} {self.seen.version}", status.calls, status.faults)
+        self.regression.update(
+            f"{self.seen.image} {self.seen.version}", status.calls, status.faults
+        )
         # A single one-shot replica is rarely observed as ready, so successful calls count too.
         is_serving = status.free or status.busy or successes > self.successful_calls
         self.successful_calls = successes
         if not (watch_s := self.seen.spec.watch):
             self.versions = AutoRollback()
             return []
-        target = self.versions.hear(
+        target = self.versions.observe(
             self.seen.version,
             now,
             failing=status.failing or "",
             serves=bool(is_serving) and not self.seen.updating,
         )
         if not target and status.crash_loop and not self.seen.updating:
-            target = self.versions.hear_crash_loop(status.crash_loop, now, watch_s=watch_s)
+            target = self.versions.on_crash_loop(status.crash_loop, now, watch_s=watch_s)
         if not target:
             return []
-        return [TellOperator(f"{name}: {self.versions.refused}", name), RollBack(name, target)]
+        return [LogMessage(f"{name}: {self.versions.refused}", name), RollBack(name, target)]
 
     @property
     def problem(self) -> str:

@@ -83,11 +83,11 @@ class Link:
             self._connection.changes()
         for message in self._connection.messages():
             try:
-                self._heard(message)
+                self._handle_message(message)
             except (ValueError, KeyError, TypeError) as error:
                 self._refused(f"the router's reply can't be read: {error}")
 
-    def _heard(self, message: Message) -> None:
+    def _handle_message(self, message: Message) -> None:
         """Raises `ValueError`, `KeyError` or `TypeError` for a bad status."""
         match message:
             case Reply(number=number, body=body):

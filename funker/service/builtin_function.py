@@ -69,7 +69,7 @@ class PlatformFunction:
         self._loop = asyncio.get_running_loop()
         self._tasks: dict[str, asyncio.Task[Result | Error]] = {}
         self._timer: asyncio.TimerHandle | None = None
-        self._said = ""
+        self._last_warning = ""
         self._done = asyncio.Event()
         self._closed = False
         # The routing id must be unguessable: any peer that knew it could impersonate the function.
@@ -109,7 +109,7 @@ class PlatformFunction:
             for message in self._connection.messages():
                 if isinstance(message, Error):
                     self._complain(message.message)
-                self._carry_out(self._session.heard(message, self._loop.time()))
+                self._carry_out(self._session.on_message(message, self._loop.time()))
         if self._session.is_done:
             self._done.set()
         # An earlier timer can stay: firing too early is harmless.
@@ -176,6 +176,6 @@ class PlatformFunction:
         return Result(id=call.id, content_type=content_type, body=body)
 
     def _complain(self, reason: str) -> None:
-        if reason and reason != self._said:
+        if reason and reason != self._last_warning:
             log.warning("%s isn't served: %s", self._function, reason)
-        self._said = reason or self._said
+        self._last_warning = reason or self._last_warning

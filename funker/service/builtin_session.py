@@ -75,8 +75,8 @@ class PlatformFunctionSession:
         """Record a failed send. Everything is sent again on the next connection."""
         self._router.disconnected()
 
-    def heard(self, message: Message, now: float) -> list[Action]:
-        self._router.note_heard(now)
+    def on_message(self, message: Message, now: float) -> list[Action]:
+        self._router.record_activity(now)
         match message:
             case Call():
                 return [] if (action := self._on_call(message, now)) is None else [action]

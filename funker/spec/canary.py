@@ -16,7 +16,7 @@ from funker.names.canaries import canary_of
 from funker.spec.function import FunctionSpec
 from funker.spec.parse.values import MAX_NAME, SpecError
 from funker.spec.policies.triggers import Triggers
-from funker.spec.versions import NOTHING_SAID, About
+from funker.spec.versions import NO_DEPLOY_INFO, About
 
 #: Number of calls after which a healthy canary is promoted.
 CALLS = 50
@@ -51,7 +51,7 @@ def parse_share(text: str) -> float:
     return weight
 
 
-def as_canary(spec: FunctionSpec, weight: float, about: About = NOTHING_SAID) -> FunctionSpec:
+def as_canary(spec: FunctionSpec, weight: float, about: About = NO_DEPLOY_INFO) -> FunctionSpec:
     """Return the spec of the canary that runs a function's next spec. Raises `SpecError`."""
     name = canary_of(spec.name)
     if len(name) > MAX_NAME:

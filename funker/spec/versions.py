@@ -55,7 +55,7 @@ class About:
     commit: str = ""
 
 
-NOTHING_SAID = About()
+NO_DEPLOY_INFO = About()
 #: Placeholder metadata for a running version that no deploy has recorded.
 _FOUND = About(message="found running")
 #: The fields of a version in `DEPLOY_LABEL`.
@@ -71,7 +71,7 @@ class Version:
     at: float
     #: None if only a later release can read the spec.
     spec: FunctionSpec | None
-    about: About = NOTHING_SAID
+    about: About = NO_DEPLOY_INFO
     #: For a rollback, the number of the restored version. Otherwise 0.
     repeats: int = 0
     #: For a rollback, the number of the rolled-back version. Otherwise 0.

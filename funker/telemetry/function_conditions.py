@@ -58,7 +58,7 @@ class Trouble(NamedTuple):
     at: float = 0.0
 
     @property
-    def says_here(self) -> str:
+    def local_message(self) -> str:
         """The status message, with its time converted to the local time zone."""
         if not self.at:
             return self.says

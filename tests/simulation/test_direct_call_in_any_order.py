@@ -19,7 +19,7 @@ from funker.client.transport.direct_call import (
     DisconnectFrom,
     EndWith,
     Event,
-    HeardFrom,
+    ReceivedFrom,
     Resolve,
     Resolved,
     SendTo,
@@ -72,9 +72,9 @@ MESSAGES: st.SearchStrategy[Message] = st.one_of(
 # The first address comes more often, so that more events concern the replica with the call.
 ADDRESS = st.sampled_from([*ADDRESSES, ADDRESSES[0], ADDRESSES[0]])
 EVENTS: st.SearchStrategy[Event] = st.one_of(
-    st.builds(HeardFrom, ADDRESS, MESSAGES),
-    st.builds(HeardFrom, ADDRESS, MESSAGES),
-    st.builds(HeardFrom, ADDRESS, MESSAGES),
+    st.builds(ReceivedFrom, ADDRESS, MESSAGES),
+    st.builds(ReceivedFrom, ADDRESS, MESSAGES),
+    st.builds(ReceivedFrom, ADDRESS, MESSAGES),
     st.builds(ConnectedTo, ADDRESS),
     st.builds(ConnectedTo, ADDRESS),
     st.builds(DisconnectedFrom, ADDRESS),
@@ -87,7 +87,7 @@ IDLE = Pong(number=1, function="add", names=("add",), session=OLD, state="idle")
 CALM: list[tuple[float, Event]] = [
     (0.001, Resolved(tuple(ADDRESSES))),
     *[(0.0, ConnectedTo(address)) for address in ADDRESSES],
-    *[(0.0, HeardFrom(address, IDLE)) for address in ADDRESSES],
+    *[(0.0, ReceivedFrom(address, IDLE)) for address in ADDRESSES],
 ]
 STORM = st.tuples(
     st.sampled_from([CALM, CALM, CALM[:-3]]),
@@ -138,15 +138,15 @@ class Witness:
         match event:
             case DisconnectedFrom(address=at) if at == address:
                 self.cut_off = True
-            case HeardFrom(address=at) if at != address or asking:
+            case ReceivedFrom(address=at) if at != address or asking:
                 pass
-            case HeardFrom(message=Accept(id=id)) if id == ID:
+            case ReceivedFrom(message=Accept(id=id)) if id == ID:
                 self.accepted = True
-            case HeardFrom(message=Busy(id=id, session=said)) if id == ID and said == session:
+            case ReceivedFrom(message=Busy(id=id, session=said)) if id == ID and said == session:
                 self.refused()
-            case HeardFrom(message=Bye(session=said, held=())) if said == session:
+            case ReceivedFrom(message=Bye(session=said, held=())) if said == session:
                 self.refused()
-            case HeardFrom(message=Error(id=id, code="init_failed" | "function_not_found")):
+            case ReceivedFrom(message=Error(id=id, code="init_failed" | "function_not_found")):
                 if id == ID:
                     self.refused()
             case _:
@@ -179,7 +179,7 @@ class Witness:
                 assert address == self.holder[0]
             case EndWith(outcome):
                 self.finished = outcome
-                told = isinstance(event, HeardFrom) and event.message == outcome
+                told = isinstance(event, ReceivedFrom) and event.message == outcome
                 if isinstance(outcome, Error) and outcome.retry_safe and not told:
                     assert self.holder is None, "it may have run"
             case _:
@@ -211,7 +211,7 @@ def test_it_asks_only_for_connections_that_make_sense(storm: Any, idempotent: bo
                 continue
             looking_up = False
         if (
-            isinstance(event, ConnectedTo | HeardFrom | DisconnectedFrom)
+            isinstance(event, ConnectedTo | ReceivedFrom | DisconnectedFrom)
             and event.address not in wanted
         ):
             continue

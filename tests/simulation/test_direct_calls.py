@@ -87,7 +87,7 @@ class Connection:
         if direction == "up" and self.replica.alive:
             self.replica.feed(served.Received(self.peer, message))
         elif direction == "down" and not self.caller_closed:
-            self.caller.feed(direct_call.HeardFrom(self.replica.address, message))
+            self.caller.feed(direct_call.ReceivedFrom(self.replica.address, message))
 
     def break_off(self) -> None:
         self.cut = True

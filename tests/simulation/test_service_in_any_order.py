@@ -87,7 +87,7 @@ class Witness:
         match step:
             case Message():
                 asked = step if isinstance(step, Call) else None
-                self.check(self.session.heard(step, self.now), asked)
+                self.check(self.session.on_message(step, self.now), asked)
             case "connected":
                 self.check(self.session.connected(self.now))
             case "disconnected":

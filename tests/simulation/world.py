@@ -688,7 +688,7 @@ class SimulatedReconciler:
         )
 
     def _ask(self, commands: Sequence[Command]) -> None:
-        if self._obey([*commands, *self.plan.hear(self._report(), self.world.now)]):
+        if self._obey([*commands, *self.plan.on_status(self._report(), self.world.now)]):
             self._report()
 
     def _report(self) -> dict[str, Any] | None:
@@ -819,7 +819,7 @@ class SimulatedCaller:
         self.feed(router_session.Tick())
 
     def _receive(self, message: Message) -> None:
-        self.feed(router_session.Heard(message))
+        self.feed(router_session.MessageReceived(message))
 
     def _do(self, action: router_session.Action) -> None:
         match action:

@@ -140,20 +140,20 @@ class Server:
             if events & selectors.EVENT_WRITE:
                 self._flush(connection)
             if events & selectors.EVENT_READ:
-                self._hear(connection)
+                self._receive(connection)
         except (BlockingIOError, InterruptedError):
             pass
         except (OSError, ValueError, KeyError, TypeError):
             self._drop(connection)  # disconnected, or an invalid request
 
-    def _hear(self, connection: _Connection) -> None:
+    def _receive(self, connection: _Connection) -> None:
         data = connection.sock.recv(_CHUNK)
-        connection.heard += data
-        line, newline, connection.heard = connection.heard.partition(b"\n")
+        connection.received += data
+        line, newline, connection.received = connection.received.partition(b"\n")
         if not data or len(line) > _MAX_REQUEST:
             self._drop(connection)
         elif not newline:
-            connection.heard = line
+            connection.received = line
         else:
             request = json.loads(line)
             if request["do"] == "wait":
@@ -193,7 +193,7 @@ class Server:
 class _Connection:
     def __init__(self, sock: socket.socket) -> None:
         self.sock = sock
-        self.heard = b""
+        self.received = b""
         self.unsent = b""
         self.number = "generation"
         self.rest()

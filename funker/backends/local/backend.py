@@ -41,7 +41,7 @@ from funker.protocol.key_files import keys_in
 from funker.protocol.key_permissions import Key
 from funker.spec import FunctionSpec
 from funker.spec.settings_table import SETTINGS
-from funker.spec.versions import NOTHING_SAID, About, Version, unnumbered
+from funker.spec.versions import NO_DEPLOY_INFO, About, Version, unnumbered
 
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
@@ -117,7 +117,7 @@ class Local(StoreBackend):
         self,
         spec: FunctionSpec,
         *,
-        about: About = NOTHING_SAID,
+        about: About = NO_DEPLOY_INFO,
         seen: Seen | None = None,
         permit: Permit = contextlib.nullcontext,
     ) -> Deployment:

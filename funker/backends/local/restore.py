@@ -42,7 +42,7 @@ def main() -> None:
     except FunkerError as error:
         _print(error)
         if (link := lifeline(os.environ)) is not None:
-            link.says({"state": "failed", "message": str(error), "traceback": ""})
+            link.send({"state": "failed", "message": str(error), "traceback": ""})
             select.select([link.fd], [], [], RETRY_S)  # returns early if the agent exits
         sys.exit(1)
 

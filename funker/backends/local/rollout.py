@@ -27,7 +27,7 @@ from funker.progress_log import announce
 from funker.spec import FunctionSpec
 
 #: How long to wait for a new replica to register with the router.
-_HEARD_S = 5.0
+_REGISTRATION_TIMEOUT_S = 5.0
 
 
 class LocalRollout:
@@ -220,7 +220,7 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
             break
     if record.spec.replicas:
         old_names = {replica["replica"] for replica in other_replicas}
-        wait_for_replica(state, name, instead_of=old_names, timeout_s=_HEARD_S)
+        wait_for_replica(state, name, instead_of=old_names, timeout_s=_REGISTRATION_TIMEOUT_S)
 
 
 def rotate_key(state: StateDirectory, name: str) -> str:

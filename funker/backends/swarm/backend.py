@@ -35,7 +35,7 @@ from funker.backends.swarm.services.service_status import (
 )
 from funker.backends.swarm.services.store import SwarmStore
 from funker.spec import FunctionSpec, SpecError
-from funker.spec.versions import NOTHING_SAID, About, Version, unnumbered
+from funker.spec.versions import NO_DEPLOY_INFO, About, Version, unnumbered
 
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
@@ -105,7 +105,7 @@ class Swarm(StoreBackend):
         self,
         spec: FunctionSpec,
         *,
-        about: About = NOTHING_SAID,
+        about: About = NO_DEPLOY_INFO,
         seen: Seen | None = None,
         permit: Permit = contextlib.nullcontext,
     ) -> Deployment:

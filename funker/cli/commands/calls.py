@@ -120,7 +120,7 @@ def calls(
         history_records = history.calls(
             since=start, failed=failed, limit=last, slowest=slowest, after=id or ""
         )
-        history.tell_gaps()
+        history.report_gaps()
     if output_format is Format.TABLE:
         records = [_row(record, now=now) for record in history_records]
     else:

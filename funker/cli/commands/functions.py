@@ -48,7 +48,7 @@ _CUT_OFF = "no router is reachable, so calls can't be served: `funker up` starts
 #: Counters from the router's function status that are included in JSON and YAML output.
 _COUNTS = ("free", "busy", "starting", "queued", "calls", "errors")
 #: The other status fields in that output. See docs/internals/protocol.md.
-_TOLD = (
+_STATUS_FIELDS = (
     "inflight",
     "arrivals",
     "arrivals_fast",
@@ -383,7 +383,7 @@ def _fields(state: Live) -> dict[str, object]:
         "troubles": [condition.to_json() for condition in state.troubles],
         "outdated": state.outdated,
         **function.policies(),
-        **{key: live_fields.get(key) for key in (*_COUNTS, *_TOLD)},
+        **{key: live_fields.get(key) for key in (*_COUNTS, *_STATUS_FIELDS)},
     }
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from funker.cli import options, output
-from funker.cli.commands.up import tell
+from funker.cli.commands.up import print_changes
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, as_data, columns_of, render
 from funker.cli.projects import whole_name
@@ -250,7 +250,7 @@ def init(ctx: typer.Context, format: options.Output = None, json: options.Json =
     output_format = options.chosen(format, json, default=Format.TABLE)
     with output.progress():
         changes = backend_of(ctx).init_keys()
-    tell(changes, output_format, nothing="The keys exist; nothing was changed.")
+    print_changes(changes, output_format, nothing="The keys exist; nothing was changed.")
 
 
 @app.command()

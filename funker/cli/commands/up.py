@@ -109,7 +109,9 @@ def up(
             raise
         with output.progress():
             changes = backend.up({**variables, "FUNKER_JOBS_ON": node}, reset=reset)
-    tell(changes, output_format, nothing="The controller is up already; nothing was changed.")
+    print_changes(
+        changes, output_format, nothing="The controller is up already; nothing was changed."
+    )
     if not changes and (address := backend.gateway()):
         output.note(f"Functions have URLs: http://{address}/function/NAME")
 
@@ -154,10 +156,10 @@ def down(
     output.confirm("Stop the controller; calls wait until the next `funker up`", yes=yes)
     with output.progress():
         lines = backend_of(ctx).down()
-    tell(lines, output_format, nothing="The controller isn't up; nothing was changed.")
+    print_changes(lines, output_format, nothing="The controller isn't up; nothing was changed.")
 
 
-def tell(changes: list[str], output_format: Format, *, nothing: str) -> None:
+def print_changes(changes: list[str], output_format: Format, *, nothing: str) -> None:
     """Print the changes one per line, or `if_unchanged` if there are none."""
     text = "".join(f"{line}\n" for line in changes or [nothing])
     output.data(as_data({"changes": changes}, output_format) or text)

@@ -71,7 +71,7 @@ class Live(NamedTuple):
         from funker.spec.canary import share_of
 
         function = self.function
-        notes = [condition.says_here for condition in self.troubles]
+        notes = [condition.local_message for condition in self.troubles]
         if self.cut_off:
             notes = ["unreachable: no router"]
         if weight := share_of(function.labels):
@@ -107,7 +107,7 @@ def look(backend: Backend, functions: Sequence[DeployedFunction]) -> Seen:
     try:
         with backend.controller() as controller:
             status = RouterStatus.from_json(controller.query("status"))
-            function_conditions = _said(controller, status)
+            function_conditions = _fetch_conditions(controller, status)
         controller_conditions = problems(status)
     except NoController:
         pass
@@ -207,7 +207,9 @@ def _state(function: DeployedFunction, status: FunctionStatus | None) -> Functio
     )
 
 
-def _said(controller: Controller, status: RouterStatus) -> dict[str, list[Trouble]] | None:
+def _fetch_conditions(
+    controller: Controller, status: RouterStatus
+) -> dict[str, list[Trouble]] | None:
     """Fetch conditions from the job service, which has the baselines. None if it is unavailable."""
     if JOBS not in status.functions:
         return None

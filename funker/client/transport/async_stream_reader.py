@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 
-from funker.client.transport.stream_reader import Outcome, StreamReader, Tell
+from funker.client.transport.stream_reader import Outcome, StreamReader, UpdateWindow
 from funker.protocol.messages import Part
 
 
@@ -15,8 +15,8 @@ class AsyncStreamReader(StreamReader):
     #: If set, the iterator yields `b""` after this many seconds without a chunk.
     quiet_s: float | None = None
 
-    def __init__(self, first: Part, tell: Tell) -> None:
-        super().__init__(first, tell)
+    def __init__(self, first: Part, update_window: UpdateWindow) -> None:
+        super().__init__(first, update_window)
         self._items: asyncio.Queue[Part | Outcome] = asyncio.Queue()
 
     def end(self, came: Part | Outcome) -> None:

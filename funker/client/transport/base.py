@@ -96,7 +96,7 @@ class BlockingTransport(RouterQueries, Transport):
     """
 
     def __init__(self) -> None:
-        self._room = WaitingRoom(self._tell)
+        self._room = WaitingRoom(self._post)
         self._numbers = itertools.count(1)
 
     def begin(
@@ -113,13 +113,13 @@ class BlockingTransport(RouterQueries, Transport):
         if body is not None:
             pump = BodyPump(
                 body,
-                give=lambda data, last: self._tell(BodyRead(id, data, last)),
-                abort=lambda: self._tell(CancelAsked(id)),
+                give=lambda data, last: self._post(BodyRead(id, data, last)),
+                abort=lambda: self._post(CancelAsked(id)),
             )
         try:
             outcome = self._outcome(id, Submitted(call, waits), pump, cancel)
         except KeyboardInterrupt:
-            self._tell(CancelAsked(id))
+            self._post(CancelAsked(id))
             raise
         if pump is not None and pump.error is not None:
             raise pump.error
@@ -141,7 +141,7 @@ class BlockingTransport(RouterQueries, Transport):
         assert isinstance(outcome, Reply)
         return outcome.replace(number=query.number)
 
-    def _tell(self, event: Event | Ping) -> None:
+    def _post(self, event: Event | Ping) -> None:
         """Pass an event to the connection.
 
         A cancellation must have been sent when this returns, because the process may exit next.
@@ -165,12 +165,12 @@ class BlockingTransport(RouterQueries, Transport):
         deadline = time.monotonic() + self._timeout_s(event)
         timeout_code = "deadline_exceeded" if isinstance(key, str) else "router_unavailable"
         try:
-            self._tell(event)
+            self._post(event)
             while not waiter.done.acquire(timeout=SIGNAL_S if cancel is None else CANCEL_S):
                 if cancel is not None and cancel.is_set():
                     cancel = None
                     assert isinstance(key, str)
-                    self._tell(CancelAsked(key))
+                    self._post(CancelAsked(key))
                     deadline = time.monotonic() + CANCELLED_S
                     timeout_code = "cancelled"
                 if time.monotonic() >= deadline:

@@ -18,7 +18,7 @@ import zmq
 
 from funker.client.transport import direct_call
 from funker.protocol import dns
-from funker.protocol.connection import guard, hang_up, heard, incoming, send
+from funker.protocol.connection import guard, hang_up, incoming, read_monitor_events, send
 from funker.protocol.errors import PayloadTooLarge
 from funker.protocol.messages import (
     MAX_BODY,
@@ -45,7 +45,7 @@ CANCEL_POLL_S = 0.1
 #: How long the full name that a short name resolved to is cached.
 MEANT_S = 60.0
 #: A function's overall state is the first of these that any of its replicas is in.
-TELLING = ("failed", "idle", "busy", "boot")
+STATE_PRIORITY = ("failed", "idle", "busy", "boot")
 
 
 class Direct:
@@ -155,7 +155,7 @@ class Direct:
                             links.send(address, Ping(number=1, function=function))
                         case direct_call.DisconnectedFrom(address):
                             pending.discard(address)
-                        case direct_call.HeardFrom(address, Pong() as pong):
+                        case direct_call.ReceivedFrom(address, Pong() as pong):
                             pending.discard(address)
                             if function in pong.names and _rank(pong) < _rank(best):
                                 best = pong
@@ -172,7 +172,7 @@ class Direct:
 
 
 def _rank(pong: Pong) -> int:
-    return TELLING.index(pong.state) if pong.state in TELLING else len(TELLING)
+    return STATE_PRIORITY.index(pong.state) if pong.state in STATE_PRIORITY else len(STATE_PRIORITY)
 
 
 class _Links:
@@ -257,21 +257,21 @@ class _Links:
         # Read a replica's last messages before reporting its disconnection.
         for address, dealer in list(self._dealers.items()):
             if dealer in ready:
-                events += self._hear(address, dealer)
+                events += self._receive(address, dealer)
         for address, monitor in list(self._monitors.items()):
             if monitor in ready:
                 events += self._watch(address, monitor)
         return events
 
-    def _hear(self, address: str, dealer: zmq.Socket[bytes]) -> list[direct_call.Event]:
+    def _receive(self, address: str, dealer: zmq.Socket[bytes]) -> list[direct_call.Event]:
         # Invalid messages are dropped. Such a peer isn't a replica, and will time out.
-        return [direct_call.HeardFrom(address, message) for message in incoming(dealer)]
+        return [direct_call.ReceivedFrom(address, message) for message in incoming(dealer)]
 
     def _watch(self, address: str, monitor: zmq.Socket[bytes]) -> list[direct_call.Event]:
         events: list[direct_call.Event] = []
-        for event in heard(monitor):
+        for event in read_monitor_events(monitor):
             if event != zmq.EVENT_HANDSHAKE_SUCCEEDED:
-                events += self._hear(address, self._dealers[address])  # the last messages
+                events += self._receive(address, self._dealers[address])  # the last messages
                 self.disconnect(address, linger=0)
                 return [*events, direct_call.DisconnectedFrom(address)]
             events.append(direct_call.ConnectedTo(address))

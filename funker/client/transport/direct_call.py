@@ -109,7 +109,7 @@ class DisconnectedFrom(Record):
     address: str
 
 
-class HeardFrom(Record):
+class ReceivedFrom(Record):
     address: str
     message: Message
 
@@ -122,7 +122,7 @@ class Tick(Record):
     """Time has passed."""
 
 
-Event = Resolved | ConnectedTo | DisconnectedFrom | HeardFrom | CallerCancelled | Tick
+Event = Resolved | ConnectedTo | DisconnectedFrom | ReceivedFrom | CallerCancelled | Tick
 
 # Actions
 
@@ -172,12 +172,12 @@ class _Peer:
 
     def __init__(self, now: float) -> None:
         self.state = "connecting"
-        self.said = ""
+        self.reported_state = ""
         self.since = now
         self.pong: Pong | None = None
 
-    def says(self, state: str, now: float) -> None:
-        self.state = self.said = state
+    def record_state(self, state: str, now: float) -> None:
+        self.state = self.reported_state = state
         self.since = now
 
 
@@ -219,7 +219,7 @@ class DirectCall:
         self._address = ""
         self._session = ""
         self._accepted = False
-        self._heard_at = 0.0
+        self._last_seen_at = 0.0
         self._ask_until = NEVER  # NEVER unless a reconnect is waiting for the replica's reply
         self._reconnect_at = NEVER
 
@@ -234,8 +234,8 @@ class DirectCall:
                 self._on_connected(address, now)
             case DisconnectedFrom(address):
                 self._on_disconnected(address, now)
-            case HeardFrom(address, message):
-                self._on_heard(address, message, now)
+            case ReceivedFrom(address, message):
+                self._on_message(address, message, now)
             case CallerCancelled() if self._cancel_by == NEVER:
                 self._on_cancel(now)
             case _:
@@ -252,7 +252,7 @@ class DirectCall:
         elif self.state is DirectCallState.ASKING:
             due = min(self._deadline + GRACE_S, self._ask_until, self._reconnect_at)
         else:
-            due = min(self._deadline + GRACE_S, self._heard_at + SILENCE_S)
+            due = min(self._deadline + GRACE_S, self._last_seen_at + SILENCE_S)
         return min(due, self._cancel_by)
 
     # Finding a replica
@@ -271,7 +271,7 @@ class DirectCall:
 
     def _on_connected(self, address: str, now: float) -> None:
         if self.state is DirectCallState.ASKING and address == self._address:
-            self._heard_at = now
+            self._last_seen_at = now
             self.state = DirectCallState.RUNNING if self._accepted else DirectCallState.SENT
             self._send_call(now, resend=True)
         elif (peer := self._peers.get(address)) is not None:
@@ -297,7 +297,7 @@ class DirectCall:
         if self._call.function not in pong.names:
             self._drop(address, now + STRANGER_S)
         elif pong.state in _PEER_TIMEOUTS_S:
-            peer.says(pong.state, now)
+            peer.record_state(pong.state, now)
             peer.pong = pong
         if self.state is DirectCallState.SEEKING:
             self._choose(now)
@@ -347,7 +347,7 @@ class DirectCall:
                 self.function = pong.function
                 self._accepted = False
                 self._ask_until = NEVER
-                self._heard_at = now
+                self._last_seen_at = now
                 self.state = DirectCallState.SENT
                 self._send_call(now, resend=False)
                 return
@@ -376,10 +376,10 @@ class DirectCall:
 
     # While a replica has the call
 
-    def _on_heard(self, address: str, message: Message, now: float) -> None:
+    def _on_message(self, address: str, message: Message, now: float) -> None:
         is_from_holder = address == self._address and self.state in _WITH_REPLICA
         if is_from_holder:
-            self._heard_at = now
+            self._last_seen_at = now
             self._ask_until = NEVER
         match message:
             case Pong():
@@ -437,7 +437,7 @@ class DirectCall:
 
     def _mark_busy(self, address: str, now: float) -> None:
         if (peer := self._peers.get(address)) is not None:
-            peer.says("busy", now)
+            peer.record_state("busy", now)
 
     def _seek(self, now: float) -> None:
         if self._cancel_by < NEVER:
@@ -490,7 +490,7 @@ class DirectCall:
             elif now >= self._reconnect_at:
                 self._reconnect_at = NEVER
                 self._actions += [DisconnectFrom(self._address), ConnectTo(self._address)]
-        elif now >= self._heard_at + SILENCE_S:
+        elif now >= self._last_seen_at + SILENCE_S:
             self._lost(f"no heartbeat for {SILENCE_S:g} s", now)
 
     def _seek_on(self, now: float) -> None:
@@ -505,7 +505,7 @@ class DirectCall:
             return
         if now >= self._deadline:
             # Report the last known state of a replica with an outstanding probe.
-            states = sorted(peer.said or peer.state for peer in self._peers.values())
+            states = sorted(peer.reported_state or peer.state for peer in self._peers.values())
             details = f"; its replicas: {', '.join(states)}" if states else ""
             self._fail(
                 "deadline_exceeded",

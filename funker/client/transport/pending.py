@@ -35,11 +35,11 @@ class WaitingRoom:
     """
 
     def __init__(
-        self, tell: Callable[[Event], None], *, reader: type[StreamReader] = StreamReader
+        self, post: Callable[[Event], None], *, reader: type[StreamReader] = StreamReader
     ) -> None:
         #: The error that closed the connection, or None while it is open.
         self.closed: Error | None = None
-        self._tell = tell
+        self._post = post
         self._reader = reader
         self._waiters: dict[str | int, Waiter] = {}
         self._readers: dict[str | int, StreamReader] = {}
@@ -97,4 +97,4 @@ class WaitingRoom:
 
     def _read_on(self, id: str, window_end: int | None) -> None:
         if self.closed is None:
-            self._tell(CancelAsked(id) if window_end is None else ResultRead(id, window_end))
+            self._post(CancelAsked(id) if window_end is None else ResultRead(id, window_end))

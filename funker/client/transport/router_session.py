@@ -109,7 +109,7 @@ class Submitted(NamedTuple):
     waits: bool = False
 
 
-class Heard(NamedTuple):
+class MessageReceived(NamedTuple):
     message: Message
 
 
@@ -176,7 +176,7 @@ class Asked(NamedTuple):
 
 
 Event = (
-    Submitted | BodyRead | ResultRead | Settled | Noted | Left | Asked | Heard
+    Submitted | BodyRead | ResultRead | Settled | Noted | Left | Asked | MessageReceived
     | ConnectionChange | Unsendable | CancelAsked | Reported | Tick
 )  # fmt: skip
 
@@ -332,7 +332,7 @@ class RouterSession:
         self._stamp = 0
         self._pong_at = float("-inf")
         self._echoed_at = float("-inf")
-        self._heard_at = now
+        self._last_seen_at = now
         self._silence_timeout = SilenceTimeout()
         self._ping_at = float("inf")
         # Until when PINGs continue without open calls.
@@ -363,11 +363,11 @@ class RouterSession:
                 self._on_submitted(call, waits, now)
             case Asked(query):
                 self._on_asked(query, now)
-            case Heard(message):
-                self._heard_at = now
-                self._on_heard(message, now)
+            case MessageReceived(message):
+                self._last_seen_at = now
+                self._on_message(message, now)
             case Connected():
-                self._heard_at = now
+                self._last_seen_at = now
                 self._detach(now)
                 self._hang_ups = 0
                 self._refused = ""
@@ -429,7 +429,7 @@ class RouterSession:
         """Return the latest time at which to call `on(Tick(), …)`."""
         if self.idle:
             return self._ping_at
-        silent_at = self._heard_at + self._silence_timeout.seconds
+        silent_at = self._last_seen_at + self._silence_timeout.seconds
         call_at = self._checks[0][0] if self._checks else float("inf")
         query_at = min((at for _, at in self._asked.values()), default=float("inf"))
         acks_by = self._acks_by if self._late_acks else float("inf")
@@ -465,13 +465,13 @@ class RouterSession:
 
     def _wake_up(self, now: float) -> None:
         if self.idle:
-            self._heard_at = now  # a router may be silent while the session is idle
+            self._last_seen_at = now  # a router may be silent while the session is idle
         if self._attached:
             self._ping_at = min(self._ping_at, now + PING_S)
         elif self._refused:
             # The router is up, and may accept the key by now, so restart the wait.
             self._refused = ""
-            self._detached_since = self._heard_at = now
+            self._detached_since = self._last_seen_at = now
             self._actions.append(Reconnect())
 
     def _send_query(self, query: Query, now: float) -> None:
@@ -513,7 +513,7 @@ class RouterSession:
             self._checks = [(open_call.check_at, id) for id, open_call in self._open.items()]
             heapq.heapify(self._checks)
 
-    def _on_heard(self, message: Message, now: float) -> None:
+    def _on_message(self, message: Message, now: float) -> None:
         match message:
             case Pong():
                 self._on_pong(message, now)
@@ -817,10 +817,10 @@ class RouterSession:
             return
         if now >= self._resend_at:
             self._resend(now)
-        if now >= self._heard_at + self._silence_timeout.seconds:
+        if now >= self._last_seen_at + self._silence_timeout.seconds:
             self._silence_timeout.note_silence()
-            self._detach(self._heard_at)
-            self._heard_at = now
+            self._detach(self._last_seen_at)
+            self._last_seen_at = now
             self._actions.append(Reconnect())
         elif now >= self._ping_at:
             self._ping(now)

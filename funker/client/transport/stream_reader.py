@@ -17,7 +17,7 @@ from funker.protocol.messages import Error, Part, Pong, Reply, Result
 SIGNAL_S = 1.0
 
 #: Extends the flow control window to this byte offset. None cancels the call.
-Tell = Callable[[int | None], None]
+UpdateWindow = Callable[[int | None], None]
 #: The outcome of a call (`Result`, `Error`), or a reply from a router (`Reply`) or replica
 #: (`Pong`).
 Outcome = Result | Error | Reply | Pong
@@ -33,12 +33,12 @@ class StreamReader:
     #: Whether the router has recalled the lease (`Call.visit`), so the caller must end it soon.
     is_asked_back = False
 
-    def __init__(self, first: Part, tell: Tell) -> None:
+    def __init__(self, first: Part, update_window: UpdateWindow) -> None:
         #: The fields that describe the entire stream: content_type, http, items and replica.
         self.head = first.replace(body=None)
         #: The final RESULT, once the stream has ended.
         self.result: Result | None = None
-        self._tell = tell
+        self._update_window = update_window
         self._read = 0
         self._room = WINDOW
         self._is_over = False
@@ -52,7 +52,7 @@ class StreamReader:
         """Cancel the call, unless the stream is complete."""
         if not self._is_over:
             self._is_over = True
-            self._tell(None)
+            self._update_window(None)
 
     def __iter__(self) -> Iterator[bytes]:
         try:
@@ -73,7 +73,7 @@ class StreamReader:
             self._read += len(data)
             if self._read + WINDOW // 2 > self._room:
                 self._room = self._read + WINDOW
-                self._tell(self._room)
+                self._update_window(self._room)
             return data
         self._is_over = True
         if isinstance(item, Error):

@@ -25,7 +25,7 @@ from funker.client.transport.router_session import (
     EndCall,
     EndQuery,
     Event,
-    Heard,
+    MessageReceived,
     Reconnect,
     RouterSession,
     SendToRouter,
@@ -72,7 +72,7 @@ class SessionConnection:
         """Return everything that arrived on one of the connection's sockets, as events for `on`."""
         if sock is self.connection.monitor:
             return [*self.connection.changes()]
-        return [*map(Heard, self.connection.messages())]
+        return [*map(MessageReceived, self.connection.messages())]
 
     def on(self, events: Iterable[Event]) -> None:
         """Handle events in order.
@@ -172,7 +172,7 @@ class Routed(BlockingTransport):
         self._wake.close()
         self._waker.close()
 
-    def _tell(self, event: Event | Ping) -> None:
+    def _post(self, event: Event | Ping) -> None:
         assert not isinstance(event, Ping)  # only replicas are pinged
         self._inbox.append(event)
         if isinstance(event, CancelAsked) and threading.current_thread() is not self._thread:

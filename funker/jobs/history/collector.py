@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
 from funker.client.transport.event_loop import LoopTransport
-from funker.jobs.history.records import CallHistoryStore, HeardRouter, HistoryQuery
+from funker.jobs.history.records import CallHistoryStore, HistoryQuery, RouterProgress
 from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue.store_thread import keep_trying
 from funker.protocol.call_record import CallRecord
@@ -130,7 +130,7 @@ class CallHistory:
     async def _store_records(self, reply: Mapping[str, Any]) -> None:
         """Return only after the commit, because the next poll makes the router drop the records."""
         records = [CallRecord.from_json(row) for row in _rows(reply, "calls")]
-        router = HeardRouter(
+        router = RouterProgress(
             reply["epoch"],
             time.time(),
             reply["dropped"],

@@ -86,7 +86,7 @@ _routers = sa.Table(
 )
 
 
-class HeardRouter(NamedTuple):
+class RouterProgress(NamedTuple):
     """How much of one router's history has been collected. The fields are SQL columns."""
 
     epoch: str
@@ -128,7 +128,7 @@ class CallHistoryStore:
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    def add(self, records: Sequence[CallRecord], router: HeardRouter) -> None:
+    def add(self, records: Sequence[CallRecord], router: RouterProgress) -> None:
         """Store records from a router. If a call finishes more than once, its last record wins."""
         rows = []
         # Write in a fixed order, or two processes storing the same records could deadlock.
@@ -232,7 +232,7 @@ class CallHistoryStore:
         query = sa.select(_routers).where(_routers.c.heard_at >= since)
         gaps = []
         with self._database.reading() as connection:
-            for router in (HeardRouter(*row) for row in connection.execute(query)):
+            for router in (RouterProgress(*row) for row in connection.execute(query)):
                 if router.dropped and router.dropped_at >= since:
                     gaps.append(Gap(router.dropped_at, router.dropped))
                 if not router.complete and router.epoch != now_epoch:

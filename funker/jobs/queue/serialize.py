@@ -39,7 +39,7 @@ def describe(job: Job, stopped: Container[str] = ()) -> dict[str, Any]:
         "share": job.share,
         "awaits": job.awaits if job.state == State.WAITING else "",
         "progress": json.loads(job.progress) if job.progress else None,
-        "says": (job.state not in FINAL and why_not(job.function, stopped)) or _says(job),
+        "says": (job.state not in FINAL and why_not(job.function, stopped)) or _activity(job),
     }
 
 
@@ -53,7 +53,7 @@ def brief(job: Job) -> str:
     return "" if "\0" in text or "\ufffd" in text else text
 
 
-def _says(job: Job) -> str:
+def _activity(job: Job) -> str:
     """Return a human-readable description of what an unfinished job is doing, or ""."""
     if job.state == State.WAITING:
         if job.is_held:

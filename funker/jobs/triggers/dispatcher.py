@@ -119,7 +119,7 @@ class TriggeredJobs:
         reachable_functions = {
             name: triggers
             for name, triggers in self._functions.items()
-            if self.environments.hears(name, targets)
+            if self.environments.receives_events(name, targets)
         }
         jobs = [
             NewJob(

@@ -22,7 +22,7 @@ from funker.backends.models import DeployedFunction, Deployment
 from funker.progress_log import steps_of
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import FLEET
-from funker.reconciler.api.deploy_permissions import settings_said
+from funker.reconciler.api.deploy_permissions import last_applied_settings
 from funker.service.builtin_request import Request
 from funker.spec import FunctionConfig, FunctionSpec, Triggers
 from funker.spec.environments import LABEL as OWN_NAMES
@@ -76,7 +76,7 @@ class DeployOptions(Request):
         from funker.project.reader import Wanted
 
         previous_settings = last_applied.read(current.labels, current.env) if current else {}
-        settings = settings_said(self.said, previous_settings, config)
+        settings = last_applied_settings(self.said, previous_settings, config)
         labels = config.labels
         if self.project or not self.named:
             # A project deploy declares its own owner. If it inherited the running function's

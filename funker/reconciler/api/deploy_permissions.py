@@ -92,7 +92,7 @@ def with_operators(
     )
 
 
-def settings_said(
+def last_applied_settings(
     requested: Mapping[str, Any], previous: Mapping[str, Any], config: FunctionConfig
 ) -> dict[str, Any]:
     """Return the last-applied settings to store for a deployer's deploy.

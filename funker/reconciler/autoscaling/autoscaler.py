@@ -21,7 +21,7 @@ from funker.reconciler.autoscaling.recommender import (
     Stats,
     decide,
 )
-from funker.reconciler.commands import Command, SetReplicas, TellOperator
+from funker.reconciler.commands import Command, LogMessage, SetReplicas
 from funker.spec.policies.scale_policy import STARTS_PER_CORE
 from funker.spec.versions import number_in
 
@@ -75,10 +75,10 @@ class Autoscaler:
         for state in self._states.values():
             state.history.since = now
 
-    def hear(self, functions: Mapping[str, FunctionStatus], now: float) -> list[Command]:
+    def on_status(self, functions: Mapping[str, FunctionStatus], now: float) -> list[Command]:
         """Record the router's metrics for these functions, and return the resulting commands."""
         for name in functions.keys() & self._states.keys():
-            self._states[name].hear(functions[name], now)
+            self._states[name].on_status(functions[name], now)
         capacities = room_to_start({name: state.stats() for name, state in self._states.items()})
         for name in sorted(functions.keys() & self._states.keys()):
             state = self._states[name]
@@ -147,7 +147,7 @@ class _ScaleState:
     #: When a replica was last seen working.
     served_at: float = 0.0
     #: When the router's latest status arrived.
-    heard_at: float = 0.0
+    status_at: float = 0.0
     #: Deadline for a rollout's first replica. Cleared as soon as a replica works or fails.
     awaits_replica_until: float = 0.0
     #: Why the last scaling operation failed. Empty if it succeeded.
@@ -155,12 +155,12 @@ class _ScaleState:
     delay: float = 0.0
     retry_at: float = 0.0
     #: The replica count in the last log message. The next three fields describe that message too.
-    said: int = 0
-    said_at: float = float("-inf")
-    said_up: bool = True
-    said_failing: bool = False
+    logged_replicas: int = 0
+    logged_at: float = float("-inf")
+    logged_scale_up: bool = True
+    logged_failing: bool = False
     #: When each limit was last in effect, to suppress repeated saturation warnings.
-    limit_said_at: dict[str, float] = field(default_factory=dict)
+    limit_seen_at: dict[str, float] = field(default_factory=dict)
     #: When the replica count was last changed manually.
     hand_at: float = float("-inf")
 
@@ -177,7 +177,7 @@ class _ScaleState:
     def accept(self, function: DeployedFunction, now: float) -> None:
         """Adopt the function's current replica count as if the autoscaler had just chosen it."""
         self.history.highest(function.wanted, now)
-        self.number = self.choice = self.said = function.wanted
+        self.number = self.choice = self.logged_replicas = function.wanted
         self.decision = None
         self.reason = ""
 
@@ -209,7 +209,7 @@ class _ScaleState:
         name = function.name
         manual_count = function.wanted
         return [
-            TellOperator(
+            LogMessage(
                 f"{name}: its number of replicas was set to {manual_count}, but the autoscaler "
                 f"decides: back to {self.number}. `funker scale {name}={manual_count}` pins a "
                 "number",
@@ -217,7 +217,7 @@ class _ScaleState:
             )
         ]
 
-    def hear(self, status: FunctionStatus, now: float) -> None:
+    def on_status(self, status: FunctionStatus, now: float) -> None:
         # Calls also finish, with an error, while the handler fails to load. Those don't count.
         has_finished_calls = status.calls != self.status.calls and not status.failing
         if is_serving := status.free or status.busy or status.inflight or has_finished_calls:
@@ -225,12 +225,12 @@ class _ScaleState:
         if is_serving or status.failing or self.seen.failing or not self.number:
             self.awaits_replica_until = 0.0
         self.status = status
-        self.heard_at = now
+        self.status_at = now
 
     def stats(self, capacity: int = 0) -> Stats:
         status = self.status
         function = self.seen
-        is_stalled = self.heard_at - self.served_at >= FAILING
+        is_stalled = self.status_at - self.served_at >= FAILING
         return Stats(
             wanted=self.number if self.is_scaled else function.wanted,
             ready=status.free + status.busy if function.routed else function.running,
@@ -248,7 +248,7 @@ class _ScaleState:
             calls=function.spec.calls,
             failing=is_stalled and bool(status.failing or function.failing),
             ending=is_stalled and bool(function.failing) and not status.failing,
-            updating=function.updating or self.heard_at < self.awaits_replica_until,
+            updating=function.updating or self.status_at < self.awaits_replica_until,
             cores=max(1, function.cores),
             cores_each=status.recent.cores or 0.0,
             missing=self._missing(),
@@ -277,27 +277,27 @@ class _ScaleState:
         commands: list[Command] = []
         if self.choice != self.seen.wanted and now >= self.retry_at:
             commands.append(SetReplicas(self.seen.name, self.choice, self.decision.reason))
-        is_scale_up = self.number > self.said
-        is_due = is_scale_up != self.said_up or now >= self.said_at + SAY_GAP
+        is_scale_up = self.number > self.logged_replicas
+        is_due = is_scale_up != self.logged_scale_up or now >= self.logged_at + SAY_GAP
         # Don't log each retry of a failing function with a single replica.
-        is_noteworthy = self.decision.cause != "failing" or not self.said_failing
-        if self.number != self.said and is_due and is_noteworthy:
-            self.said_failing = self.decision.cause == "failing"
+        is_noteworthy = self.decision.cause != "failing" or not self.logged_failing
+        if self.number != self.logged_replicas and is_due and is_noteworthy:
+            self.logged_failing = self.decision.cause == "failing"
             commands.append(
-                TellOperator(
-                    f"{self.seen.name}: {self.said} → {self.number} replicas: {self.reason}",
+                LogMessage(
+                    f"{self.seen.name}: {self.logged_replicas} → {self.number} replicas: {self.reason}",
                     self.seen.name,
                 )
             )
-            self.said = self.number
-            self.said_at = now
-            self.said_up = is_scale_up
+            self.logged_replicas = self.number
+            self.logged_at = now
+            self.logged_scale_up = is_scale_up
         limit = self.decision.limit
-        if limit and now >= self.limit_said_at.get(limit, float("-inf")) + SAY_LIMIT:
+        if limit and now >= self.limit_seen_at.get(limit, float("-inf")) + SAY_LIMIT:
             saturated = f"{self.seen.name} is saturated: {self.decision.saturated}"
-            commands.append(TellOperator(saturated, self.seen.name))
+            commands.append(LogMessage(saturated, self.seen.name))
         if limit:
-            self.limit_said_at[limit] = now
+            self.limit_seen_at[limit] = now
         return commands
 
     def on_scaled(self, replicas: int, now: float) -> None:

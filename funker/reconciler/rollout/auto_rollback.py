@@ -47,7 +47,7 @@ class AutoRollback:
         #: Whether the current version has served calls.
         self._has_served = False
 
-    def hear(self, version: str, now: float, *, failing: str, serves: bool) -> str:
+    def observe(self, version: str, now: float, *, failing: str, serves: bool) -> str:
         """Record the current version's state. Return the version to roll back to, or "".
 
         `failing` is the handler's load error, if any. `is_serving` means that replicas are ready or
@@ -72,7 +72,7 @@ class AutoRollback:
             self._good = version
         return ""
 
-    def hear_crash_loop(self, loop: CrashLoop, now: float, *, watch_s: float) -> str:
+    def on_crash_loop(self, loop: CrashLoop, now: float, *, watch_s: float) -> str:
         """Record a crash loop of the current version. Return the version to roll back to, or ""."""
         if self._good == self._now:
             self._good = self._previous  # never roll back to a version that crash-loops

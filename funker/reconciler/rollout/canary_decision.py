@@ -63,7 +63,7 @@ class Canaries:
         if name in self._trials:
             self._trials[name].is_decided = False
 
-    def hear(
+    def evaluate(
         self, labels: Mapping[str, str], functions: Mapping[str, FunctionStatus], now: float
     ) -> list[Command]:
         """Evaluate all canaries. `labels` maps each canary that gets traffic to its label."""
@@ -78,7 +78,7 @@ class Canaries:
             evaluation = self._trials.setdefault(name, _Trial(label, now))
             for counter, function_name in ((evaluation.new, canary), (evaluation.old, name)):
                 status = functions.get(function_name, FunctionStatus())
-                counter.hear(status.calls, status.faults)
+                counter.update(status.calls, status.faults)
             crash_loop = functions.get(canary, FunctionStatus()).crash_loop
             if evaluation.is_decided:
                 continue

@@ -39,7 +39,7 @@ def carry_out(backend: Backend, command: ReleaseCanary | WithdrawCanary) -> bool
         reason = command.why
         if isinstance(command, ReleaseCanary):
             try:
-                metadata = _said(canary_info.about, f"promoted: {reason}")
+                metadata = _with_outcome(canary_info.about, f"promoted: {reason}")
                 seen = Seen(deployed[name], is_exact=False)
                 require_free(canary_info.spec, backend.functions())
                 backend.deploy(canary_info.spec, about=metadata, seen=seen)
@@ -50,7 +50,9 @@ def carry_out(backend: Backend, command: ReleaseCanary | WithdrawCanary) -> bool
                 reason = f"it can't replace the current version: {error.message}"
                 command = WithdrawCanary(name, reason)
         if isinstance(command, WithdrawCanary):
-            backend.reject(canary_info.spec, _said(canary_info.about, f"canary aborted: {reason}"))
+            backend.reject(
+                canary_info.spec, _with_outcome(canary_info.about, f"canary aborted: {reason}")
+            )
             log.warning("%s: its canary was aborted: %s", name, reason)
         backend.remove(canary)
     except FunkerError as error:
@@ -59,6 +61,6 @@ def carry_out(backend: Backend, command: ReleaseCanary | WithdrawCanary) -> bool
     return True
 
 
-def _said(metadata: About, outcome: str) -> About:
+def _with_outcome(metadata: About, outcome: str) -> About:
     """Append the canary's outcome to the deploy message."""
     return replace(metadata, message="; ".join(filter(None, (metadata.message, outcome))))

@@ -54,7 +54,7 @@ class DeployWatch:
         self._is_decided = False
         self._retry_at = -math.inf
 
-    def hear(
+    def observe(
         self, function: DeployedFunction, status: FunctionStatus, now: float
     ) -> RevertDeploy | None:
         """Return the rollback if one is due, once for each version."""

@@ -15,7 +15,7 @@ class CallCount:
     errors: int = 0
     _last: tuple[int, int] | None = None
 
-    def hear(self, calls: int, errors: int) -> None:
+    def update(self, calls: int, errors: int) -> None:
         previous = self._last
         if previous is not None:
             was_reset = calls < previous[0]
@@ -38,14 +38,14 @@ class Regression:
         self._now = CallCount()
         self._before = CallCount()
 
-    def hear(self, version: str, calls: int, errors: int) -> None:
+    def update(self, version: str, calls: int, errors: int) -> None:
         """Record the router's cumulative call and error counters for the function."""
         if version != self._version:
             if self._version:
                 self._before = self._now
                 self._now = CallCount()
             self._version = version
-        self._now.hear(calls, errors)
+        self._now.update(calls, errors)
 
     @property
     def problem(self) -> str:

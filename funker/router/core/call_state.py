@@ -252,7 +252,7 @@ class CallStates:
         if call.replica is None:
             self._end_cancelled(call, now)
         else:
-            self._tell_replica_cancel(call)
+            self._send_cancel(call)
             call.hard_deadline = min(call.hard_deadline, now + GRACE_S)
             self._deadlines.set(call.id, call.hard_deadline)
 
@@ -293,7 +293,7 @@ class CallStates:
             return
         if call.replica is not None:
             if call.phase is not Phase.COMPLETED:  # the outcome came from another replica or router
-                self._tell_replica_cancel(call)
+                self._send_cancel(call)
             forward_ack(call.replica, id)
         self._close(call, now)
 
@@ -912,7 +912,7 @@ class CallStates:
             case _:
                 code = "deadline_exceeded" if now >= call.deadline else "cancelled"
                 message = "the replica did not report an outcome in time"
-                self._tell_replica_cancel(call)
+                self._send_cancel(call)
                 self._end(call, Error(code=code, message=message), now)
 
     # Finishing a call
@@ -959,7 +959,7 @@ class CallStates:
         """
         self.actions += [NoteHandout(id, GIVEN_UP.peer), Send(peer, Ack(id=id))]
 
-    def _tell_replica_cancel(self, call: OpenCall) -> None:
+    def _send_cancel(self, call: OpenCall) -> None:
         assert call.replica is not None
         self.actions.append(Send(call.replica, Cancel(id=call.id)))
 

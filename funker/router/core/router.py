@@ -124,10 +124,10 @@ class Router:
     def on(self, event: Event, now: float) -> list[Action]:
         if type(event) is Passing:
             peer, kind, id, frames = event
-            self._note_heard(peer, now)
+            self._record_activity(peer, now)
             self._passing[kind](peer, id, frames, now)
         elif type(event) is Received:
-            self._note_heard(event.peer, now)
+            self._record_activity(event.peer, now)
             self._on_received(event.peer, event.message, event.frames, now)
         elif type(event) is Unreachable:
             self._on_unreachable(event.peer, event.call, now)
@@ -215,10 +215,10 @@ class Router:
 
     # Messages
 
-    def _note_heard(self, peer: bytes, now: float) -> None:
+    def _record_activity(self, peer: bytes, now: float) -> None:
         sender = self._replicas.get(peer) or self._callers.get(peer)
         if sender is not None:
-            sender.heard_at = now
+            sender.last_seen = now
             sender.gone_at = None
 
     def _on_received(
@@ -403,7 +403,7 @@ class Router:
             # timers.
             peers: list[Peer] = [*self._replicas, *self._callers.values()]
             for peer in peers:
-                peer.heard_at = now
+                peer.last_seen = now
                 peer.gone_at = peer.gone_at and now
         self._sweep_at = now + SWEEP_S
         if now >= self._settled_at:
@@ -413,7 +413,7 @@ class Router:
                 replica.silent_at = now
             if replica.is_lost(now) and not self._was_cut_off(replica, now):
                 if replica.has_crashed:
-                    at = replica.heard_at
+                    at = replica.last_seen
                     how = "was killed with its replica"
                     replica.pool.crashes.add(how, at=at, uptime_s=at - replica.joined_at)
                 self._on_lost(replica.peer, now, kept=set())

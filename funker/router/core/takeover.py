@@ -48,7 +48,7 @@ class ControlPort(Enum):
 class ServingRouter(NamedTuple):
     epoch: str
     #: Seconds since the reconciler last sent the router a catalogue.
-    told_s: float
+    catalogue_age_s: float
 
 
 class Standby:
@@ -86,6 +86,8 @@ def should_leave(router: ServingRouter, others: Collection[ServingRouter]) -> bo
 
 
 def _is_worse(router: ServingRouter, other: ServingRouter) -> bool:
-    if router.told_s > other.told_s + OLDER_S:
+    if router.catalogue_age_s > other.catalogue_age_s + OLDER_S:
         return True
-    return router.epoch > other.epoch and not other.told_s > router.told_s + OLDER_S
+    return (
+        router.epoch > other.epoch and not other.catalogue_age_s > router.catalogue_age_s + OLDER_S
+    )

@@ -15,38 +15,38 @@ MANY = 256
 class IdlePeers:
     def __init__(self) -> None:
         # When each peer was last sent "idle".
-        self._told: dict[bytes, float] = {}
-        self._heard_by = 0.0
+        self._idle_sent_at: dict[bytes, float] = {}
+        self._ack_deadline = 0.0
 
     def note(self, peer: bytes, now: float) -> None:
         """Record that the replica has reported itself idle to this peer."""
-        self._told[peer] = now
-        if len(self._told) > MANY:
+        self._idle_sent_at[peer] = now
+        if len(self._idle_sent_at) > MANY:
             self._forget_old(now)
 
     def forget(self, peer: bytes) -> None:
         """Forget a peer that has disconnected, or no longer expects the replica to be idle."""
-        self._told.pop(peer, None)
+        self._idle_sent_at.pop(peer, None)
 
     def send(self, bye: Bye, now: float) -> list[Send]:
         """Return a BYE for each peer, and start waiting for their acknowledgements."""
         self._forget_old(now)
-        self._heard_by = now + BYE_S
-        return [Send(peer, bye) for peer in self._told]
+        self._ack_deadline = now + BYE_S
+        return [Send(peer, bye) for peer in self._idle_sent_at]
 
-    def have_heard(self, now: float) -> bool:
+    def all_acknowledged(self, now: float) -> bool:
         """Return whether all peers have acknowledged the BYE, or the wait has timed out."""
-        if now >= self._heard_by:
-            self._told.clear()
-        return not self._told
+        if now >= self._ack_deadline:
+            self._idle_sent_at.clear()
+        return not self._idle_sent_at
 
     def due(self) -> float:
         """Return the deadline for acknowledgements, or infinity if none is outstanding."""
-        return self._heard_by if self._told else float("inf")
+        return self._ack_deadline if self._idle_sent_at else float("inf")
 
     def _forget_old(self, now: float) -> None:
-        self._told = {
+        self._idle_sent_at = {
             peer: sent_at
-            for peer, sent_at in self._told.items()
+            for peer, sent_at in self._idle_sent_at.items()
             if peer == ROUTER or now - sent_at <= PROBE_S
         }

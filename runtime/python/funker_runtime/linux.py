@@ -83,7 +83,7 @@ def die_with_parent(parent: int, grandparent: int) -> None:
     """
     if not LINUX or parent == 1 or (grandparent == 1 and _init_ends_with_its_child()):
         return
-    hear_of_death(parent, signal.SIGKILL)
+    signal_on_parent_death(parent, signal.SIGKILL)
 
 
 def all_end_with(pid: int) -> bool:
@@ -98,7 +98,7 @@ def parent(pid: int) -> int:
         return int(file.readall().rpartition(b")")[2].split()[1])
 
 
-def hear_of_death(parent: int, signum: int) -> None:
+def signal_on_parent_death(parent: int, signum: int) -> None:
     """Have the kernel send this process a signal when its parent dies. Linux only."""
     death_signal(signum)()
     if os.getppid() != parent:  # the parent died before prctl took effect

@@ -109,7 +109,7 @@ class Front:
         self._reported = False  # see `_report_startup`
         self._health: socket.socket | None = None
         if self._lifeline is not None:
-            self._lifeline.says({"worker": workers.leader})
+            self._lifeline.send({"worker": workers.leader})
             self._poller.register(self._lifeline.fd, zmq.POLLIN)
 
     def run(self) -> NoReturn:
@@ -205,13 +205,13 @@ class Front:
             case State.IDLE:
                 self._reported = True
                 if self._lifeline is not None:
-                    self._lifeline.says({"state": "idle"})
+                    self._lifeline.send({"state": "idle"})
                 else:
                     self._health = health.bind_socket()
             case State.FAILED:
                 self._reported = True
                 if self._lifeline is not None:
-                    self._lifeline.says({"state": "failed", **self._replica.failure})
+                    self._lifeline.send({"state": "failed", **self._replica.failure})
 
     def _act(self, action: Action) -> None:
         match action:
@@ -237,7 +237,7 @@ class Front:
             case Note(text):
                 self._log.note(f"funker: {text}\n")
                 if self._lifeline is not None and self._replica.crash:
-                    self._lifeline.says({"crash": self._replica.crash})
+                    self._lifeline.send({"crash": self._replica.crash})
             case Exit(status):
                 self._exit(status)
 

@@ -29,7 +29,7 @@ class Lifeline:
         self.candidate = candidate
         os.set_blocking(fd, False)  # a slow reader must not delay calls
 
-    def says(self, fields: dict[str, object]) -> None:
+    def send(self, fields: dict[str, object]) -> None:
         line = json.dumps(fields).encode() + b"\n"
         with contextlib.suppress(OSError):  # the parent is gone, which polling `fd` detects
             os.write(self.fd, line)

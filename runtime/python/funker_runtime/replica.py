@@ -235,7 +235,7 @@ class Replica:
                 # already have exited, and the next event may bring its replacement.
                 self._on_time(now)
         if self._stage is State.LEAVING:
-            peers_notified = self._peers.have_heard(now) and not self._is_awaited(now)
+            peers_notified = self._peers.all_acknowledged(now) and not self._is_awaited(now)
             if (
                 peers_notified and all(slot.has_ended for slot in self._slots)
             ) or now >= self._exit_by:
@@ -273,7 +273,7 @@ class Replica:
 
     def _on_message(self, peer: bytes, message: Message, now: float) -> None:
         if peer == ROUTER:
-            self._router.note_heard(now)
+            self._router.record_activity(now)
         elif not self._settings.direct:
             self._refuse_caller(peer, message)
             return

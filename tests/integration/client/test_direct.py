@@ -5,7 +5,7 @@ import contextlib
 import zmq
 
 from funker.client.transport import direct
-from funker.client.transport.direct_call import ConnectedTo, DisconnectedFrom, HeardFrom
+from funker.client.transport.direct_call import ConnectedTo, DisconnectedFrom, ReceivedFrom
 from funker.protocol.messages import Bye, Ping, encode
 from tests.integration.conftest import PATIENCE
 
@@ -26,4 +26,4 @@ def test_the_last_messages_of_a_replica_are_read_after_its_end():
         sock.send_multipart([peer, *encode(bye)])
         sock.close(linger=int(PATIENCE * 1000))
         assert links._monitors[address].poll(int(PATIENCE * 1000)), "the connection should end"
-        assert links.poll(0) == [HeardFrom(address, bye), DisconnectedFrom(address)]
+        assert links.poll(0) == [ReceivedFrom(address, bye), DisconnectedFrom(address)]

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from funker.deploy.keys import create_key
-from funker.jobs.history.records import CallHistoryStore, HeardRouter
+from funker.jobs.history.records import CallHistoryStore, RouterProgress
 from funker.jobs.queue.store import Store
 from funker.protocol.call_record import CallRecord
 from tests.integration.local.conftest import Machine, kill
@@ -153,7 +153,7 @@ def test_as_many_calls_are_listed_as_asked_for(up: Machine) -> None:
     records = [CallRecord(f"{n:032x}", "work", "ok", at=now + n / 1000) for n in range(2500)]
     up.funker.ok("jobs", "ls")  # returns when the store exists
     store = Store(str(up.state.jobs))
-    CallHistoryStore(store).add(records, HeardRouter("", now, 0, 0.0, complete=True))
+    CallHistoryStore(store).add(records, RouterProgress("", now, 0, 0.0, complete=True))
     store.close()
     latest = [each.id for each in reversed(records)]
     assert [each["id"] for each in listed(up, "work", "-n", "2200")] == latest[:2200]

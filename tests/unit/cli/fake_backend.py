@@ -27,7 +27,7 @@ from funker.protocol.status import RouterStatus
 from funker.spec import FunctionSpec
 from funker.spec.content import Kind
 from funker.spec.labels import write_policies
-from funker.spec.versions import NOTHING_SAID, About, Version, unnumbered
+from funker.spec.versions import NO_DEPLOY_INFO, About, Version, unnumbered
 from funker.telemetry.function_conditions import troubles
 from funker.testing import Functions
 
@@ -105,7 +105,7 @@ class FakeBackend(StoreBackend):
         self,
         spec: FunctionSpec,
         *,
-        about: About = NOTHING_SAID,
+        about: About = NO_DEPLOY_INFO,
         seen: Seen | None = None,
         permit: Permit = contextlib.nullcontext,
     ) -> Deployment:

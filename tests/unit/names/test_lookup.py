@@ -141,7 +141,7 @@ def test_events_are_heard_where_they_were_published(
         Environment("eu", "-eu", frozenset({"bill"}), frozenset({"bill-eu"})),
     ]
     found = Environments([STAGING, *others])
-    assert found.hears(function, found.named(environment)) is hears
+    assert found.receives_events(function, found.named(environment)) is hears
 
 
 def test_events_stay_in_the_preview_of_their_branch() -> None:
@@ -161,7 +161,7 @@ def test_events_stay_in_the_preview_of_their_branch() -> None:
 
     def hearing(publisher: str) -> set[str]:
         reached = found.reached_from(publisher)
-        return {name for name in functions if found.hears(name, reached)}
+        return {name for name in functions if found.receives_events(name, reached)}
 
     assert hearing("cart-blue") == {"cart-blue", "pay-test", "audit"}
     assert hearing("cart-red") == {"cart-red", "pay-test", "audit"}

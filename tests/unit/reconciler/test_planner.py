@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from funker.backends.models import DeployedFunction
 from funker.protocol.key_permissions import Key
-from funker.reconciler.commands import Command, Revive, TellOperator
+from funker.reconciler.commands import Command, LogMessage, Revive
 from funker.reconciler.planner import REPAIR_GRACE_S, RETRY, RETRY_MAX, STEADY, Planner
 from funker.spec import CallPolicy, ScalePolicy, Triggers
 from tests.deployed import deployed
@@ -24,7 +24,7 @@ def add(running: int = 3, wanted: int = 3, **fields: Any) -> DeployedFunction:
 
 
 def texts(commands: list[Command]) -> list[str]:
-    return [command.text for command in commands if isinstance(command, TellOperator)]
+    return [command.text for command in commands if isinstance(command, LogMessage)]
 
 
 class Watched:
@@ -44,7 +44,7 @@ class Watched:
         said = []
         for _ in range(round(seconds / STEP)):
             self.now += STEP
-            commands = [*self.plan.see(observed, self.now), *self.plan.hear(status, self.now)]
+            commands = [*self.plan.see(observed, self.now), *self.plan.on_status(status, self.now)]
             self.revivals += [self.now for each in commands if isinstance(each, Revive)]
             said += texts(commands)
         return said

@@ -238,7 +238,7 @@ def test_many_probes_are_forgotten_in_time() -> None:
     for number in range(1000):
         life.hears(Ping(number=number), peer=b"%d" % number)
         life.waits(0.1)
-    assert len(life.replica._peers._told) <= 257
+    assert len(life.replica._peers._idle_sent_at) <= 257
 
 
 @pytest.mark.parametrize("state", [State.BOOT, State.IDLE, State.FAILED])

@@ -48,7 +48,7 @@ class Life:
         return self.session.connected(self.now)
 
     def hears(self, message: Message) -> list[Action]:
-        return self.session.heard(message, self.now)
+        return self.session.on_message(message, self.now)
 
     def ends(self, outcome: Result | Error = ANSWER) -> list[Action]:
         assert outcome.id is not None

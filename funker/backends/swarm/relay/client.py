@@ -121,7 +121,7 @@ class RelayClient(BlockingTransport):
                 return _REPLY_TIMEOUT_S
         return super()._timeout_s(event)
 
-    def _tell(self, event: Event | Ping) -> None:
+    def _post(self, event: Event | Ping) -> None:
         match event:
             case Submitted(call):
                 self._send(call.id, call)

@@ -68,7 +68,7 @@ class Names:
 
     def __init__(self) -> None:
         self._known: FunctionNames | None = None
-        self._told_at = 0.0
+        self._updated_at = 0.0
         #: Resolves a project's short names for the functions of each environment.
         self.environments = Environments()
 
@@ -79,7 +79,7 @@ class Names:
         environments: Collection[Environment] = (),
     ) -> None:
         self._known = FunctionNames(functions)
-        self._told_at = now
+        self._updated_at = now
         self.environments = Environments(environments)
 
     def may_come(self, name: str, now: float) -> bool:
@@ -99,7 +99,7 @@ class Names:
         return self._known is not None and bool(self._known.in_stack(name, service))
 
     def is_overdue(self, now: float) -> bool:
-        return self._known is not None and now >= self._told_at + NEXT_S
+        return self._known is not None and now >= self._updated_at + NEXT_S
 
     def __contains__(self, function: object) -> bool:
         return self._known is not None and function in self._known
@@ -166,7 +166,7 @@ class Reports:
         changed = [
             name
             for name in before.keys() | functions.keys()
-            if _told(before.get(name)) != _told(functions.get(name))
+            if _without_scaling(before.get(name)) != _without_scaling(functions.get(name))
         ]
         if self.at is None or self.environments != environments:
             changed.append("")
@@ -209,7 +209,7 @@ class Reports:
             vars(functions[name]).update(fields)
 
 
-def _told(fields: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
+def _without_scaling(fields: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
     return fields and {**fields, "scaling": None}  # the scaling metrics differ in every report
 
 

@@ -39,12 +39,12 @@ PONGS = 8
 class Peer:
     """A caller or replica, identified by its ZeroMQ routing id."""
 
-    __slots__ = ("gone_at", "heard_at", "peer", "silent_at")
+    __slots__ = ("gone_at", "last_seen", "peer", "silent_at")
     return_s: ClassVar[float] = RETURN_S
 
     def __init__(self, peer: bytes, now: float) -> None:
         self.peer = peer
-        self.heard_at = now
+        self.last_seen = now
         #: When the connection was found to be broken. None while it works.
         self.gone_at: float | None = None
         #: When the peer was last found to be silent while it had open calls.
@@ -55,14 +55,14 @@ class Peer:
             self.gone_at = now
 
     def is_suspect(self, now: float) -> bool:
-        return self.gone_at is not None or now - self.heard_at > SUSPECT_S
+        return self.gone_at is not None or now - self.last_seen > SUSPECT_S
 
     def is_lost(self, now: float) -> bool:
         if self.gone_at is not None:
             return now - self.gone_at > self.return_s
-        return now - self.heard_at > LOST_S
+        return now - self.last_seen > LOST_S
 
     def is_to_be_asked(self, now: float) -> bool:
         """Return True once per `PROBE_INTERVAL_S` of silence, if called on every sweep."""
-        silent = now - self.heard_at
+        silent = now - self.last_seen
         return self.gone_at is None and silent // PROBE_S > max(0, silent - SWEEP_S) // PROBE_S

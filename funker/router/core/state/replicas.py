@@ -101,7 +101,7 @@ class Replica(Peer):
         if self.leaving or self.calls or not self.ready.node:
             return False
         return any(
-            other.ready.node == self.ready.node and other.joined_at > self.heard_at
+            other.ready.node == self.ready.node and other.joined_at > self.last_seen
             for other in self.pool.replicas.values()
         )
 

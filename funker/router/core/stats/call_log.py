@@ -109,7 +109,7 @@ class CallLog:
         }
         self.receipts = self.handovers["receipts"]
         # The reconciler's last reports.
-        self._told: Mapping[str, Mapping[str, Any]] = {}
+        self._reports: Mapping[str, Mapping[str, Any]] = {}
         # The current minute, counted from the Unix epoch.
         self._minute = 0
         self._calls = calls
@@ -167,7 +167,7 @@ class CallLog:
         self._functions.setdefault(record.function, deque())
         if record.function not in self.totals:
             self.totals[record.function] = Totals()
-            self._is_told(record.function)
+            self._apply_report(record.function)
         self.totals[record.function].add(record, header, number, others)
 
     def end_minute(self, at: float, *, is_last: bool = False) -> None:
@@ -184,17 +184,17 @@ class CallLog:
 
     def learn(self, functions: Mapping[str, Mapping[str, Any]]) -> None:
         """Update each function's current version from the reconciler's reports."""
-        self._told = functions
+        self._reports = functions
         for name in self.totals:
-            self._is_told(name)
+            self._apply_report(name)
 
     def on_joined(self, function: str, image: str) -> None:
         """Record a new replica, except during a rollout, when old replicas may also start."""
-        if function in self.totals and not self._told.get(function, {}).get("updating"):
+        if function in self.totals and not self._reports.get(function, {}).get("updating"):
             self.totals[function].on_joined(image)
 
-    def _is_told(self, name: str) -> None:
-        if report := self._told.get(name):
+    def _apply_report(self, name: str) -> None:
+        if report := self._reports.get(name):
             totals = self.totals[name]
             if totals.is_namesake(report["created"]):
                 self._hand_over(name, totals)  # the calls of the removed function
@@ -246,7 +246,7 @@ class CallLog:
             entry.size += growth
             self._size += growth
             self.receipts.size += growth * entry.kept
-            if entry.is_told and text:
+            if entry.is_sent and text:
                 self.receipts.add(entry)
 
     def function(self, id: str) -> str:

@@ -30,7 +30,7 @@ QUESTIONS = 64
 class Row:
     """A row to store. `at` is a Unix timestamp, and `size` the approximate size in bytes."""
 
-    __slots__ = ("at", "is_told", "kept", "size")
+    __slots__ = ("at", "is_sent", "kept", "size")
 
     def __init__(self, at: float, size: int) -> None:
         self.at = at
@@ -38,7 +38,7 @@ class Row:
         #: How many times the row is currently in an `Outbox`.
         self.kept = 0
         #: Whether the row's latest state has been sent.
-        self.is_told = False
+        self.is_sent = False
 
     def values(self) -> Sequence[object]:
         """Return the field values, ready for JSON encoding."""
@@ -73,7 +73,7 @@ class Handover:
     def add(self, row: Row) -> None:
         self._rows.append(row)
         row.kept = row.kept + 1
-        row.is_told = False
+        row.is_sent = False
         self.size += row.size
         while self.size > self._most:
             self.dropped += 1
@@ -114,7 +114,7 @@ class Handover:
         size = 0
         for row in islice(self._rows, min(self._settled - self._first, MAX_REPLY_ROWS)):
             rows.append(row.values())
-            row.is_told = True
+            row.is_sent = True
             size += row.size
             if size > MAX_REPLY_BYTES:
                 break

@@ -28,7 +28,7 @@ def split(output: bytes) -> tuple[dict[str, Any], bytes] | None:
         line = output[offset:end].rstrip(b"\r")
         offset = end + 1
         if not line:
-            return _told(fields, output[offset:]), output[offset:]
+            return _result_head(fields, output[offset:]), output[offset:]
         name, colon, value = line.decode("latin-1").partition(":")
         if not colon or not name.isprintable() or " " in name:
             raise permanent(
@@ -42,7 +42,7 @@ def split(output: bytes) -> tuple[dict[str, Any], bytes] | None:
     return None
 
 
-def _told(fields: dict[str, list[str]], body: bytes) -> dict[str, Any]:
+def _result_head(fields: dict[str, list[str]], body: bytes) -> dict[str, Any]:
     content_type = fields.pop("content-type", [text_type(body.decode(errors="replace"))])[-1]
     status = fields.pop("status", ["302" if "location" in fields else "200"])[-1].partition(" ")[0]
     if not status.isdecimal():

@@ -71,7 +71,7 @@ def _become(
 ) -> NoReturn:
     try:
         if parent is not None:
-            linux.hear_of_death(parent, signal.SIGKILL)
+            linux.signal_on_parent_death(parent, signal.SIGKILL)
         for signum in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
             signal.signal(signum, signal.SIG_DFL)
         os.chdir(directory)

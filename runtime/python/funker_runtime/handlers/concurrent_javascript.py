@@ -25,7 +25,7 @@ _LINE = 1 << 30
 #: How long to wait for a dead process's last messages. Its children may keep the socket open.
 _REST_S = 0.1
 #: Time to forward the last results before this worker exits.
-_TOLD_S = 0.01
+_FLUSH_DELAY_S = 0.01
 
 
 #: The messages from Node.js for one call, with their bodies.
@@ -49,7 +49,7 @@ class SharedJavaScript(JavaScript):
     def _on_death(self) -> None:
         loop = asyncio.get_running_loop()
         loop.remove_reader(self._death_watch)
-        self._reading.add_done_callback(lambda _: loop.call_later(_TOLD_S, self.mirror_end))
+        self._reading.add_done_callback(lambda _: loop.call_later(_FLUSH_DELAY_S, self.mirror_end))
         loop.call_later(_REST_S, self.mirror_end)
 
     async def respond(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:

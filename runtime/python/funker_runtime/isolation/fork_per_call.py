@@ -105,7 +105,7 @@ class SlotSupervisor:
             signal.signal(signal.SIGTERM, _leave)
             try:
                 linux.adopt_orphans()
-                linux.hear_of_death(self._zygote, signal.SIGTERM)
+                linux.signal_on_parent_death(self._zygote, signal.SIGTERM)
                 self._supply_workers()
             finally:  # inside the outer try, because SIGTERM may arrive during another error
                 signal.signal(signal.SIGTERM, signal.SIG_IGN)

@@ -224,7 +224,7 @@ class NoIsolation:
             self._fill_all(events)
         if "heard" in message:
             if (stopped := process.calls.get(slot)) is not None and stopped.id == message["heard"]:
-                stopped.is_heard = True
+                stopped.is_stop_acknowledged = True
             return
         if "printed" in message:
             self._on_print(process.calls.get(slot), message, body or b"")
@@ -471,7 +471,7 @@ class NoIsolation:
                 if now >= running.stop_by:
                     running.stop_by = NEVER
                     running.is_given_up = True
-                    if not running.is_heard:
+                    if not running.is_stop_acknowledged:
                         process.is_hung = True
                     if process is self._current and not process.takes_calls:
                         self._leave_slots("hangs", events)

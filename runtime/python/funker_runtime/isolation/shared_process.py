@@ -23,7 +23,7 @@ class RunningCall:
         "has_result",
         "id",
         "is_given_up",
-        "is_heard",
+        "is_stop_acknowledged",
         "output",
         "started_at",
         "stop_by",
@@ -41,7 +41,7 @@ class RunningCall:
         self.stopped_at = NEVER
         #: When to abandon the call if it still hasn't stopped.
         self.stop_by = NEVER
-        self.is_heard = False
+        self.is_stop_acknowledged = False
         #: Whether the call has ended for its caller, although the handler may still be running.
         self.is_given_up = False
         self.has_result = False

@@ -36,7 +36,9 @@ CLEAN_S = 10.0
 def main(main_link: socket.socket, target: Callable[[socket.socket], NoReturn]) -> NoReturn:
     # EOF on the socket signals shutdown. A signal handler could interrupt the cleanup.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    linux.hear_of_death(os.getppid(), signal.SIGTERM)  # instead of SIGKILL, which workers get
+    linux.signal_on_parent_death(
+        os.getppid(), signal.SIGTERM
+    )  # instead of SIGKILL, which workers get
     linux.adopt_orphans()
     if "FUNKER_LIFELINE" in os.environ:
         if os.geteuid() == 0 and not os.getenv("FUNKER_COPY_OF"):

@@ -89,7 +89,7 @@ class _Run:
         #: The number of step functions that this run has executed.
         self.taken = 0
         self.quiet_since = 0.0
-        self.told_at = 0.0
+        self.progress_sent_at = 0.0
 
     @property
     def is_suspended(self) -> bool:
@@ -157,8 +157,8 @@ def progress(fraction: float, text: str = "") -> None:
 
     Updates are limited to five per second, and have no effect outside of a job.
     """
-    if (run := _run()) and (time.monotonic() > run.told_at + PROGRESS_S or fraction >= 1):
-        run.told_at = time.monotonic()
+    if (run := _run()) and (time.monotonic() > run.progress_sent_at + PROGRESS_S or fraction >= 1):
+        run.progress_sent_at = time.monotonic()
         with contextlib.suppress(CallError):
             ask(
                 jobs_api.progress(run.call["job"], min(max(fraction, 0), 1), text[:200]), deadline=1

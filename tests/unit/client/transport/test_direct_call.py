@@ -30,7 +30,7 @@ from funker.client.transport.direct_call import (
     DisconnectFrom,
     EndWith,
     Event,
-    HeardFrom,
+    ReceivedFrom,
     Resolve,
     Resolved,
     SendTo,
@@ -68,7 +68,7 @@ class Calling:
         return self.machine.on(event, self.now)
 
     def hears(self, message: Any, *, at: str = A) -> list[Action]:
-        return self.sees(HeardFrom(at, message))
+        return self.sees(ReceivedFrom(at, message))
 
     def resolves(self, *addresses: str) -> list[Action]:
         return self.sees(Resolved(addresses))
@@ -619,13 +619,13 @@ def test_after_the_outcome_events_have_no_effect() -> None:
     calling = running("busy")
     calling.hears(Result(id=ID))
     for event in (
-        HeardFrom(A, Result(id=ID)),
+        ReceivedFrom(A, Result(id=ID)),
         DisconnectedFrom(A),
         CallerCancelled(),
         Tick(),
         Resolved((B,)),
         ConnectedTo(B),
-        HeardFrom(B, a_pong("idle", at=B)),
+        ReceivedFrom(B, a_pong("idle", at=B)),
     ):
         calling.now += 100
         assert calling.sees(event) == []

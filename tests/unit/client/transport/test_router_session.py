@@ -28,7 +28,7 @@ from funker.client.transport.router_session import (
     EndCall,
     EndQuery,
     Event,
-    Heard,
+    MessageReceived,
     Noted,
     Reconnect,
     RouterSession,
@@ -83,7 +83,7 @@ class Caller:
         return actions
 
     def hears(self, message: Message) -> list[Action]:
-        return self.sees(Heard(message))
+        return self.sees(MessageReceived(message))
 
     def connects(self) -> list[Action]:
         return self.sees(Connected())

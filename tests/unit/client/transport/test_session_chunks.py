@@ -14,7 +14,7 @@ from funker.client.transport.router_session import (
     CancelAsked,
     Deliver,
     EndCall,
-    Heard,
+    MessageReceived,
     ResultRead,
     SendToRouter,
 )
@@ -177,11 +177,11 @@ def test_a_large_body_needs_a_router_with_streams() -> None:
 @pytest.mark.parametrize("message", [part(0, b"x"), More(id=ID, room=9)])
 def test_parts_of_an_ended_call_are_answered_with_cancel(message: Any) -> None:
     """Their sender has missed the first CANCEL."""
-    assert Reader().sees(Heard(message)) == [SendToRouter(Cancel(id=ID))]
+    assert Reader().sees(MessageReceived(message)) == [SendToRouter(Cancel(id=ID))]
     caller = Reader()
     caller.submits(stream=100)
     caller.hears(Result(id=ID))
-    assert caller.sees(Heard(message)) == [], "it is acknowledged, and crosses with that"
+    assert caller.sees(MessageReceived(message)) == [], "it is acknowledged, and crosses with that"
 
 
 def test_a_deadline_of_the_caller_covers_the_whole_stream() -> None:

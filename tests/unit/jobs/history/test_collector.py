@@ -10,12 +10,12 @@ import sqlalchemy as sa
 
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.history.collector import CallHistory
-from funker.jobs.history.records import CallHistoryStore, HeardRouter, HistoryQuery
+from funker.jobs.history.records import CallHistoryStore, HistoryQuery, RouterProgress
 from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue.store import Store
 from funker.protocol.call_record import CallRecord
 
-ROUTER = HeardRouter("0e" * 16, 1.0, dropped=0, dropped_at=0.0, complete=False)
+ROUTER = RouterProgress("0e" * 16, 1.0, dropped=0, dropped_at=0.0, complete=False)
 
 
 class Grants:

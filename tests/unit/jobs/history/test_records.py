@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 import sqlalchemy as sa
 
-from funker.jobs.history.records import CallHistoryStore, Gap, HeardRouter, HistoryQuery
+from funker.jobs.history.records import CallHistoryStore, Gap, HistoryQuery, RouterProgress
 from funker.jobs.queue.store import Store
 from funker.protocol.call_record import CallRecord
 from funker.telemetry.payload_samples import CallContents
 
 NOW = 1_000_000.0
-ROUTER = HeardRouter("0e" * 16, NOW, dropped=0, dropped_at=0.0, complete=False)
+ROUTER = RouterProgress("0e" * 16, NOW, dropped=0, dropped_at=0.0, complete=False)
 
 
 @pytest.fixture

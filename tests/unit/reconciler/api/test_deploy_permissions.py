@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.reconciler.api.deploy_permissions import settings_said, with_operators
+from funker.reconciler.api.deploy_permissions import last_applied_settings, with_operators
 from funker.spec import FunctionConfig, SpecError
 from funker.spec.environments import LABEL, PROJECT_LABEL
 from funker.spec.function import FunctionSettings
@@ -99,4 +99,4 @@ def test_a_deployer_stores_no_option_that_only_an_operator_may_set(
 ) -> None:
     """An operator's next `funker deploy --keep` repeats the stored options."""
     config = deploy({"secrets": ["db", "old"]}, secrets=["new"])
-    assert settings_said(said, before, config) == stored
+    assert last_applied_settings(said, before, config) == stored

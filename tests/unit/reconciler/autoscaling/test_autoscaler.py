@@ -20,7 +20,7 @@ from funker.reconciler.autoscaling.autoscaler import (
     share_starts,
 )
 from funker.reconciler.autoscaling.recommender import SHORT, WINDOW, Stats
-from funker.reconciler.commands import SetReplicas, TellOperator
+from funker.reconciler.commands import LogMessage, SetReplicas
 from funker.reconciler.planner import Planner
 from funker.spec import CallPolicy, ScalePolicy
 from funker.spec.versions import NUMBER_LABEL
@@ -59,7 +59,7 @@ class Swarm:
                 for name, function in self.functions.items()
             }
             status = None if blind else {"epoch": epoch, "functions": about}
-            said += self._obey(self.plan.hear(status, self.now))
+            said += self._obey(self.plan.on_status(status, self.now))
         return said
 
     def demands(self, name: str = "add", **figures: Any) -> list[str]:
@@ -86,7 +86,7 @@ class Swarm:
                 self.scaled.append((command.name, command.replicas))
                 self.put(command.name, wanted=command.replicas, running=command.replicas)
                 self.plan.on_scaled(command.name, command.replicas, self.now)
-        return [command.text for command in commands if isinstance(command, TellOperator)]
+        return [command.text for command in commands if isinstance(command, LogMessage)]
 
 
 def test_waiting_calls_start_replicas_with_a_message_for_growth_and_for_shrinking() -> None:

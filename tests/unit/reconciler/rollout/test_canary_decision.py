@@ -22,7 +22,7 @@ def heard(
         name: FunctionStatus(calls=calls, faults=errors)
         for name, (calls, errors) in {"add--next": new, "add": old}.items()
     }
-    return list(canaries.hear({"add--next": label}, status, now))
+    return list(canaries.evaluate({"add--next": label}, status, now))
 
 
 @pytest.mark.parametrize(
@@ -103,21 +103,21 @@ def test_another_version_is_judged_anew_and_a_new_router_counts_from_0() -> None
     assert heard(canaries, (45, 1), (0, 0), label="b") == []
     (command,) = heard(canaries, (56, 1), (0, 0), label="b")
     assert command == ReleaseCanary("add", "0 of 50 calls failed")
-    assert canaries.hear({}, {}, 0.0) == []
+    assert canaries.evaluate({}, {}, 0.0) == []
     assert not canaries.is_trying
 
 
 def test_a_regression_is_reported() -> None:
     one = Regression()
-    one.hear("1", 0, 0)
-    one.hear("1", 100, 1)
+    one.update("1", 0, 0)
+    one.update("1", 100, 1)
     assert one.problem == ""
-    one.hear("2", 100, 1)
-    one.hear("2", 110, 3)
+    one.update("2", 100, 1)
+    one.update("2", 110, 3)
     assert one.problem == ""
-    one.hear("2", 110, 5)
+    one.update("2", 110, 5)
     assert one.problem == "its new version fails more often: 4 of 10 calls, 1 of 100 before"
-    one.hear("3", 110, 5)
+    one.update("3", 110, 5)
     assert one.problem == ""
 
 
@@ -141,14 +141,16 @@ def test_a_version_is_worse_if_it_certainly_fails_more_than_twice_as_often(
     before: Counts, now: Counts, is_worse: bool
 ) -> None:
     one = Regression()
-    one.hear("1", 0, 0)
-    one.hear("1", *before)
-    one.hear("2", *before)
-    one.hear("2", before[0] + now[0], before[1] + now[1])
+    one.update("1", 0, 0)
+    one.update("1", *before)
+    one.update("2", *before)
+    one.update("2", before[0] + now[0], before[1] + now[1])
     assert bool(one.problem) is is_worse
 
 
 def test_a_canary_in_a_crash_loop_is_withdrawn_without_any_call() -> None:
     loop = CrashLoop(crashes=3, how="exited with status 1", uptime_s=5)
-    decided = Canaries().hear({"add--next": "a"}, {"add--next": FunctionStatus(crash_loop=loop)}, 0)
+    decided = Canaries().evaluate(
+        {"add--next": "a"}, {"add--next": FunctionStatus(crash_loop=loop)}, 0
+    )
     assert decided == [WithdrawCanary("add", f"crash loop: {loop}")]

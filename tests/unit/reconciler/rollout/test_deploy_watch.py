@@ -53,12 +53,12 @@ class History:
 def test_a_reconciler_that_has_just_started_rolls_a_crash_loop_back_once() -> None:
     history, watch = History(), DeployWatch()
     at = history.deploy("bad")
-    assert watch.hear(history.seen(), HEALTHY, at + 1) is None
-    assert watch.hear(history.seen(), LOOPING, at + 20) == RevertDeploy("add", 2, REASON)
-    assert watch.hear(history.seen(), LOOPING, at + 21) is None
+    assert watch.observe(history.seen(), HEALTHY, at + 1) is None
+    assert watch.observe(history.seen(), LOOPING, at + 20) == RevertDeploy("add", 2, REASON)
+    assert watch.observe(history.seen(), LOOPING, at + 21) is None
     watch.retry(at + 30)
-    assert watch.hear(history.seen(), LOOPING, at + 29) is None
-    assert watch.hear(history.seen(), LOOPING, at + 30) is not None
+    assert watch.observe(history.seen(), LOOPING, at + 29) is None
+    assert watch.observe(history.seen(), LOOPING, at + 30) is not None
 
 
 @pytest.mark.parametrize(
@@ -80,16 +80,16 @@ def test_other_crash_loops_stay(
 ) -> None:
     history = History()
     at = history.deploy("bad", **fields)
-    assert DeployWatch().hear(history.seen(**state), LOOPING, at + after_s) is None
+    assert DeployWatch().observe(history.seen(**state), LOOPING, at + after_s) is None
 
 
 def test_the_period_begins_at_the_end_of_a_slow_rollout() -> None:
     history, watch = History(), DeployWatch()
-    watch.hear(history.seen(), HEALTHY, 0.0)
+    watch.observe(history.seen(), HEALTHY, 0.0)
     at = history.deploy("bad")
     for after_s in (400, 600):
-        watch.hear(history.seen(updating=True), HEALTHY, at + after_s)
-    assert watch.hear(history.seen(), LOOPING, at + 599 + WATCH_S) is not None
+        watch.observe(history.seen(updating=True), HEALTHY, at + after_s)
+    assert watch.observe(history.seen(), LOOPING, at + 599 + WATCH_S) is not None
 
 
 def test_a_failed_deploy_does_not_reopen_the_period_of_the_version_before() -> None:
@@ -98,18 +98,20 @@ def test_a_failed_deploy_does_not_reopen_the_period_of_the_version_before() -> N
     proven = history.seen()
     history.deploy("refused")
     for seen in (proven, history.seen(updating=True), replace(proven, updating=True)):
-        watch.hear(seen, HEALTHY, later)
-    assert watch.hear(proven, LOOPING, later + 20) is None
+        watch.observe(seen, HEALTHY, later)
+    assert watch.observe(proven, LOOPING, later + 20) is None
 
 
 def test_a_handler_that_stops_loading_gets_time_to_recover() -> None:
     history, watch = History(), DeployWatch()
     at, seen = history.deploy("bad"), history.seen()
-    assert watch.hear(seen, FAILING, at + 1) is None
-    assert watch.hear(seen, HEALTHY, at + 7) is None
-    assert watch.hear(seen, FAILING, at + WATCH_S - 1) is None
+    assert watch.observe(seen, FAILING, at + 1) is None
+    assert watch.observe(seen, HEALTHY, at + 7) is None
+    assert watch.observe(seen, FAILING, at + WATCH_S - 1) is None
     reason = "its handler can't be loaded: OSError: no database"
-    assert watch.hear(seen, FAILING, at + WATCH_S + LOAD_GRACE_S) == RevertDeploy("add", 2, reason)
+    assert watch.observe(seen, FAILING, at + WATCH_S + LOAD_GRACE_S) == RevertDeploy(
+        "add", 2, reason
+    )
 
 
 def test_an_abandoned_version_is_no_target() -> None:
@@ -124,7 +126,7 @@ def test_a_rollback_that_crash_loops_brings_back_the_version_that_it_gave_up() -
     history = History()
     history.deploy("newer")
     at = history.deploy("good", back_to=1)
-    assert DeployWatch().hear(history.seen(), LOOPING, at + 20) == RevertDeploy("add", 3, REASON)
+    assert DeployWatch().observe(history.seen(), LOOPING, at + 20) == RevertDeploy("add", 3, REASON)
     assert revert_target("add", history.versions, at + 20).number == 2
 
 
