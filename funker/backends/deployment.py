@@ -200,7 +200,7 @@ def with_replicas(spec: S, current_replicas: int | None) -> S:
     return spec.changed(replicas=max(1, spec.scale.clamp(replicas)))
 
 
-def old_version_note(name: str, versions_of: Callable[[str], Sequence[Version]]) -> str:
+def old_version_hint(name: str, versions_of: Callable[[str], Sequence[Version]]) -> str:
     """Return the hint for a failed deploy, which tells the user that the old version remains."""
     with contextlib.suppress(BackendError):
         if not versions_of(name):  # only versions that worked are stored
@@ -216,11 +216,11 @@ def old_version_serves(name: str, versions: VersionStore) -> Iterator[None]:
     except Overtaken:
         raise
     except BackendError as error:
-        error.add_hint(old_version_note(name, versions.of))
+        error.add_hint(old_version_hint(name, versions.of))
         raise
 
 
-def retry_note(name: str) -> str:
+def retry_hint(name: str) -> str:
     """Return the hint for a new function whose handler fails to load."""
     return f"It stays deployed and keeps retrying; `funker rm {name}` removes it."
 
@@ -274,7 +274,7 @@ def _undo(
         return "Nothing was changed."
     has_traceback = isinstance(error, DeployFailed) and error.traceback
     if written.outcome == "created" and has_traceback and not is_canary:
-        return retry_note(name)
+        return retry_hint(name)
     try:
         if not rollout.put_back():
             return ""
@@ -282,4 +282,4 @@ def _undo(
         return f"{name} couldn't be restored ({failure.message}): see `funker versions {name}`."
     if written.outcome != "updated":
         return f"{name} was removed again."
-    return old_version_note(name, versions.of)
+    return old_version_hint(name, versions.of)

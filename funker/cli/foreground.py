@@ -79,7 +79,7 @@ class Foreground:
 
         Raises `SourceError`, `BuildError` or `BackendError`. The previous version keeps running.
         """
-        from funker.backends.deployment import retry_note
+        from funker.backends.deployment import retry_hint
         from funker.backends.errors import DeployFailed
         from funker.deploy.pipeline import deploy_function
 
@@ -89,7 +89,7 @@ class Foreground:
                 # Disable automatic rollback: the running version must match the source.
                 deployment = deploy_function(self._config.changed(watch=0), source, self.backend)
             except DeployFailed as error:  # no retry hint: the function is removed on exit
-                error.hint = error.hint.removesuffix(retry_note(self.name)).rstrip()
+                error.hint = error.hint.removesuffix(retry_hint(self.name)).rstrip()
                 raise
             if deployment.restarted:
                 self._wait_for_the_end_of(old_replicas)

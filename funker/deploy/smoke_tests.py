@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from funker.backends.base import Backend
-from funker.backends.deployment import old_version_note
+from funker.backends.deployment import old_version_hint
 from funker.backends.errors import DeployFailed
 from funker.client.call_encoding import decode_value
 from funker.client.transport.base import invoke
@@ -34,7 +34,7 @@ def check(
 
     Raises `DeployFailed` for the first call that fails or returns an unexpected result.
     """
-    hint = old_version_note(function, backend.versions) if function in backend.deployed() else ""
+    hint = old_version_hint(function, backend.versions) if function in backend.deployed() else ""
     parsed = [(text, *_parsed(text, read)) for text in calls]
     with backend.transport(served_as) as transport:
         for text, body, expected in parsed:

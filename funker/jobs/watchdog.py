@@ -124,7 +124,7 @@ class StoppedWork:
 
         def find(store: Store) -> tuple[list[Due], list[Fact]]:
             now = time.time()
-            store.write_note("looked", str(round(now)))  # only a write detects a full disk
+            store.set_metadata("looked", str(round(now)))  # only a write detects a full disk
             return store.due(now, limit=MAX_CALLS, busy=runner.busy), triggers.missed(store, now)
 
         while True:

@@ -59,10 +59,10 @@ class SilenceTimeout:
 
     seconds = SILENCE_S
 
-    def note_silence(self) -> None:
+    def record_timeout(self) -> None:
         self.seconds = min(2 * self.seconds, LONGEST_SILENCE_S)
 
-    def note_pong(self) -> None:
+    def record_pong(self) -> None:
         self.seconds = max(_FADING * self.seconds, SILENCE_S)
 
 
@@ -99,7 +99,7 @@ class RouterPresence:
 
     def gave_up(self) -> None:
         """Record that the replica dropped the connection because the router `is_silent`."""
-        self._silence_timeout.note_silence()
+        self._silence_timeout.record_timeout()
         self.is_up = False
 
     @property
@@ -121,12 +121,12 @@ class RouterPresence:
     def record_activity(self, now: float) -> None:
         self._last_seen = now
 
-    def note_pong(self, pong: Pong, now: float) -> bool:
+    def record_pong(self, pong: Pong, now: float) -> bool:
         """Record a PONG. Return whether READY must be sent again.
 
         That is the case if the router has restarted, or no longer has the replica registered.
         """
-        self._silence_timeout.note_pong()
+        self._silence_timeout.record_pong()
         if epoch_changed := self._epoch not in ("", pong.epoch):
             self.has_ready = True
             self._asked_until = now + ASKED_S

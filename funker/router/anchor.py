@@ -20,7 +20,7 @@ from funker.protocol.key_files import RouterKeys, client_keys
 from funker.protocol.messages import Query, Reply, decode, encode
 from funker.router.auth import PUBLIC_DOMAIN, Authenticator
 from funker.router.failover.dispatch_log_file import written
-from funker.router.failover.dispatch_log_remote import CLOCK, HANDOUTS
+from funker.router.failover.dispatch_log_remote import CLOCK, DISPATCH_LOG_QUERY
 from funker.router.sockets import Listener
 from funker.util import process_log
 
@@ -50,7 +50,7 @@ def serve(endpoint: str, directory: Path, keys: RouterKeys | None) -> None:
 
 
 def _handle_query(message: object, directory: Path) -> Reply:
-    if not isinstance(message, Query) or message.what != HANDOUTS:
+    if not isinstance(message, Query) or message.what != DISPATCH_LOG_QUERY:
         raise ProtocolError("an anchor only accepts queries for dispatch logs")
     clock = CLOCK.pack(time.monotonic())  # must be read before the log
     entries = written(directory, message.id)

@@ -49,8 +49,8 @@ from funker.router.core.events import (
     CountCalls,
     Event,
     LogCall,
+    LogDispatch,
     LogOutput,
-    NoteHandout,
     Received,
     Send,
     Tick,
@@ -67,8 +67,8 @@ from funker.router.core.stats.call_log import CallLog
 from funker.router.core.stats.health_reports import ReportedFacts
 from funker.router.core.stats.outbox import SETTLE_S
 from funker.router.failover import catalogue_cache
-from funker.router.failover.dispatch_log_file import HandoutRing
-from funker.router.failover.dispatch_log_remote import RemoteHandouts
+from funker.router.failover.dispatch_log_file import DispatchLogFile
+from funker.router.failover.dispatch_log_remote import RemoteLogFetcher
 from funker.router.settings import RouterSettings, settings
 from funker.router.sockets import Listener
 from funker.util import malloc_trim, process_log
@@ -110,7 +110,7 @@ class RouterServer:
         self._gateway_at: float | None = None
         self._facts = ReportedFacts()
         # Pending dispatch log entries and messages, and when the first of them was decided.
-        self._notes: list[NoteHandout] = []
+        self._pending_dispatches: list[LogDispatch] = []
         self._outbox: list[Send] = []
         self._decided_at = self._started_at
         self._stopping = False
@@ -147,11 +147,11 @@ class RouterServer:
             now=self._started_at,
             access=access,
             limits=settings.limits,
-            handouts=self._ring or Unrecorded(),
+            dispatch_log=self._ring or Unrecorded(),
         )
         self._log = CallLog(first=self._core.stamp)
         self._settle_at = self._started_at
-        self._directory = Path(settings.handouts) if settings.handouts else None
+        self._directory = Path(settings.dispatch_log_dir) if settings.dispatch_log_dir else None
         if self._directory and (body := catalogue_cache.kept(self._directory)) is not None:
             with contextlib.suppress(ProtocolError):  # written by an incompatible release
                 self._on_catalogue(self._reports.recall(body), self._started_at)
@@ -194,7 +194,7 @@ class RouterServer:
             self._log.end_minute(time.time())
             for outbox in self._log.handovers.values():
                 for peer, query, _ in outbox.pop_ready(now):
-                    self._public.send(peer, encode(self._handed_over(query)))
+                    self._public.send(peer, encode(self._outbox_reply(query)))
         if self._core.is_demanding:
             self._send_demand(time.monotonic())
 
@@ -270,7 +270,7 @@ class RouterServer:
                     if not self._core.access.may_serve(peer, JOBS):
                         raise Unauthorized(f"only the job service may query {what}")
                     if not self._log.handovers[what].ask(peer, query, now):
-                        self._public.send(peer, encode(self._handed_over(query)))
+                        self._public.send(peer, encode(self._outbox_reply(query)))
                     return
                 case (Query() | Snapshot()) as request:
                     self._public.send(peer, encode(self._reply(peer, request, self._public)))
@@ -300,8 +300,8 @@ class RouterServer:
             # Most frequent action first, because this loop runs for every message.
             if type(action) is Send:
                 self._outbox.append(action)
-            elif type(action) is NoteHandout:
-                self._notes.append(action)
+            elif type(action) is LogDispatch:
+                self._pending_dispatches.append(action)
             elif type(action) is LogCall:
                 record, header, downstream_ms, sample = action
                 self._log.add(
@@ -322,14 +322,14 @@ class RouterServer:
         The clock is checked after the log is written. If this router was suspended before that, the
         next router may have read an incomplete log, so the calls must no longer be sent.
         """
-        while self._outbox or self._notes:
+        while self._outbox or self._pending_dispatches:
             outbox = self._outbox
             self._outbox = []
-            dispatches = self._notes
-            self._notes = []
+            dispatches = self._pending_dispatches
+            self._pending_dispatches = []
             if self._ring is not None:
                 for id, peer, completed in dispatches:
-                    self._ring.note(id, peer, self._core.stamp, completed=completed)
+                    self._ring.append(id, peer, self._core.stamp, completed=completed)
             late = time.monotonic() > self._decided_at + LATE_S
             failures = [
                 Unreachable(peer, call)
@@ -446,7 +446,7 @@ class RouterServer:
                 supported = ", ".join(sorted({*names, "status", *self._log.handovers}))
                 raise ProtocolError(f"QUERY: what is {what!r}, not one of {supported}")
 
-    def _handed_over(self, query: Query) -> Reply:
+    def _outbox_reply(self, query: Query) -> Reply:
         body, last = self._log.handovers[query.what].next_batch(at_once=not query.wait_ms)
         reply = _json_reply(query.number, {"epoch": self.epoch, **body})
         return reply.replace(version=last)
@@ -489,15 +489,15 @@ def _own_keys(keys: RouterKeys) -> list[Key]:
     ]
 
 
-def _open_ring(settings: RouterSettings, epoch: str) -> HandoutRing | None:
-    if not settings.handouts:
+def _open_ring(settings: RouterSettings, epoch: str) -> DispatchLogFile | None:
+    if not settings.dispatch_log_dir:
         return None
-    remote = RemoteHandouts(settings.anchors, settings.keys) if settings.anchors else None
+    remote = RemoteLogFetcher(settings.anchors, settings.keys) if settings.anchors else None
     try:
-        return HandoutRing(Path(settings.handouts), epoch, remote)
+        return DispatchLogFile(Path(settings.dispatch_log_dir), epoch, remote)
     except OSError as error:
         # Serve anyway. If this router dies, calls that never ran may be reported as lost.
-        log.error("can't create the dispatch log in %s: %s", settings.handouts, error)
+        log.error("can't create the dispatch log in %s: %s", settings.dispatch_log_dir, error)
         return None
 
 
@@ -529,7 +529,7 @@ def main() -> None:
             from funker.router.failover import standby  # lazy: a single router starts faster
 
             others = standby.OtherRouters(config.keys, standby.all_routers)
-            if not standby.stand_by(others, config.handouts, stop_requested.is_set):
+            if not standby.stand_by(others, config.dispatch_log_dir, stop_requested.is_set):
                 return
         server = RouterServer(config)
     except (FunkerError, zmq.ZMQError) as error:

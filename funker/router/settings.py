@@ -40,7 +40,7 @@ class RouterSettings(NamedTuple):
     control: str
     keys: RouterKeys | None = None
     limits: Limits = Limits()
-    handouts: str = ""
+    dispatch_log_dir: str = ""
     anchors: str = ""
     routers: int = 1
 
@@ -59,7 +59,7 @@ def settings(environ: Mapping[str, str]) -> RouterSettings:
             queued_bytes=_number(environ, "FUNKER_QUEUE_BYTES", defaults.queued_bytes),
             body=_number(environ, "FUNKER_MAX_BODY", defaults.body),
         ),
-        handouts=environ.get("FUNKER_HANDOUTS") or "",
+        dispatch_log_dir=environ.get("FUNKER_HANDOUTS") or "",
         anchors=_host_and_port(environ, "FUNKER_ANCHORS"),
         routers=_number(environ, "FUNKER_ROUTERS", 1),
     )

@@ -90,7 +90,7 @@ class PlatformFunctionSession:
                 return [CancelHandler(id)]
             case Ping(number=number):
                 return [self._identity.pong(number, "idle" if self._free() else "busy")]
-            case Pong() if self._router.note_pong(message, now):
+            case Pong() if self._router.record_pong(message, now):
                 return self._announce()
             case _:
                 pass

@@ -92,7 +92,7 @@ def _of_class(node: ast.ClassDef, types: Types) -> Schema:
                 annotation
             ):
                 fields[name] = of_annotation(ast.unparse(annotation), types)
-                fields[name] |= _of_note(value) if isinstance(value, ast.Call) else {}
+                fields[name] |= _of_metadata(value) if isinstance(value, ast.Call) else {}
                 is_optional = "NotRequired" in ast.unparse(annotation) or node.keywords
                 required += [] if is_optional or _has_default(value) else [name]
     return {"type": "object", "properties": fields, "required": required} if fields else {}
@@ -130,7 +130,7 @@ def _of_generic(name: str, items: Sequence[ast.expr], types: Types) -> Schema:
         return _any_of([*inner, _NULL] if name == "Optional" else inner)
     if name in ("Annotated", "Required", "NotRequired"):
         return inner[0] | {
-            key: value for metadata in items[1:] for key, value in _of_note(metadata).items()
+            key: value for metadata in items[1:] for key, value in _of_metadata(metadata).items()
         }
     is_homogeneous = len(items) == 1 or ast.unparse(items[1]) == "..."
     if schema.get("type") == "array":  # some LLM providers reject an array without `items`
@@ -140,7 +140,7 @@ def _of_generic(name: str, items: Sequence[ast.expr], types: Types) -> Schema:
     return schema
 
 
-def _of_note(metadata: ast.expr | None) -> Schema:
+def _of_metadata(metadata: ast.expr | None) -> Schema:
     """Return the schema keywords for field metadata: a description string or a `Field(ge=1)`."""
     if isinstance(metadata, ast.Constant) and isinstance(metadata.value, str):
         return {"description": metadata.value}

@@ -34,7 +34,7 @@ from funker.reconciler.planner import Planner
 from funker.router.core import events
 from funker.router.core.functions.catalogue import Catalogue, Reports
 from funker.router.core.router import Router
-from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT, Handout
+from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_DISPATCHED, Dispatch
 from funker.router.core.state.liveness import LATE_S
 from funker.router.core.state.open_calls import Phase
 from funker.spec import CallPolicy, ScalePolicy
@@ -146,9 +146,9 @@ class SimulatedHandouts:
 
     def __init__(self, world: World) -> None:
         self.world = world
-        self.notes: dict[str, dict[str, Handout]] = {}
+        self.notes: dict[str, dict[str, Dispatch]] = {}
         self._elsewhere: set[str] = set()
-        self._copies: dict[str, tuple[float, dict[str, Handout]]] = {}
+        self._copies: dict[str, tuple[float, dict[str, Dispatch]]] = {}
 
     def lose(self) -> None:
         """Lose the node of all routers so far."""
@@ -162,28 +162,28 @@ class SimulatedHandouts:
         """Return the replicas that got the call."""
         return {notes[id].peer for notes in self.notes.values() if id in notes}
 
-    def find(self, routers: Mapping[str, int], id: str, after: float) -> Handout | None:
+    def find(self, routers: Mapping[str, int], id: str, after: float) -> Dispatch | None:
         found = [self._find(epoch, id, after) for epoch in routers]
         if GIVEN_UP in found:
             return GIVEN_UP
         known = [given for given in found if given is not None]
         if len(known) < len(found):
             return None
-        latest = max(known, key=lambda given: given.at, default=NOT_HANDED_OUT)
-        return latest if latest.peer else NOT_HANDED_OUT
+        latest = max(known, key=lambda given: given.at, default=NOT_DISPATCHED)
+        return latest if latest.peer else NOT_DISPATCHED
 
     def is_completed(self, id: str) -> bool:
         here = [notes for epoch, notes in self.notes.items() if epoch not in self._elsewhere]
         return any(notes[id].completed for notes in here if id in notes)
 
-    def _find(self, epoch: str, id: str, after: float) -> Handout | None:
+    def _find(self, epoch: str, id: str, after: float) -> Dispatch | None:
         notes = self.notes.get(epoch)
         if epoch in self._elsewhere and notes is not None:
             copied_at, notes = self._copies.get(epoch, (float("-inf"), {}))
             if copied_at < after:
                 self.world.after(self.world.some(0.01, 1), lambda: self._copy(epoch))
                 return None
-        return None if notes is None else notes.get(id, NOT_HANDED_OUT)
+        return None if notes is None else notes.get(id, NOT_DISPATCHED)
 
     def _copy(self, epoch: str) -> None:
         if epoch in self.notes:
@@ -343,12 +343,12 @@ class SimulatedRouter:
     def __init__(self, world: World) -> None:
         self.world = world
         self.epoch = f"{next(world.epochs):032x}"
-        self.machine = Router(epoch=self.epoch, now=world.now, handouts=world.handouts)
+        self.machine = Router(epoch=self.epoch, now=world.now, dispatch_log=world.handouts)
         self._noted = world.handouts.notes[self.epoch] = {}
         self.alive = True
         self.wires: dict[bytes, Wire] = {}
         # What to note and send, and the attempts that would come too early.
-        self._notes: list[events.NoteHandout] = []
+        self._notes: list[events.LogDispatch] = []
         self._outbox: list[events.Send] = []
         self._decided_at = world.now
         self._not_before: dict[str, float] = {}
@@ -431,7 +431,7 @@ class SimulatedRouter:
         for action in actions:
             if isinstance(action, events.Send):
                 self._outbox.append(action)
-            elif isinstance(action, events.NoteHandout):
+            elif isinstance(action, events.LogDispatch):
                 self._notes.append(action)
 
     def _pause(self) -> None:
@@ -445,7 +445,7 @@ class SimulatedRouter:
             return
         outbox, self._outbox = self._outbox, []
         for note in self._notes:
-            given = Handout(note.peer, self.world.now, note.completed)
+            given = Dispatch(note.peer, self.world.now, note.completed)
             self._noted[note.id] = GIVEN_UP if note.peer == GIVEN_UP.peer else given
         self._notes = []
         late = self.world.now > self._decided_at + LATE_S

@@ -180,7 +180,7 @@ class StateDirectory:
         return f"ipc://{self.sockets}/router"
 
     @property
-    def handouts(self) -> Path:
+    def dispatch_log(self) -> Path:
         """The dispatch log, in which a router records in-flight calls for its successor."""
         return self.root / "handouts"
 

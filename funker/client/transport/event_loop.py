@@ -34,8 +34,8 @@ from funker.client.transport.router_session import (
     CancelAsked,
     Event,
     Left,
-    Noted,
     Reported,
+    RouterRecorded,
     Settled,
     Submitted,
 )
@@ -172,7 +172,7 @@ class LoopTransport:
         successor can recover them.
         """
         for epoch in routers:
-            self._on(Noted(epoch))
+            self._on(RouterRecorded(epoch))
 
     def leave(self, id: str) -> bool:
         """Detach from a call with `keep_ms`, so that another process can take it over.

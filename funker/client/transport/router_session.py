@@ -145,7 +145,7 @@ class Settled(NamedTuple):
     id: str
 
 
-class Noted(NamedTuple):
+class RouterRecorded(NamedTuple):
     """The caller has stored that this router may have any of its open calls with `keep_ms`.
 
     The caller's successor needs that record to recover the calls.
@@ -176,7 +176,7 @@ class Asked(NamedTuple):
 
 
 Event = (
-    Submitted | BodyRead | ResultRead | Settled | Noted | Left | Asked | MessageReceived
+    Submitted | BodyRead | ResultRead | Settled | RouterRecorded | Left | Asked | MessageReceived
     | ConnectionChange | Unsendable | CancelAsked | Reported | Tick
 )  # fmt: skip
 
@@ -307,7 +307,7 @@ class RouterSession:
         # Finished calls with `keep_ms` whose outcomes the caller hasn't settled yet.
         self._unsettled: set[str] = set()
         # The epoch from the last `RouterRecorded`.
-        self._noted = ""
+        self._recorded_epoch = ""
         # A heap of (time, call ID) timeout checks. An entry that isn't the call's `check_at` is
         # stale.
         self._checks: list[tuple[float, str]] = []
@@ -397,8 +397,8 @@ class RouterSession:
             case Settled(id):
                 self._unsettled.discard(id)
                 self._acknowledge(id, now)
-            case Noted(epoch) if epoch != self._noted:
-                self._noted = epoch
+            case RouterRecorded(epoch) if epoch != self._recorded_epoch:
+                self._recorded_epoch = epoch
                 if self._attached:
                     self._resend_at = max(now, self._elsewhere_at)
                     self._resend_below = self._last_ping + 1
@@ -596,7 +596,7 @@ class RouterSession:
             # Only the first chunk names the replica.
             pending.accepted_by = part.replica or pending.accepted_by
             if not was_streaming:
-                self._note_progress(pending, now)
+                self._on_stream_started(pending, now)
             self._actions.append(Deliver(part.replace(at=offset, body=new_bytes)))
             if pending.inflow.seen >= pending.room:  # let the replica discard the delivered chunks
                 self._ask_for_more(pending)
@@ -605,13 +605,13 @@ class RouterSession:
         if pending.body is None:
             return
         if not pending.is_under_way:
-            self._note_progress(pending, now)
+            self._on_stream_started(pending, now)
         if pending.body.more(more.seen, more.room):
             self._actions.append(AdmitBody(more.id, more.room))
         if more.again:
             self._actions += map(SendToRouter, pending.body.again())
 
-    def _note_progress(self, pending: _PendingCall, now: float) -> None:
+    def _on_stream_started(self, pending: _PendingCall, now: float) -> None:
         """Lift a call's deadline once its stream has started, unless the deadline is `firm`."""
         pending.missing_since = None
         if pending.call.firm:
@@ -681,7 +681,7 @@ class RouterSession:
         self._pong_at = now
         if pong.number < self._first_ping:
             return  # from an earlier connection
-        self._silence_timeout.note_pong()
+        self._silence_timeout.record_pong()
         self._supports_streaming = pong.parts
         moved = pong.epoch != self._epoch
         if moved:
@@ -741,7 +741,7 @@ class RouterSession:
         self._actions.append(SendToRouter(Ping(number=self._last_ping, echo=echo)))
 
     def _send_call(self, pending: _PendingCall, now: float) -> None:
-        if pending.call.keep_ms and self._noted != self._epoch:
+        if pending.call.keep_ms and self._recorded_epoch != self._epoch:
             return  # sent after `RouterRecorded`
         if pending.is_under_way and not self._supports_streaming:
             message = f"{self._router} is an earlier release, which can't stream results"
@@ -818,7 +818,7 @@ class RouterSession:
         if now >= self._resend_at:
             self._resend(now)
         if now >= self._last_seen_at + self._silence_timeout.seconds:
-            self._silence_timeout.note_silence()
+            self._silence_timeout.record_timeout()
             self._detach(self._last_seen_at)
             self._last_seen_at = now
             self._actions.append(Reconnect())

@@ -186,7 +186,7 @@ class Lease:
                 transport.abort()
             self.connection = None
 
-    def note(self, record: Receipt) -> None:
+    def record_request(self, record: Receipt) -> None:
         """Count a request, or keep its record if it failed, waited, or is the slowest so far."""
         is_notable = record.code or record.status >= 500 or record.took_ms > self._slowest_ms
         if (is_notable or record.waited_ms >= DELAYED_MS) and len(self._served.receipts) < RECEIPTS:

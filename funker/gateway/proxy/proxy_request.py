@@ -386,7 +386,9 @@ class Exchange(RequestHandler):
             if self._trace is not None and (self._status or code == CANCELLED):
                 self._trace.end(self._status, took_ms, code, message)
             request_id = self._request.label
-            lease.note(Receipt(request_id, self._status, took_ms, code, message, *sizes, waited_ms))
+            lease.record_request(
+                Receipt(request_id, self._status, took_ms, code, message, *sizes, waited_ms)
+            )
             upstream.unused_since = now
             is_clean = self._is_sent and self._framing.is_begun and not code
             if (

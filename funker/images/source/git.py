@@ -118,7 +118,7 @@ def _fetch(address: Git, cache: RepositoryCache, cached: Copy | None) -> Copy:
     elif (cache.path(commit) / ".gitmodules").exists():
         announce(f"warning: the submodules of {address.repository} are not fetched")
     newest = Copy(commit, time.time())
-    cache.note(newest, repository=address.repository, ref=address.ref)
+    cache.record(newest, repository=address.repository, ref=address.ref)
     return newest
 
 

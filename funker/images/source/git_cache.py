@@ -73,7 +73,7 @@ class RepositoryCache:
             return None
         return copy if COMMIT.fullmatch(copy.commit) and self.path(copy.commit).is_dir() else None
 
-    def note(self, copy: Copy, *, repository: str, ref: str) -> None:
+    def record(self, copy: Copy, *, repository: str, ref: str) -> None:
         """Record the newest checkout. `repository` and `ref` are stored only as information."""
         text = json.dumps({"repository": repository, "ref": ref, **copy._asdict()})
         temporary = self.directory / "current.json.new"

@@ -92,7 +92,7 @@ class Progress(OfHandler):
     text: str = Field(default="", max_length=200)
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:  # noqa: ARG002
-        store.note_progress(job.id, json.dumps(self.model_dump(exclude={"id"})))
+        store.record_progress(job.id, json.dumps(self.model_dump(exclude={"id"})))
         return {}
 
 

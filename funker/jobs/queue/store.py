@@ -217,13 +217,13 @@ class Store(Database):
         """
         with self.transaction():
             for name, value in (notes or {}).items():
-                self.write_note(name, value)
+                self.set_metadata(name, value)
             return [self._add(job, now) for job in new]
 
-    def write_note(self, name: str, value: str) -> None:
+    def set_metadata(self, name: str, value: str) -> None:
         self.upsert(notes, [{"name": name, "value": value}])
 
-    def read_note(self, name: str) -> str | None:
+    def get_metadata(self, name: str) -> str | None:
         with self.transaction() as connection:
             query = sa.select(notes.c.value).where(notes.c.name == name)
             value: str | None = connection.execute(query).scalar()
@@ -430,7 +430,7 @@ class Store(Database):
             paused = jobs.update().where(_c.id == id, IS_LATER, _c.is_paused)
             connection.execute(paused.values(due_at=now, awaits=""))
 
-    def note_progress(self, id: str, progress: str) -> None:
+    def record_progress(self, id: str, progress: str) -> None:
         with self.transaction() as connection:
             connection.execute(jobs.update().where(_c.id == id).values(progress=progress))
 

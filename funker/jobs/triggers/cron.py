@@ -62,13 +62,13 @@ def add_runs(store: Store, functions: Mapping[str, Triggers], now: float) -> Nex
         stored_schedule, last = _last_run(store, name)
         if stored_schedule != triggers.schedule:  # a new schedule starts now
             last = math.floor(now)
-            store.write_note(note_name(name), json.dumps([triggers.schedule, last]))
+            store.set_metadata(metadata_key(name), json.dumps([triggers.schedule, last]))
         previous_job = store.duplicate_of(_run(name, last))
         is_running = previous_job is not None and previous_job.state not in FINAL
         if ticks := due_runs(triggers, last=last, now=now, is_running=is_running):
             last = ticks[-1]
             jobs = [_run(name, tick) for tick in ticks]
-            store.add(jobs, now, notes={note_name(name): json.dumps([triggers.schedule, last])})
+            store.add(jobs, now, notes={metadata_key(name): json.dumps([triggers.schedule, last])})
         next_tick = Schedule(triggers.schedule).after(last) or math.inf
         is_blocked = next_tick <= now and not triggers.overlap
         if is_blocked and (blocker := store.duplicate_of(_run(name, last))):
@@ -122,11 +122,11 @@ def describe_schedules(
 
 def _last_run(store: Store, name: str) -> tuple[str, int]:
     """Return a function's stored schedule, and the time of its last run."""
-    schedule, last = json.loads(store.read_note(note_name(name)) or '["", 0]')
+    schedule, last = json.loads(store.get_metadata(metadata_key(name)) or '["", 0]')
     return schedule, last
 
 
-def note_name(name: str) -> str:
+def metadata_key(name: str) -> str:
     return f"schedule:{name}"
 
 

@@ -25,8 +25,8 @@ from funker.jobs.triggers.cron import (
     NextCheck,
     add_runs,
     describe_schedules,
+    metadata_key,
     missed_runs,
-    note_name,
 )
 from funker.jobs.triggers.events import read_event, subscribers
 from funker.names.environments import Environment, Environments
@@ -206,7 +206,7 @@ class TriggeredJobs:
         self._runner.stopped = {name for name in functions if is_stopped(status.functions[name])}
         if functions != self._functions:
             removed = [
-                note_name(name)
+                metadata_key(name)
                 for name, triggers in self._functions.items()
                 if triggers.schedule and not functions.get(name, Triggers()).schedule
             ]

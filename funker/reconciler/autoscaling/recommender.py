@@ -213,7 +213,7 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
         cause = "idle"
         reason = "it has none until the next call"
     highest = history.highest(target, now)
-    _note_failure(stats, history, now)
+    _update_backoff(stats, history, now)
     if (stats.failing or history.resting or history.trying) and target:
         desired, reason = _held_back(stats, policy, history)
         cause = "failing"
@@ -299,7 +299,7 @@ def _held_back(stats: Stats, policy: ScalePolicy, history: ScaleHistory) -> tupl
     return min(max(1, stats.wanted), max_replicas), "its replicas can't serve"
 
 
-def _note_failure(stats: Stats, history: ScaleHistory, now: float) -> None:
+def _update_backoff(stats: Stats, history: ScaleHistory, now: float) -> None:
     if stats.ready:
         history.resting = history.trying = False
     if history.resting and now >= history.again_at:

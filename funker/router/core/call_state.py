@@ -63,7 +63,7 @@ from funker.protocol.call_ledger import HOLD_S
 from funker.protocol.defaults import LONGEST_STREAM_S
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import Ack, Busy, Call, Cancel, Error
-from funker.router.core.events import Action, LogCall, NoteHandout, Send
+from funker.router.core.events import Action, LogCall, LogDispatch, Send
 from funker.router.core.fast_codec import header
 from funker.router.core.functions.access import UNDECIDED, Access
 from funker.router.core.functions.function_lookup import FunctionLookup
@@ -73,7 +73,7 @@ from funker.router.core.scheduling.deadlocks import Circles
 from funker.router.core.scheduling.load_shedding import hopeless, refusal
 from funker.router.core.scheduling.scheduler import Scheduler
 from funker.router.core.state.deadlines import Deadlines
-from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT
+from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_DISPATCHED
 from funker.router.core.state.liveness import SWEEP_S
 from funker.router.core.state.open_calls import (
     GRACE_S,
@@ -314,7 +314,7 @@ class CallStates:
         if call.replica is not None:
             message = Ack(id=call.id) if is_completed else Cancel(id=call.id)
             self.actions.append(Send(call.replica, message))
-        self.actions.append(NoteHandout(call.id, GIVEN_UP.peer))
+        self.actions.append(LogDispatch(call.id, GIVEN_UP.peer))
         reason = "the caller was unreachable for too long, so the router abandoned the call"
         error = Error(id=call.id, code="replica_lost", message=reason)
         may_run_again = self._replicas.may_run_twice(call.message, call.function)
@@ -353,7 +353,7 @@ class CallStates:
             self.fail_unloadable(pool, now)
         self.hand_out(pool, now)
         if not pool.free and pool.queue:
-            self._scheduler.note_demand(pool)
+            self._scheduler.record_demand(pool)
 
     def hand_out(self, pool: FunctionPool, now: float) -> None:
         if self.is_closed:
@@ -386,7 +386,7 @@ class CallStates:
             )
             forwarded = _forwarded(call, replica, caller_name, self._limits.body, now)
             self.actions += [
-                NoteHandout(call.id, replica.peer),
+                LogDispatch(call.id, replica.peer),
                 Send(replica.peer, forwarded, call.id),
             ]
 
@@ -407,10 +407,13 @@ class CallStates:
 
         If another router may have dispatched the call in the meantime, start recovery instead.
         """
-        self.actions.append(NoteHandout(call.id, NOT_HANDED_OUT.peer))
+        self.actions.append(LogDispatch(call.id, NOT_DISPATCHED.peer))
         resend = call.asked_elsewhere
         call.asked_elsewhere = None
-        if resend is not None and self._recovery.note_of(call.id, resend, now) != NOT_HANDED_OUT:
+        if (
+            resend is not None
+            and self._recovery.find_dispatch(call.id, resend, now) != NOT_DISPATCHED
+        ):
             self._locate(call, resend, now)
             return
         enter(call, Phase.QUEUED)
@@ -522,7 +525,7 @@ class CallStates:
         if call.message.seen:
             return
         if call.message.visit:
-            self._leases.note(call)
+            self._leases.record_start(call)
         call.message = call.message.replace(seen=1)
         if not (call.cancelled or call.message.firm) and call.phase is not Phase.COMPLETED:
             call.deadline = now + LONGEST_STREAM_S
@@ -626,7 +629,7 @@ class CallStates:
         else:
             self.actions.append(Send(call.caller.peer, frames))
         if replica.ready.once:
-            self.actions.append(NoteHandout(call.id, replica.peer, completed=True))
+            self.actions.append(LogDispatch(call.id, replica.peer, completed=True))
         enter(call, Phase.COMPLETED)
         call.error = error
         if call.message.seen and not call.is_patient:
@@ -709,8 +712,8 @@ class CallStates:
         `call` may be new to this router. `resend` is the caller's latest message.
         """
         is_new = call.id not in self._open
-        dispatch = self._recovery.note_of(call.id, resend, now)
-        if dispatch == NOT_HANDED_OUT and call.phase is not Phase.RECOVERING:
+        dispatch = self._recovery.find_dispatch(call.id, resend, now)
+        if dispatch == NOT_DISPATCHED and call.phase is not Phase.RECOVERING:
             if not is_new:
                 return  # the call keeps waiting
             if not resend.accepted_by and resend.body is not None:
@@ -813,7 +816,7 @@ class CallStates:
                 # The previous router may have made the replica discard the call, so read the
                 # dispatch log again.
                 waiting.resent_at = now
-                dispatch = self._recovery.note_of(id, waiting.message, now)
+                dispatch = self._recovery.find_dispatch(id, waiting.message, now)
                 self._continue_from(waiting, self._recovery.locate(waiting, dispatch, now), now)
 
     def _on_held(self, id: str, replica: Replica, now: float) -> None:
@@ -957,7 +960,7 @@ class CallStates:
 
         From then on, a BUSY from the replica no longer proves that the call hasn't run.
         """
-        self.actions += [NoteHandout(id, GIVEN_UP.peer), Send(peer, Ack(id=id))]
+        self.actions += [LogDispatch(id, GIVEN_UP.peer), Send(peer, Ack(id=id))]
 
     def _send_cancel(self, call: OpenCall) -> None:
         assert call.replica is not None

@@ -85,7 +85,7 @@ class LogOutput(NamedTuple):
     text: str
 
 
-class NoteHandout(NamedTuple):
+class LogDispatch(NamedTuple):
     """Write an entry to the dispatch log. Must be carried out before any message is sent."""
 
     id: str
@@ -95,4 +95,4 @@ class NoteHandout(NamedTuple):
     completed: bool = False
 
 
-Action = Send | LogCall | CountCalls | LogOutput | NoteHandout
+Action = Send | LogCall | CountCalls | LogOutput | LogDispatch

@@ -42,7 +42,7 @@ class Leases:
         self._replicas = replicas
         self._begun: OrderedDict[str, _Lease] = OrderedDict()
 
-    def note(self, call: OpenCall) -> None:
+    def record_start(self, call: OpenCall) -> None:
         """Record the start of a lease."""
         if (lease := self._lease_for(call)) is not None:
             self._begun[call.id] = lease

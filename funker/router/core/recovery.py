@@ -20,7 +20,7 @@ from typing import NamedTuple
 from funker.protocol.call_ledger import HOLD_S
 from funker.protocol.messages import Call, Error
 from funker.router.core.functions.function_lookup import FunctionLookup
-from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT, Handout, Handouts
+from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_DISPATCHED, Dispatch, DispatchLog
 from funker.router.core.state.liveness import KEEP_MAX_S, LOST_S
 from funker.router.core.state.open_calls import OpenCall, Phase
 from funker.router.core.state.replicas import Replica, Replicas
@@ -70,20 +70,20 @@ class Recovery:
         calls: Mapping[str, OpenCall],
         lookup: FunctionLookup,
         replicas: Replicas,
-        handouts: Handouts,
+        dispatch_log: DispatchLog,
         epoch: str,
         now: float,
     ) -> None:
         self._calls = calls
         self._lookup = lookup
         self._replicas = replicas
-        self._handouts = handouts
+        self._dispatch_log = dispatch_log
         self._epoch = epoch
         self._started_at = now
         # Ids of recovering calls, by the routing id of the replica that they were dispatched to.
         self._awaited: dict[bytes, set[str]] = {}
 
-    def note_of(self, id: str, resend: Call, after: float) -> Handout | None:
+    def find_dispatch(self, id: str, resend: Call, after: float) -> Dispatch | None:
         """Return the call's entry in previous routers' dispatch logs, or None if not known yet.
 
         `resend` is the caller's latest message. This router's own log is skipped for calls that it
@@ -96,7 +96,7 @@ class Recovery:
             for epoch, stamp in resend.routers.items()
             if not (is_tracked and epoch == self._epoch)
         }
-        return self._handouts.find(routers, id, after)
+        return self._dispatch_log.find(routers, id, after)
 
     def begin(self, call: OpenCall, now: float) -> None:
         call.awaited_since = now
@@ -104,12 +104,12 @@ class Recovery:
         if now < self._started_at + RECOVERY_S:  # replicas have been able to join since the start
             call.awaited_since = max(self._started_at, now + LEAST_S - RECOVERY_S)
 
-    def locate(self, call: OpenCall, dispatch: Handout | None, now: float) -> Location:
+    def locate(self, call: OpenCall, dispatch: Dispatch | None, now: float) -> Location:
         """Locate a call from its entry in a previous router's dispatch log."""
-        call.handout = dispatch
-        if dispatch is None or (dispatch == NOT_HANDED_OUT and call.message.accepted_by):
+        call.logged_dispatch = dispatch
+        if dispatch is None or (dispatch == NOT_DISPATCHED and call.message.accepted_by):
             return NextStep.WAIT
-        if dispatch == NOT_HANDED_OUT:
+        if dispatch == NOT_DISPATCHED:
             is_query = call.message.body is None
             return Lost("no replica knows the call") if is_query else NextStep.SAFE_TO_QUEUE
         if dispatch == GIVEN_UP and not self._may_run_twice(call, now):
@@ -130,8 +130,10 @@ class Recovery:
         example while Docker's DNS hangs. So the call waits as long as it would for a silent
         replica, unless the replica has been replaced.
         """
-        if call.handout is None:  # fetching a dispatch log from another node takes a moment
-            location = self.locate(call, self.note_of(call.id, call.message, call.resent_at), now)
+        if call.logged_dispatch is None:  # fetching a dispatch log from another node takes a moment
+            location = self.locate(
+                call, self.find_dispatch(call.id, call.message, call.resent_at), now
+            )
             if location is not NextStep.WAIT:
                 return location
         function = self._lookup.function_of(call, now)
@@ -143,7 +145,7 @@ class Recovery:
             return NextStep.WAIT
         if accepted_by := call.message.accepted_by:
             return Lost(f"{accepted_by} had accepted the call and is gone; the call may have run")
-        if call.handout is None:
+        if call.logged_dispatch is None:
             return Lost("the router failed and its dispatch log was lost; the call may have run")
         return Lost("the call went to a replica that is gone; the call may have run")
 
@@ -155,13 +157,13 @@ class Recovery:
 
     def is_proof(self, call: OpenCall, now: float) -> bool:
         """Return whether a BUSY from the logged replica proves that the call has not run."""
-        assert call.handout is not None
-        return not call.message.accepted_by and _would_have_it(call.handout, now)
+        assert call.logged_dispatch is not None
+        return not call.message.accepted_by and _would_have_it(call.logged_dispatch, now)
 
     def orphan_timeout_s(self, id: str, replica: Replica) -> float:
         """Return how many seconds a replica may hold a call that no caller has claimed."""
         ready = replica.ready
-        if ready.once and not ready.keep_ms and self._handouts.is_completed(id):
+        if ready.once and not ready.keep_ms and self._dispatch_log.is_completed(id):
             return FORWARDED_OUTCOME_RETENTION_S
         return max(KEPT_S, min(ready.keep_ms / 1000, KEEP_MAX_S))
 
@@ -176,6 +178,6 @@ class Recovery:
         return self._awaited.pop(peer, set())
 
 
-def _would_have_it(dispatch: Handout, now: float) -> bool:
+def _would_have_it(dispatch: Dispatch, now: float) -> bool:
     """Return whether the replica would still hold the call, had the call reached it."""
     return not dispatch.completed and now <= dispatch.at + KEPT_S

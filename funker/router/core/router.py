@@ -44,7 +44,7 @@ from funker.router.core.recovery import Recovery
 from funker.router.core.scheduling.scheduler import Scheduler
 from funker.router.core.state.deadlines import Deadlines
 from funker.router.core.state.demand import Histogram
-from funker.router.core.state.dispatch_log import Handouts, Unrecorded
+from funker.router.core.state.dispatch_log import DispatchLog, Unrecorded
 from funker.router.core.state.liveness import LOST_S, REJOIN_S, SUSPECT_S, SWEEP_S, Peer
 from funker.router.core.state.open_calls import Caller, Callers, OpenCall, Phase
 from funker.router.core.state.queue import Limits
@@ -67,7 +67,7 @@ class Router:
         now: float,
         access: Access | None = None,
         limits: Limits = Limits(),  # noqa: B008
-        handouts: Handouts = Unrecorded(),  # noqa: B008
+        dispatch_log: DispatchLog = Unrecorded(),  # noqa: B008
     ) -> None:
         self._epoch = epoch
         self._epoch_text = json_text(epoch)
@@ -88,7 +88,7 @@ class Router:
             calls=self._open,
             lookup=self._lookup,
             replicas=self._replicas,
-            handouts=handouts,
+            dispatch_log=dispatch_log,
             epoch=epoch,
             now=now,
         )
@@ -272,9 +272,9 @@ class Router:
             if caller.would_serve and self.access.may_serve(peer, caller.would_serve):
                 caller.would_serve = ""
                 is_known = False  # makes the replica repeat its READY
-            if caller.note_echo(ping.echo):
+            if caller.record_echo(ping.echo):
                 self._calls.on_attached(caller, now)
-            caller.note_pong(self.stamp, now)
+            caller.record_pong(self.stamp, now)
         self._calls.actions.append(
             Send(
                 peer,

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT, Handout
+from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_DISPATCHED, Dispatch
 
 #: A log entry: call id, replica routing id, time, router stamp, and whether the outcome was
 #: forwarded. A longer routing id is truncated and then matches no replica, which is safe.
@@ -29,10 +29,10 @@ KEPT = 8
 _is_epoch = re.compile(r"[0-9a-f]{32}").fullmatch
 
 
-class RemoteNotes(NamedTuple):
+class RemoteLog(NamedTuple):
     """A copy, taken at `at`, of a log on another node. Add `clock_offset` to its timestamps."""
 
-    notes: bytes
+    data: bytes
     at: float
     shift: float
 
@@ -40,11 +40,11 @@ class RemoteNotes(NamedTuple):
 class RemoteSource(Protocol):
     """Fetches dispatch logs from other nodes."""
 
-    def fetch(self, epoch: str, after: float) -> RemoteNotes | None:
+    def fetch(self, epoch: str, after: float) -> RemoteLog | None:
         """Return a copy of a router's log taken no earlier than `after`, or None if unavailable."""
 
 
-class HandoutRing:
+class DispatchLogFile:
     """Writes this router's dispatch log, and reads those of previous routers, in `directory`.
 
     Raises `OSError` if the log file can't be created.
@@ -66,10 +66,10 @@ class HandoutRing:
             file.flush()
             self._map = mmap.mmap(file.fileno(), 0)
         self._count = 0
-        self._read: dict[str, _Notes] = {}
-        self._fetched: dict[str, tuple[RemoteNotes, _Notes]] = {}
+        self._read: dict[str, _LogReader] = {}
+        self._fetched: dict[str, tuple[RemoteLog, _LogReader]] = {}
 
-    def note(self, id: str, peer: bytes, stamp: int, *, completed: bool = False) -> None:
+    def append(self, id: str, peer: bytes, stamp: int, *, completed: bool = False) -> None:
         """Record that the router is about to send the call to `peer`.
 
         With `completed`, the router is about to forward the outcome instead. The peer of
@@ -80,8 +80,8 @@ class HandoutRing:
         self._count += 1
         _COUNT.pack_into(self._map, 0, self._count)
 
-    def find(self, routers: Mapping[str, int], id: str, after: float) -> Handout | None:
-        logs = [self._notes(epoch, after) for epoch in routers]
+    def find(self, routers: Mapping[str, int], id: str, after: float) -> Dispatch | None:
+        logs = [self._log_of(epoch, after) for epoch in routers]
         stamps = routers.values()
         entries = [
             log.find(id, stamp) if log else None for log, stamp in zip(logs, stamps, strict=True)
@@ -89,36 +89,36 @@ class HandoutRing:
         if GIVEN_UP in entries:
             return GIVEN_UP
         available = [entry for entry in entries if entry is not None]
-        dispatched = [entry for entry in available if entry != NOT_HANDED_OUT]
+        dispatched = [entry for entry in available if entry != NOT_DISPATCHED]
         # Clocks on different nodes are too imprecise to order two dispatches.
         if len(available) < len(entries) or (
             len(dispatched) > 1 and any(log and log.shift for log in logs)
         ):
             return None
-        latest = max(dispatched, key=lambda entry: entry.at, default=NOT_HANDED_OUT)
-        return latest if latest.peer else NOT_HANDED_OUT
+        latest = max(dispatched, key=lambda entry: entry.at, default=NOT_DISPATCHED)
+        return latest if latest.peer else NOT_DISPATCHED
 
     def is_completed(self, id: str) -> bool:
-        log = self._notes(self._previous, 0.0)
+        log = self._log_of(self._previous, 0.0)
         entry = log.find(id, 0) if log is not None else None
         return entry is not None and entry.completed
 
-    def _notes(self, epoch: str, after: float) -> _Notes | None:
+    def _log_of(self, epoch: str, after: float) -> _LogReader | None:
         if not _is_epoch(epoch):
             return None
         if epoch not in self._read:
-            if (log := _Notes.of(self._directory / epoch)) is None:
+            if (log := _LogReader.of(self._directory / epoch)) is None:
                 return self._fetch(epoch, after)
             self._read[epoch] = log
         return self._read[epoch]
 
-    def _fetch(self, epoch: str, after: float) -> _Notes | None:
+    def _fetch(self, epoch: str, after: float) -> _LogReader | None:
         if self._remote is None or (remote_log := self._remote.fetch(epoch, after)) is None:
             return None
         if epoch not in self._fetched or self._fetched[epoch][0] is not remote_log:
             while len(self._fetched) >= KEPT:
                 del self._fetched[next(iter(self._fetched))]
-            self._fetched[epoch] = (remote_log, _Notes(remote_log.notes, remote_log.shift))
+            self._fetched[epoch] = (remote_log, _LogReader(remote_log.data, remote_log.shift))
         return self._fetched[epoch][1]
 
 
@@ -147,7 +147,7 @@ def _size(entries: int) -> int:
     return _COUNT.size + entries * _ENTRY.size
 
 
-class _Notes:
+class _LogReader:
     """An index over one router's log, which that router may still be appending to."""
 
     def __init__(self, ring: mmap.mmap | bytes, shift: float = 0.0) -> None:
@@ -155,10 +155,10 @@ class _Notes:
         self.shift = shift
         self._ring = ring
         self._seen = 0
-        self._given: dict[bytes, Handout] = {}
+        self._given: dict[bytes, Dispatch] = {}
 
     @classmethod
-    def of(cls, path: Path) -> _Notes | None:
+    def of(cls, path: Path) -> _LogReader | None:
         """Open a log file. Return None if it is missing or incomplete."""
         try:
             with path.open("rb") as file:
@@ -167,20 +167,22 @@ class _Notes:
             return None
         return cls(ring) if len(ring) == _size(ENTRIES) else None
 
-    def find(self, id: str, stamp: int) -> Handout | None:
+    def find(self, id: str, stamp: int) -> Dispatch | None:
         (count,) = _COUNT.unpack_from(self._ring, 0)
         if len(self._given) > 2 * ENTRIES:  # mostly overwritten entries, so rebuild the index
             self._given = {}
             self._seen = 0
         for n in range(max(self._seen, count - ENTRIES), count):
             entry = self._entry(n)
-            self._given[entry[0]] = Handout(entry[1].rstrip(b"\0"), entry[2] + self.shift, entry[4])
+            self._given[entry[0]] = Dispatch(
+                entry[1].rstrip(b"\0"), entry[2] + self.shift, entry[4]
+            )
         self._seen = count
         if (dispatch := self._given.get(id.encode())) is not None:
             return GIVEN_UP if dispatch.peer == GIVEN_UP.peer else dispatch
         # A missing entry is conclusive only if all overwritten entries predate this stamp.
         is_complete = count <= ENTRIES or self._entry(count - ENTRIES)[3] < stamp
-        return NOT_HANDED_OUT if is_complete else None
+        return NOT_DISPATCHED if is_complete else None
 
     def _entry(self, n: int) -> tuple[bytes, bytes, float, int, bool]:
         return _ENTRY.unpack_from(self._ring, _size(n % ENTRIES))

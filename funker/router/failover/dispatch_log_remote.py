@@ -18,12 +18,12 @@ import zmq
 from funker.protocol.errors import ProtocolError
 from funker.protocol.key_files import Keys, RouterKeys, secure
 from funker.protocol.messages import Query, Reply, decode, encode
-from funker.router.failover.dispatch_log_file import KEPT, RemoteNotes
+from funker.router.failover.dispatch_log_file import KEPT, RemoteLog
 
 log = logging.getLogger(__name__)
 
 #: The `what` of the QUERY that requests a dispatch log from an anchor.
-HANDOUTS = "handouts"
+DISPATCH_LOG_QUERY = "handouts"
 #: How long to wait for an anchor's reply. Timestamps in a fetched log may be early by up to this.
 FETCH_TIMEOUT_S = 2.0
 #: Delay between two rounds of fetches.
@@ -34,7 +34,7 @@ WANTED = 64
 CLOCK = struct.Struct("=d")
 
 
-class RemoteHandouts:
+class RemoteLogFetcher:
     """Queries the anchors from a background thread, so that the router never blocks.
 
     `address` is `HOST:PORT`, where HOST resolves to all anchors.
@@ -46,13 +46,13 @@ class RemoteHandouts:
         # The roles are reversed here: the router is the client, and the anchor uses the client key.
         self._keys = keys and Keys(keys.client, keys.public, keys.secret)
         self._wanted: set[str] = set()
-        self._notes: dict[str, RemoteNotes] = {}
+        self._logs: dict[str, RemoteLog] = {}
         self._changed = threading.Condition()
         threading.Thread(target=self._work, name="remote-handouts", daemon=True).start()
 
-    def fetch(self, epoch: str, after: float) -> RemoteNotes | None:
+    def fetch(self, epoch: str, after: float) -> RemoteLog | None:
         with self._changed:
-            remote_log = self._notes.get(epoch)
+            remote_log = self._logs.get(epoch)
             if remote_log is not None and remote_log.at >= after:
                 return remote_log
             if len(self._wanted) < WANTED:
@@ -75,21 +75,21 @@ class RemoteHandouts:
                     continue
                 if remote_log is not None:
                     with self._changed:
-                        self._notes.pop(epoch, None)
-                        self._notes[epoch] = remote_log
-                        while len(self._notes) > KEPT:
-                            del self._notes[next(iter(self._notes))]
+                        self._logs.pop(epoch, None)
+                        self._logs[epoch] = remote_log
+                        while len(self._logs) > KEPT:
+                            del self._logs[next(iter(self._logs))]
             time.sleep(PAUSE_S)
 
-    def _ask(self, context: zmq.Context[zmq.Socket[bytes]], epoch: str) -> RemoteNotes | None:
+    def _ask(self, context: zmq.Context[zmq.Socket[bytes]], epoch: str) -> RemoteLog | None:
         """Fetch a router's log. Return None if no reachable anchor has it."""
         requested_at = time.monotonic()
-        query = Query(number=0, what=HANDOUTS, id=epoch)
+        query = Query(number=0, what=DISPATCH_LOG_QUERY, id=epoch)
         body = self._first_reply(context, query)
         if not body:
             return None
         (clock,) = CLOCK.unpack_from(body)
-        return RemoteNotes(body[CLOCK.size :], requested_at, requested_at - clock)
+        return RemoteLog(body[CLOCK.size :], requested_at, requested_at - clock)
 
     def _anchors(self) -> Iterator[str]:
         host, port = self._address

@@ -208,7 +208,7 @@ class Reconnect(Record):
     """Drop the connection to the router, and connect again."""
 
 
-class Note(Record):
+class WriteLog(Record):
     """Write a line to the replica's log."""
 
     text: str
@@ -219,5 +219,14 @@ class Exit(Record):
 
 
 Action = (
-    Send | Start | ExtendWindow | GiveBody | EndStreams | Release | Kill | Reconnect | Note | Exit
+    Send
+    | Start
+    | ExtendWindow
+    | GiveBody
+    | EndStreams
+    | Release
+    | Kill
+    | Reconnect
+    | WriteLog
+    | Exit
 )

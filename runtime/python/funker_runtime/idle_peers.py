@@ -18,7 +18,7 @@ class IdlePeers:
         self._idle_sent_at: dict[bytes, float] = {}
         self._ack_deadline = 0.0
 
-    def note(self, peer: bytes, now: float) -> None:
+    def record(self, peer: bytes, now: float) -> None:
         """Record that the replica has reported itself idle to this peer."""
         self._idle_sent_at[peer] = now
         if len(self._idle_sent_at) > MANY:

@@ -91,7 +91,7 @@ class Log:
         """Drain a dead worker's output before another worker reuses its pipes."""
         self.run_in_thread(lambda: self._end_call(output))
 
-    def note(self, text: str, call: str | None = None, after: Source | None = None) -> None:
+    def message(self, text: str, call: str | None = None, after: Source | None = None) -> None:
         """Log a message from the main process, optionally tagged with a call's id. Never blocks.
 
         Output that is pending in `after` is logged first.

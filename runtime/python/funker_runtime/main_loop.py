@@ -36,7 +36,6 @@ from funker_runtime.events import (
     GiveBody,
     Kill,
     Loaded,
-    Note,
     PeerDisconnected,
     Received,
     Reconnect,
@@ -48,6 +47,7 @@ from funker_runtime.events import (
     Start,
     Terminate,
     Tick,
+    WriteLog,
 )
 from funker_runtime.isolation.worker_events import OUTPUT_S, WARM_ROUNDS
 from funker_runtime.log import Log
@@ -234,8 +234,8 @@ class Front:
             case Reconnect() if self._router is not None:
                 self._router.redial()
                 self._happened(PeerDisconnected(ROUTER))
-            case Note(text):
-                self._log.note(f"funker: {text}\n")
+            case WriteLog(text):
+                self._log.message(f"funker: {text}\n")
                 if self._lifeline is not None and self._replica.crash:
                     self._lifeline.send({"crash": self._replica.crash})
             case Exit(status):

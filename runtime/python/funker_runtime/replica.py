@@ -65,7 +65,6 @@ from funker_runtime.events import (
     Kill,
     Loaded,
     LoadFailed,
-    Note,
     PeerDisconnected,
     PoolDied,
     Raised,
@@ -79,6 +78,7 @@ from funker_runtime.events import (
     SharedProcessCrashed,
     Terminate,
     Tick,
+    WriteLog,
 )
 from funker_runtime.idle_peers import IdlePeers
 from funker_runtime.slot import BEAT_S, DEATH_S, GONE_S, Run, Slot, Worker
@@ -163,7 +163,7 @@ class Replica:
         # A lower bound on the next timer of any call or slot. Saves scanning thousands of them.
         self._quiet_until = NEVER
         for slot in self._slots:
-            self._note(slot)
+            self._schedule(slot)
         # Whether the replica has stopped accepting calls.
         self._closed = False
         # Whether it was closed by SIGTERM.
@@ -267,7 +267,7 @@ class Replica:
             case _:
                 return self._quiet_until
 
-    def _note(self, changed: Run | Slot) -> None:
+    def _schedule(self, changed: Run | Slot) -> None:
         """Schedule the next timer of a call or slot. Call this after every change to either."""
         self._quiet_until = min(self._quiet_until, changed.due())
 
@@ -296,11 +296,11 @@ class Replica:
             case Part(id=id) if id in self._runs:
                 self._on_body_chunk(self._runs[id], message, now)
             case Pong() if peer == ROUTER:
-                if self._router.note_pong(message, now):
+                if self._router.record_pong(message, now):
                     self._announce(now)
             case Ping(number=number):
                 if self.state is State.IDLE:
-                    self._peers.note(peer, now)
+                    self._peers.record(peer, now)
                 self._send(peer, self._pong(number))
             case Cancel(id=id):
                 run = self._runs.get(id)
@@ -328,7 +328,7 @@ class Replica:
         if (run := self._runs.get(call.id)) is not None:
             run.caller = peer
             run.caller_gone_at = None
-            self._note(run)
+            self._schedule(run)
             if run.outcome is None and run.started_at is not None:
                 self._send(peer, self._identity.accept(run.call.id))
                 if run.body is not None and not run.body.is_whole:
@@ -362,7 +362,7 @@ class Replica:
                 run.accept_at = NEVER  # the next READY lists this call instead
             elif run.caller_gone_at is None:
                 run.caller_gone_at = now
-                self._note(run)
+                self._schedule(run)
 
     def _is_free(self) -> bool:
         return self._stage is State.IDLE and next(self._free_slots(), None) is not None
@@ -381,7 +381,7 @@ class Replica:
         if slot.worker is Worker.PARKED:
             self._start(slot, run, now)
         else:
-            self._note(run)
+            self._schedule(run)
         if self._once:
             self._peers.forget(peer)  # the caller needs no BYE
             self._close(now)
@@ -400,13 +400,13 @@ class Replica:
             run.room = WINDOW
             run.record_chunk(now)
             self._ask_for_body(run)
-        self._note(run)
+        self._schedule(run)
 
     def _on_loaded(self, slot: Slot, loaded: Loaded, now: float) -> None:
         is_spent = self._once and self._stage is not State.BOOT
         if self._stage not in (State.BOOT, State.IDLE) or is_spent or slot.has_worker:
             return
-        slot.note_worker(now)
+        slot.on_worker_ready(now)
         if self._stage is State.BOOT:
             self._stage = State.IDLE
             self._residue = loaded.residue
@@ -519,7 +519,7 @@ class Replica:
         """Fail a call, but delay the outcome until the dying worker's last output has arrived."""
         run.verdict = error
         run.verdict_by = now + DEATH_S
-        self._note(run)
+        self._schedule(run)
 
     def _stop_call(self, run: Run, error: Error, now: float) -> None:
         if run.started_at is None:
@@ -536,8 +536,8 @@ class Replica:
             was_idle and self._settings.isolation != "none"
         ):  # a shared process is reported separately
             self._on_idle_death(death, now - slot.parked_at)
-        slot.note_death(now)
-        self._note(slot)
+        slot.on_worker_exit(now)
+        self._schedule(slot)
         if self._once and (self._stage is State.BOOT or (self._stage is State.IDLE and was_idle)):
             # An idle worker can die because of a background thread, or an out-of-memory kill.
             is_transient = death.killed or self._kept or now >= self._ready_at + STEADY_S
@@ -571,7 +571,7 @@ class Replica:
             return
         cause = "" if count else ", perhaps because of a call"
         text = f"crash: the function's process {how} {uptime_s:.1f} s after it was ready{cause}"
-        self._actions.append(Note(text))
+        self._actions.append(WriteLog(text))
         self.crash = how
         if count and self._router.is_up:
             crashed = Crashed(
@@ -597,8 +597,8 @@ class Replica:
             if run.stream is not None or run.body is not None:
                 self._actions.append(EndStreams(slot.number))
             slot.free(now)
-            self._note(slot)
-        self._note(run)
+            self._schedule(slot)
+        self._schedule(run)
         self._send(run.caller, outcome)
 
     def _forget_outcome(self, run: Run, now: float) -> None:
@@ -688,9 +688,9 @@ class Replica:
                     self._actions += slot.on_time(now)
                 self._quiet_until = NEVER
                 for run in self._runs.values():
-                    self._note(run)
+                    self._schedule(run)
                 for slot in self._slots:
-                    self._note(slot)
+                    self._schedule(slot)
         elif self._stage is State.BOOT and now >= self._load_by:
             self._actions.append(Kill())
             reason = f"loading the handler took longer than {self._settings.load_timeout:g} s"
@@ -743,7 +743,7 @@ class Replica:
         in_service = self._stage is State.IDLE and not (self._closed and not held)
         if not in_service and not self._is_relied_on(now):
             return  # not ready yet, or closed
-        self._peers.note(ROUTER, now)
+        self._peers.record(ROUTER, now)
         self._router.has_ready = True
         ready = self._identity.ready(
             link=self._router.link,

@@ -223,7 +223,7 @@ class Slot:
         """Whether the replica can exit without waiting for this slot."""
         return self.worker is Worker.ABSENT or (self.worker is Worker.PARKED and not self.once)
 
-    def note_worker(self, now: float) -> None:
+    def on_worker_ready(self, now: float) -> None:
         """Record that a worker is idle, either a new one or the same one after a call."""
         self.worker = Worker.PARKED
         self.parked_at = now
@@ -255,7 +255,7 @@ class Slot:
             if not self.once:
                 self.end_by = now + DEATH_S
 
-    def note_death(self, now: float) -> None:
+    def on_worker_exit(self, now: float) -> None:
         """Record that the worker has exited."""
         self.worker = Worker.ABSENT
         self.release_at = NEVER

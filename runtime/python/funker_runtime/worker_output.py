@@ -132,9 +132,9 @@ class Output:
         """Return the end of the current or last call's output."""
         return self._current.tail()
 
-    def note(self, text: str) -> None:
+    def log_message(self, text: str) -> None:
         """Log a message from the main process about this worker. It isn't added to the tail."""
-        self._log.note(text, self._call, self)
+        self._log.message(text, self._call, self)
 
     def is_quiet(self) -> bool:
         """Return whether nothing was printed since `clear`. Valid once all writers have stopped."""

@@ -243,7 +243,7 @@ def test_a_job_waits_until_the_router_knows_its_submitter(up: Machine, place: Pa
     children = up.status()["children"]
     os.kill(children["reconciler"], signal.SIGSTOP)
     try:
-        (up.state.handouts / "catalogue").unlink()  # as after a power cut
+        (up.state.dispatch_log / "catalogue").unlink()  # as after a power cut
         kill(children["router"])
         until(lambda: job.status()["state"] == "running", "its call")
         assert runs(place) == {}

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from funker.protocol.key_files import make_keys, router_keys
-from funker.router.core.state.dispatch_log import NOT_HANDED_OUT
-from funker.router.failover.dispatch_log_file import HandoutRing
-from funker.router.failover.dispatch_log_remote import RemoteHandouts
+from funker.router.core.state.dispatch_log import NOT_DISPATCHED
+from funker.router.failover.dispatch_log_file import DispatchLogFile
+from funker.router.failover.dispatch_log_remote import RemoteLogFetcher
 from tests.ports import free_port
 from tests.waiting import until
 from tests.warm_python import Popen
@@ -49,27 +49,27 @@ def anchor(tmp_path: Path, port: int) -> Iterator[subprocess.Popen[bytes]]:
 
 
 def test_a_router_finds_notes_from_another_node(tmp_path: Path, port: int) -> None:
-    first = HandoutRing(tmp_path / "one", FIRST)
-    first.note(ID, REPLICA, 1)
-    loans = RemoteHandouts(f"127.0.0.1:{port}", router_keys(str(tmp_path / "router")))
-    second = HandoutRing(tmp_path / "two", SECOND, loans)
+    first = DispatchLogFile(tmp_path / "one", FIRST)
+    first.append(ID, REPLICA, 1)
+    loans = RemoteLogFetcher(f"127.0.0.1:{port}", router_keys(str(tmp_path / "router")))
+    second = DispatchLogFile(tmp_path / "two", SECOND, loans)
     asked_at = time.monotonic()
     given = until(lambda: second.find({FIRST: 1}, ID, asked_at))
     assert given.peer == REPLICA
     assert abs(given.at - asked_at) < PATIENCE
-    assert second.find({FIRST: 1}, OTHER_ID, asked_at) == NOT_HANDED_OUT
+    assert second.find({FIRST: 1}, OTHER_ID, asked_at) == NOT_DISPATCHED
 
-    first.note(OTHER_ID, REPLICA, 1)
+    first.append(OTHER_ID, REPLICA, 1)
     now = time.monotonic()
     assert second.find({FIRST: 1}, OTHER_ID, now) is None, "what was lent is older than this"
     assert until(lambda: second.find({FIRST: 1}, OTHER_ID, now)).peer == REPLICA
 
 
 def test_an_anchor_sends_notes_only_to_the_router(tmp_path: Path, port: int) -> None:
-    HandoutRing(tmp_path / "one", FIRST)
+    DispatchLogFile(tmp_path / "one", FIRST)
     (tmp_path / "wrong").write_text(make_keys()[0])
-    wrong = RemoteHandouts(f"127.0.0.1:{port}", router_keys(str(tmp_path / "wrong")))
-    right = RemoteHandouts(f"127.0.0.1:{port}", router_keys(str(tmp_path / "router")))
+    wrong = RemoteLogFetcher(f"127.0.0.1:{port}", router_keys(str(tmp_path / "wrong")))
+    right = RemoteLogFetcher(f"127.0.0.1:{port}", router_keys(str(tmp_path / "router")))
     give_up = time.monotonic() + PATIENCE
     while right.fetch(FIRST, 0.0) is None:
         assert wrong.fetch(FIRST, 0.0) is None

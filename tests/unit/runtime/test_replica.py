@@ -18,7 +18,6 @@ from funker_runtime.events import (
     Kill,
     Loaded,
     LoadFailed,
-    Note,
     PeerDisconnected,
     Raised,
     Received,
@@ -28,6 +27,7 @@ from funker_runtime.events import (
     Start,
     Terminate,
     Tick,
+    WriteLog,
 )
 from funker_runtime.idle_peers import PROBE_S
 from funker_runtime.replica import FAILED_S, KILLED_S, STEADY_S, Replica, State
@@ -155,7 +155,7 @@ def test_a_supervised_replica_exits_soon_after_a_kill_while_loading() -> None:
 def test_a_supervised_replica_leaves_at_once_when_its_idle_worker_dies() -> None:
     replica = kept()
     replica.on(Loaded(), 0.0)
-    logged = Note("crash: the function's process exited with status 3 0.5 s after it was ready")
+    logged = WriteLog("crash: the function's process exited with status 3 0.5 s after it was ready")
     assert replica.on(Died("exited with status 3", ""), 0.5) == [logged, Exit(1)]
 
 
@@ -300,7 +300,7 @@ def test_in_idle_the_end_of_a_worker_means_failed_and_a_bye_to_peers_with_an_idl
     life = Life()
     life.hears(Ping(number=1), peer=EVE)
     logged, *sent = life.sees(Died("exited with status 3", "tail"))
-    assert (type(logged), sent) == (Note, [bye(EVE)])
+    assert (type(logged), sent) == (WriteLog, [bye(EVE)])
     assert life.state is State.FAILED
     assert life.waits(FAILED_S)[-1] == Exit(1)
 
@@ -320,7 +320,7 @@ def test_in_idle_a_worker_that_dies_by_accident_makes_room_for_the_next(
     life.waits(after)
     life.hears(Ping(number=1), peer=EVE)
     logged, *sent = life.sees(death)
-    assert (type(logged), sent) == (Note, [bye(EVE)])
+    assert (type(logged), sent) == (WriteLog, [bye(EVE)])
     assert life.state is State.LEAVING
     assert life.hears(a_call(), peer=BOB) == [busy(BOB)]
     assert life.hears(Ack(id=SESSION), peer=EVE) == [Exit(1)]

@@ -40,7 +40,6 @@ from funker_runtime.events import (
     Kill,
     Loaded,
     LoadFailed,
-    Note,
     PeerDisconnected,
     PoolDied,
     Raised,
@@ -53,6 +52,7 @@ from funker_runtime.events import (
     Start,
     Terminate,
     Tick,
+    WriteLog,
 )
 from funker_runtime.replica import MAX_HELD, REMEMBERED, ROUTER_S, Replica, State
 from funker_runtime.settings import Settings
@@ -335,7 +335,7 @@ def test_a_call_that_waits_for_its_worker_may_end_without_it(
 
 def test_an_idle_worker_that_dies_is_replaced() -> None:
     life = Life(1)
-    assert [type(action) for action in life.sees(Died("was killed by SIGKILL", ""))] == [Note]
+    assert [type(action) for action in life.sees(Died("was killed by SIGKILL", ""))] == [WriteLog]
     life.runs(ONE)
     assert life.sees(Loaded())[0] == Start(a_call(ONE), 0)
 

@@ -50,7 +50,7 @@ def controller_processes(
         "FUNKER_ROUTER": state.router_endpoint,
         "FUNKER_ROUTER_KEY_FILE": str(state.router_key),
         "FUNKER_KEY_FILE": str(state.client_key),
-        "FUNKER_HANDOUTS": str(state.handouts),
+        "FUNKER_HANDOUTS": str(state.dispatch_log),
         "FUNKER_REMOTE_DEPLOY": environ.get("FUNKER_REMOTE_DEPLOY", ""),
     }
     overrides = {

@@ -152,7 +152,7 @@ class Scheduler:
         caller.stalled = {}
         return {self.requeue(call, at_head=True) for call in reversed(stalled.values())}
 
-    def note_demand(self, pool: FunctionPool) -> None:
+    def record_demand(self, pool: FunctionPool) -> None:
         """Flag the function for scale-up if its starting replicas can't take all queued calls."""
         is_short = len(pool.queue) > pool.starting * pool.slots and not pool.free
         if is_short and pool.room > 0 and pool.function in self._names:

@@ -49,7 +49,7 @@ class Rate:
         # A ring buffer of per-second counts: a full window, plus the partial second before it.
         self._counts = [0] * (WINDOW + 1)
 
-    def note(self, now: float, number: int = 1) -> None:
+    def record(self, now: float, number: int = 1) -> None:
         second = int(now)
         if second != self._second:
             self._advance(second)
@@ -135,7 +135,7 @@ class DemandMeter:
     def arrived(self, now: float, number: int = 1) -> None:
         """Record `number` arrivals. Pass 0 for a lease, whose requests are counted later."""
         self.last_at = now
-        self._rate.note(now, number)
+        self._rate.record(now, number)
 
     def rate(self, window: int, now: float) -> float:
         return self._rate.over(window, now)

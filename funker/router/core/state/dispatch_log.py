@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import NamedTuple, Protocol
 
 
-class Handout(NamedTuple):
+class Dispatch(NamedTuple):
     """A log entry: the routing id of a call's latest replica, and the time on this router's clock.
 
     `completed` means that the router forwarded the outcome to the caller at that time.
@@ -23,13 +23,13 @@ class Handout(NamedTuple):
 
 
 #: No replica holds the call.
-NOT_HANDED_OUT = Handout(b"", 0.0)
+NOT_DISPATCHED = Dispatch(b"", 0.0)
 #: The caller appeared to be gone, so the router made the replica discard the call.
-GIVEN_UP = Handout(b"-", float("inf"))
+GIVEN_UP = Dispatch(b"-", float("inf"))
 
 
-class Handouts(Protocol):
-    def find(self, routers: Mapping[str, int], id: str, after: float) -> Handout | None:
+class DispatchLog(Protocol):
+    def find(self, routers: Mapping[str, int], id: str, after: float) -> Dispatch | None:
         """Return the call's latest entry in these routers' logs, or None while a log is missing.
 
         `routers` maps each epoch to a stamp that the router had reached before the call arrived.
@@ -42,8 +42,8 @@ class Handouts(Protocol):
 
 
 class Unrecorded:
-    def find(self, routers: Mapping[str, int], id: str, after: float) -> Handout | None:  # noqa: ARG002
-        return None if routers else NOT_HANDED_OUT
+    def find(self, routers: Mapping[str, int], id: str, after: float) -> Dispatch | None:  # noqa: ARG002
+        return None if routers else NOT_DISPATCHED
 
     def is_completed(self, id: str) -> bool:  # noqa: ARG002
         return False

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from funker.client.transport.direct_call import time_budget_s
 from funker.protocol.messages import Call, Error
-from funker.router.core.state.dispatch_log import NOT_HANDED_OUT, Handout
+from funker.router.core.state.dispatch_log import NOT_DISPATCHED, Dispatch
 from funker.router.core.state.liveness import DISPATCH_S, KEEP_MAX_S, PONGS, Peer
 
 #: How long after a deadline or a CANCEL the replica may still report the outcome.
@@ -59,10 +59,10 @@ class OpenCall:
         "failed_by",
         "failure",
         "function",
-        "handout",
         "hard_deadline",
         "has_message",
         "id",
+        "logged_dispatch",
         "may_have_started",
         "message",
         "missing_s",
@@ -130,7 +130,7 @@ class OpenCall:
         #: How long previous routers had already waited for the replica.
         self.missing_s = 0.0
         #: During recovery, the entry in a previous router's dispatch log. None if not known yet.
-        self.handout: Handout | None = NOT_HANDED_OUT
+        self.logged_dispatch: Dispatch | None = NOT_DISPATCHED
         self.error: Error | None = None
 
     @property
@@ -211,12 +211,12 @@ class Caller(Peer):
     def is_attached(self, now: float) -> bool:
         return self._attached_until > now and self.gone_at is None
 
-    def note_pong(self, stamp: int, now: float) -> None:
+    def record_pong(self, stamp: int, now: float) -> None:
         self._pongs[stamp] = now
         if len(self._pongs) > PONGS:
             self._pongs.popitem(last=False)
 
-    def note_echo(self, stamp: int) -> bool:
+    def record_echo(self, stamp: int) -> bool:
         """Record the echo of a PONG. Return False if the stamp isn't one of the recent ones."""
         sent_at = self._pongs.get(stamp)
         if sent_at is None:

@@ -112,9 +112,9 @@ class ContainerIsolation:
             case {"warm": _}:
                 return [Loaded()]
             case {"failed": failure}:
-                return [load_failure(failure, self._output.note)]
+                return [load_failure(failure, self._output.log_message)]
             case _:
-                return [event_from(message, body, 0, self._output.note)]
+                return [event_from(message, body, 0, self._output.log_message)]
         return []
 
     def _bury(self) -> list[Event]:

@@ -204,7 +204,7 @@ class NoIsolation:
             return False
         except (ValueError, RecursionError, TypeError, KeyError) as error:
             # The handler's code can write garbage to the link.
-            self._log.note(f"funker: the shared process was killed: {error!r:.200}\n")
+            self._log.message(f"funker: the shared process was killed: {error!r:.200}\n")
             process.signal(signal.SIGKILL)
             return False
         return True
@@ -231,7 +231,7 @@ class NoIsolation:
             return
         running = process.calls[slot]
         if "begun" in message:
-            started = event_from(message, body, slot, self._log.note)
+            started = event_from(message, body, slot, self._log.message)
             assert type(started) is ResultStreamStarted
             if running.is_given_up:
                 os.close(started.source)
@@ -240,7 +240,7 @@ class NoIsolation:
             return
         if not running.is_given_up and "stopped" not in message:
             after = process.output if self._slots == 1 else None
-            log_message = functools.partial(self._log.note, call=running.id, after=after)
+            log_message = functools.partial(self._log.message, call=running.id, after=after)
             event = event_from(message, body, slot, log_message)
             events.append(event)
             running.has_result = isinstance(event, Returned)
@@ -255,7 +255,7 @@ class NoIsolation:
 
     def _on_print(self, running: RunningCall | None, message: Any, data: bytes) -> None:
         if running is None or running.id != message["id"]:
-            self._log.note(data.decode(errors="replace"))  # printed after the call's end
+            self._log.message(data.decode(errors="replace"))  # printed after the call's end
             return
         if running.output is None:
             running.output = CallOutput(self._log, running.id)
@@ -402,7 +402,7 @@ class NoIsolation:
             self._fill_all(events)
         elif now >= crashes.pause_from and not self._is_paused:
             self._is_paused = True
-            self._log.note(
+            self._log.message(
                 f"funker: pausing calls for {crashes.pause_until - now:.1f} s, to find out whether "
                 "they cause the crashes\n"
             )
@@ -412,7 +412,7 @@ class NoIsolation:
     def _on_failed(
         self, process: SharedProcess, failure: dict[str, str], events: list[Event]
     ) -> None:
-        failed = load_failure(failure, process.output.note)
+        failed = load_failure(failure, process.output.log_message)
         self._is_starting = False
         if self._current is None:
             events.append(failed)
@@ -482,7 +482,7 @@ class NoIsolation:
             if now >= process.end_by:
                 if process.loaded_at == NEVER:
                     limit = self._settings.load_timeout
-                    self._log.note(f"funker: loading the handler took longer than {limit:g} s\n")
+                    self._log.message(f"funker: loading the handler took longer than {limit:g} s\n")
                 process.end_by = NEVER
                 process.signal(signal.SIGKILL)
             if now >= process.output_by:
@@ -518,7 +518,7 @@ class NoIsolation:
                 self._due = min(self._due, now + LOOK_S)
             return
         self._replaced_at = now
-        self._log.note(f"funker: recycling the process: {reason}\n")
+        self._log.message(f"funker: recycling the process: {reason}\n")
         if not current.is_alone:
             self._start_next()
             return

@@ -137,7 +137,7 @@ class ProcessIsolation:
             if self._death_watch in fds:
                 self._bury_zygote()
             if self._log.ended in fds:
-                self._note_endings(self._log.endings(), events)
+                self._on_drained(self._log.endings(), events)
         now = time.monotonic()
         for slot_worker in self._seats:
             if now >= slot_worker.output_by:
@@ -155,7 +155,7 @@ class ProcessIsolation:
         slot_worker = self._seats[slot]
         assert slot_worker.output is not None
         slot_worker.output.begin(call.id)
-        self._begun.note(slot)
+        self._begun.record(slot)
         self._send(slot_worker, {"call": worker_link.call_header(call)}, body)
 
     def release(self, slot: int) -> None:
@@ -206,16 +206,18 @@ class ProcessIsolation:
                 return True
             if self._is_loading(slot_worker) and "failed" in message:
                 self._pool_died = True
-                events.append(load_failure(message["failed"], self._output.note))
+                events.append(load_failure(message["failed"], self._output.log_message))
                 return False
             assert slot_worker.output is not None
-            events.append(event_from(message, body, slot_worker.number, slot_worker.output.note))
+            events.append(
+                event_from(message, body, slot_worker.number, slot_worker.output.log_message)
+            )
             if type(events[-1]) is ResultStreamStarted:
                 return True
         except BlockingIOError:
             return False
         except (ValueError, RecursionError, TypeError, KeyError) as error:
-            self._log.note(f"funker: a worker was killed: {error}\n")
+            self._log.message(f"funker: a worker was killed: {error}\n")
             self.kill(slot_worker.number)
         self._unlink(slot_worker)  # no further messages are expected
         return False
@@ -260,7 +262,7 @@ class ProcessIsolation:
                         self._listener = fd
                         self._epoll.register(fd, select.EPOLLIN)
                 case {"failed": failure}:
-                    events.append(load_failure(failure, self._output.note))
+                    events.append(load_failure(failure, self._output.log_message))
 
     def _on_news(
         self, slot_worker: _Seat, message: dict[str, Any], fds: list[int], events: list[Event]
@@ -349,9 +351,9 @@ class ProcessIsolation:
 
     def _end_of_all(self, reason: str, events: list[Event]) -> None:
         events.append(PoolDied(reason, self._output.tail(), self._killed, self._ended is not None))
-        self._log.note(f"funker: the process that starts workers {reason}\n")
+        self._log.message(f"funker: the process that starts workers {reason}\n")
 
-    def _note_endings(self, drained: list[Source], events: list[Event]) -> None:
+    def _on_drained(self, drained: list[Source], events: list[Event]) -> None:
         if self._output in drained:
             self._output_by = min(self._output_by, time.monotonic())
         for slot_worker in self._seats:

@@ -37,7 +37,7 @@ class Beginnings:
     def __init__(self, slots: int) -> None:
         self._times = mmap.mmap(-1, slots * _TIME)  # 0 for slots without a call
 
-    def note(self, slot: int) -> None:
+    def record(self, slot: int) -> None:
         now = time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)
         self._times[slot * _TIME : (slot + 1) * _TIME] = now.to_bytes(_TIME, "little")
 

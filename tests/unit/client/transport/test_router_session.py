@@ -29,8 +29,8 @@ from funker.client.transport.router_session import (
     EndQuery,
     Event,
     MessageReceived,
-    Noted,
     Reconnect,
+    RouterRecorded,
     RouterSession,
     SendToRouter,
     Settled,
@@ -931,7 +931,7 @@ def test_ended_calls_are_forgotten_long_before_their_deadlines() -> None:
 
 def test_the_outcome_of_a_kept_call_is_acknowledged_once_settled() -> None:
     caller = Caller()
-    caller.sees(Noted("one"))
+    caller.sees(RouterRecorded("one"))
     caller.submits(keep_ms=1000)
     for _ in range(2):
         assert Ack(id=ID) not in sent(caller.hears(Result(id=ID)))
@@ -943,12 +943,12 @@ def test_a_kept_call_is_sent_only_to_a_noted_router() -> None:
     caller = Caller()
     assert calls(caller.submits(keep_ms=1000)) == []
     assert calls(caller.waits(1.0)) == []
-    (call,) = calls(caller.sees(Noted("one")))
+    (call,) = calls(caller.sees(RouterRecorded("one")))
     assert (call.resend, call.routers) == (False, {})
-    assert calls(caller.sees(Noted("one"))) == []
+    assert calls(caller.sees(RouterRecorded("one"))) == []
     caller.pong("two")
     assert calls(caller.waits(ELSEWHERE_S - JUST)) == []
-    (again,) = calls(caller.sees(Noted("two")))
+    (again,) = calls(caller.sees(RouterRecorded("two")))
     assert again.resend
     assert [*again.routers] == ["one"]
 

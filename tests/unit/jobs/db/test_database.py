@@ -86,19 +86,19 @@ def test_a_process_that_vanishes_in_a_transaction_loses_its_locks(
 
         def start_replacement() -> None:
             with closing(Store(place)) as replacement:  # takes the advisory lock
-                replacement.write_note("looked", "replacement")
+                replacement.set_metadata("looked", "replacement")
                 assert replacement.cancel(ids[0], NOW)
 
         def vanish() -> None:
             with lost.transaction():
                 lost.lock()
-                lost.write_note("looked", "lost")
+                lost.set_metadata("looked", "lost")
                 lost.locked(ids[0])
                 thread.submit(start_replacement).result(timeout=20)
 
         with pytest.raises(StoreUnreachable):
             vanish()
-        assert lost.read_note("looked") == "replacement"
+        assert lost.get_metadata("looked") == "replacement"
 
 
 @pytest.mark.parametrize(

@@ -55,7 +55,7 @@ def test_a_store_of_the_first_version_is_migrated_with_its_jobs(file: Path) -> N
         store = Store(str(file))
         assert store.renew_lease() == {"r": False}
         assert [due.id for due in store.due(NOW, limit=9, busy=())] == ["w"]
-        assert store.read_note("schedule:report") == '["@hourly", 7]'
+        assert store.get_metadata("schedule:report") == '["@hourly", 7]'
         assert store.trim("", 10_000) == 2 * (1024 + 2)
         store.close()
     store = Store(str(file))
@@ -67,8 +67,8 @@ def test_a_store_of_the_first_version_is_migrated_with_its_jobs(file: Path) -> N
 def test_a_newer_store_is_refused_and_not_changed(place: str) -> None:
     store = Store(place)
     store.add([NewJob("add")], NOW)
-    store.write_note("version", "99")
-    store.write_note("release", "9.1")
+    store.set_metadata("version", "99")
+    store.set_metadata("release", "9.1")
     store.close()
     with pytest.raises(NewerStore, match="is of version 99") as refused:
         Store(place)

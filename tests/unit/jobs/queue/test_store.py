@@ -92,12 +92,12 @@ def test_callers_do_not_share_idempotency_keys(store: Store) -> None:
 
 def test_jobs_and_their_notes_are_stored_together_or_not_at_all(store: Store) -> None:
     store.add([NewJob("add")], NOW, notes={"tick": "12"})
-    store.write_note("tick", "13")
-    assert store.read_note("tick") == "13"
-    assert store.read_note("other") is None
+    store.set_metadata("tick", "13")
+    assert store.get_metadata("tick") == "13"
+    assert store.get_metadata("other") is None
     with pytest.raises(AttributeError):
         store.add([NewJob("add"), None], NOW, notes={"tick": "14"})  # type: ignore[list-item]
-    assert store.read_note("tick") == "13"
+    assert store.get_metadata("tick") == "13"
     assert len(store.ls()) == 1
 
 

@@ -24,7 +24,7 @@ from funker.protocol.messages import (
 from funker.protocol.status import FunctionStatus
 from funker.router.core.events import Action, Event, LogCall, LogOutput, Send, Tick, read_event
 from funker.router.core.router import Router
-from funker.router.core.state.dispatch_log import NOT_HANDED_OUT, Handout
+from funker.router.core.state.dispatch_log import NOT_DISPATCHED, Dispatch
 from funker.router.core.state.queue import Limits
 
 ID, OTHER_ID, THIRD_ID = "1d" * 16, "0d" * 16, "3d" * 16
@@ -44,8 +44,10 @@ class Desk:
     def __init__(self, *, limits: Limits | None = None, old: bool = True) -> None:
         self.now = 1000.0
         #: The notes of earlier routers on calls; None: unknown.
-        self.given: dict[str, Handout | None] = {}
-        self.dispatch = Router(epoch="one", now=self.now, limits=limits or Limits(), handouts=self)
+        self.given: dict[str, Dispatch | None] = {}
+        self.dispatch = Router(
+            epoch="one", now=self.now, limits=limits or Limits(), dispatch_log=self
+        )
         #: The earliest time of notes that would have counted at the last look.
         self.asked_for_notes_after = 0.0
         self.records: list[CallRecord] = []
@@ -55,13 +57,13 @@ class Desk:
         if old:
             self.now += 100
 
-    def find(self, routers: Mapping[str, int], id: str, after: float) -> Handout | None:
+    def find(self, routers: Mapping[str, int], id: str, after: float) -> Dispatch | None:
         """Implement `Handouts`."""
         self.asked_for_notes_after = after
-        return self.given.get(id, NOT_HANDED_OUT) if routers else NOT_HANDED_OUT
+        return self.given.get(id, NOT_DISPATCHED) if routers else NOT_DISPATCHED
 
     def is_completed(self, id: str) -> bool:
-        return (self.given.get(id) or NOT_HANDED_OUT).completed
+        return (self.given.get(id) or NOT_DISPATCHED).completed
 
     def sees(self, event: Event) -> list[tuple[bytes, Message]]:
         return self._said(self.dispatch.on(event, self.now))

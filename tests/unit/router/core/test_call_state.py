@@ -13,7 +13,7 @@ from funker.router.core import call_state
 from funker.router.core.call_state import KEPT_BODY, NEXT, enter
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.recovery import RECOVERY_S
-from funker.router.core.state.dispatch_log import NOT_HANDED_OUT, Handout
+from funker.router.core.state.dispatch_log import NOT_DISPATCHED, Dispatch
 from funker.router.core.state.liveness import LOST_S, SWEEP_S
 from funker.router.core.state.load_failures import FAILED_S
 from funker.router.core.state.open_calls import Caller, OpenCall, Phase
@@ -377,7 +377,7 @@ def test_a_call_that_has_run_is_never_said_to_be_safe_whatever_its_last_try_was(
 def test_a_call_that_another_router_has_given_away_meanwhile_is_not_given_away_here(
     again: dict[str, Any],
 ) -> None:
-    for given, then in ((Handout(THREE, 1000.0), []), (NOT_HANDED_OUT, [(TWO, ID)])):
+    for given, then in ((Dispatch(THREE, 1000.0), []), (NOT_DISPATCHED, [(TWO, ID)])):
         desk = sent(TWO)
         desk.given[ID] = given
         assert asked(desk.called(resend=True, routers=BEFORE, **again)) == [(ONE, ID)]
@@ -391,7 +391,7 @@ def test_a_router_that_has_forgotten_a_call_believes_its_own_notes() -> None:
     desk = Desk()
     desk.attach()
     desk.joins(TWO)
-    desk.given[ID] = Handout(ONE, desk.now)
+    desk.given[ID] = Dispatch(ONE, desk.now)
     for _ in range(2):
         assert handed(desk.called(resend=True, routers={"one": 1})) == []
     assert asked(desk.joins(ONE, held=(ID,), free=0)) == [(ONE, ID)]

@@ -30,7 +30,7 @@ from funker.protocol.messages import (
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import ReplicaStatus
 from funker.router.core.call_state import KEPT_BODY
-from funker.router.core.events import LogOutput, NoteHandout, Send, Tick, Unreachable, read_event
+from funker.router.core.events import LogDispatch, LogOutput, Send, Tick, Unreachable, read_event
 from funker.router.core.fast_codec import json_text, pong
 from funker.router.core.functions.access import UNDECIDED, Access, fingerprint
 from funker.router.core.functions.catalogue import NEXT_S, Catalogue
@@ -44,7 +44,7 @@ from funker.router.core.recovery import (
     REPLACED_S,
 )
 from funker.router.core.router import Router
-from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT, Handout
+from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_DISPATCHED, Dispatch
 from funker.router.core.state.liveness import (
     DISPATCH_S,
     LOST_S,
@@ -671,7 +671,7 @@ def test_a_call_that_no_router_gave_away_is_handed_out_at_once() -> None:
 
 def test_a_call_that_was_given_to_a_replica_that_is_here_is_asked_for() -> None:
     desk = Desk(old=False)
-    desk.given[ID] = Handout(ONE, desk.now)
+    desk.given[ID] = Dispatch(ONE, desk.now)
     desk.attach()
     desk.joins()
     assert asked(desk.called(resend=True, routers=BEFORE)) == [(ONE, ID)]
@@ -680,7 +680,7 @@ def test_a_call_that_was_given_to_a_replica_that_is_here_is_asked_for() -> None:
 
 def test_a_call_handed_out_long_ago_is_lost_if_its_replica_has_forgotten_the_call() -> None:
     desk = Desk()
-    desk.given[ID] = Handout(ONE, desk.now - KEPT_S - 1)
+    desk.given[ID] = Dispatch(ONE, desk.now - KEPT_S - 1)
     desk.attach()
     desk.joins()
     desk.called(resend=True, routers=BEFORE)
@@ -689,7 +689,7 @@ def test_a_call_handed_out_long_ago_is_lost_if_its_replica_has_forgotten_the_cal
 
 def test_a_call_waits_for_its_own_replica() -> None:
     desk = Desk(old=False)
-    desk.given[ID] = Handout(TWO, desk.now)
+    desk.given[ID] = Dispatch(TWO, desk.now)
     desk.attach()
     desk.joins(ONE)
     assert desk.called(resend=True, routers=BEFORE) == []
@@ -699,7 +699,7 @@ def test_a_call_waits_for_its_own_replica() -> None:
 
 def test_a_call_is_lost_sooner_if_its_replica_was_replaced() -> None:
     desk = Desk(old=False)
-    desk.given[ID] = Handout(TWO, desk.now)
+    desk.given[ID] = Dispatch(TWO, desk.now)
     desk.sees(Catalogue({"add": []}, wanted={"add": 1}))
     desk.attach()
     desk.joins(ONE)
@@ -710,7 +710,7 @@ def test_a_call_is_lost_sooner_if_its_replica_was_replaced() -> None:
 
 def test_a_caller_that_asks_again_and_again_waits_no_longer_for_a_replica_that_is_gone() -> None:
     desk = Desk(old=False)
-    desk.given[ID] = Handout(TWO, desk.now)
+    desk.given[ID] = Dispatch(TWO, desk.now)
     desk.attach()
     said = []
     for _ in range(int(LOST_S) + 1):
@@ -827,7 +827,7 @@ def test_a_call_that_was_cancelled_during_a_change_of_routers_is_stopped() -> No
 def test_a_one_shot_replica_is_soon_released_from_a_delivered_answer() -> None:
     """The caller acknowledged the answer to the dead router, and has exited."""
     desk = Desk(old=False)
-    desk.given[ID] = Handout(ONE, desk.now, completed=True)
+    desk.given[ID] = Dispatch(ONE, desk.now, completed=True)
     desk.joins(once=True, free=0, held=(ID,))
     assert desk.lives(FORWARDED_OUTCOME_RETENTION_S - SWEEP_S, pings=[ONE]) == []
     said = desk.lives(3 * SWEEP_S, pings=[ONE])
@@ -836,7 +836,7 @@ def test_a_one_shot_replica_is_soon_released_from_a_delivered_answer() -> None:
 
 def test_an_answered_call_has_run_even_if_its_replica_has_forgotten_the_call() -> None:
     desk = Desk(old=False)
-    desk.given[ID] = Handout(ONE, desk.now, completed=True)
+    desk.given[ID] = Dispatch(ONE, desk.now, completed=True)
     desk.attach()
     desk.joins()
     assert asked(desk.called(resend=True, routers=BEFORE)) == [(ONE, ID)]
@@ -850,7 +850,7 @@ def test_that_an_answer_is_passed_on_is_noted_where_its_replica_waits_for_that()
         desk.joins(once=once)
         desk.called()
         actions = desk.dispatch.on(read_event(ONE, encode(Result(id=ID))), desk.now)
-        assert (NoteHandout(ID, ONE, completed=True) in actions) is once
+        assert (LogDispatch(ID, ONE, completed=True) in actions) is once
 
 
 def test_a_call_that_goes_on_without_its_caller_does_so_over_a_restart() -> None:
@@ -914,11 +914,11 @@ def test_the_router_notes_calls_that_a_replica_is_to_forget() -> None:
     desk = running()
     assert errors(desk.lives(LOST_S + SWEEP_S, ANN)) == [(ANN, "replica_lost", False)]
     actions = desk.dispatch.on(read_event(ONE, encode(Result(id=ID))), desk.now)
-    assert actions == [NoteHandout(ID, GIVEN_UP.peer), Send(ONE, Ack(id=ID))]
+    assert actions == [LogDispatch(ID, GIVEN_UP.peer), Send(ONE, Ack(id=ID))]
     actions = desk.dispatch.on(read_event(ONE, encode(a_ready(held=(ID,)))), desk.now)
     assert actions == [
         Send(ONE, Cancel(id=ID)),
-        NoteHandout(ID, GIVEN_UP.peer),
+        LogDispatch(ID, GIVEN_UP.peer),
         Send(ONE, Ack(id=ID)),
     ]
 
@@ -927,14 +927,14 @@ def test_that_a_call_waits_again_is_noted() -> None:
     """Otherwise the next router would look for the call in the replica of the last note."""
     for denial in (Busy(id=ID, session=SESSIONS[ONE]), bye(ONE)):
         actions = sent().dispatch.on(read_event(ONE, encode(denial)), 2000.0)
-        assert NoteHandout(ID, NOT_HANDED_OUT.peer) in actions
+        assert LogDispatch(ID, NOT_DISPATCHED.peer) in actions
 
 
 def test_notes_from_before_a_replica_joined_are_read_again() -> None:
     """The last router may have told the replica to forget the call just before."""
     desk = Desk(old=False)
     desk.attach()
-    desk.given[ID] = Handout(ONE, desk.now)
+    desk.given[ID] = Dispatch(ONE, desk.now)
     desk.called(resend=True, routers=BEFORE)
     desk.now += 1
     desk.given[ID] = None
@@ -948,7 +948,7 @@ def test_a_replica_may_have_forgotten_a_call_for_another_router() -> None:
     desk = Desk(old=False)
     desk.attach()
     desk.joins()
-    desk.given[ID] = Handout(ONE, desk.now)
+    desk.given[ID] = Dispatch(ONE, desk.now)
     assert asked(desk.called(resend=True, routers=BEFORE)) == [(ONE, ID)]
     desk.given[ID] = GIVEN_UP
     assert errors(desk.joins()) == [(ANN, "replica_lost", False)]
@@ -1126,7 +1126,7 @@ def test_a_call_waits_for_the_replica_that_another_router_chose() -> None:
     desk = queued()
     desk.waits(DISPATCH_S)
     desk.joins()
-    desk.given[ID] = Handout(TWO, desk.now)
+    desk.given[ID] = Dispatch(TWO, desk.now)
     assert desk.called(resend=True, routers=BEFORE) == []
     assert desk.phase() == "recovering"
     assert handed(desk.attach()) == []

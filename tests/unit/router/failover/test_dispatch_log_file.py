@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_HANDED_OUT
+from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_DISPATCHED
 from funker.router.failover import dispatch_log_file
-from funker.router.failover.dispatch_log_file import KEPT, HandoutRing, _Notes, written
+from funker.router.failover.dispatch_log_file import KEPT, DispatchLogFile, _LogReader, written
 
 FIRST, SECOND, THIRD = "1e" * 16, "2e" * 16, "3e" * 16
 ID, OTHER_ID = "1d" * 16, "0d" * 16
@@ -17,71 +17,71 @@ ONE, TWO = b"R" + b"aa" * 16, b"R" + b"bb" * 16
 
 
 def test_the_next_router_knows_which_replica_a_call_was_given_to_last(tmp_path: Path) -> None:
-    first = HandoutRing(tmp_path, FIRST)
-    first.note(ID, ONE, 7)
-    first.note(ID, TWO, 7)
-    second = HandoutRing(tmp_path, SECOND)
+    first = DispatchLogFile(tmp_path, FIRST)
+    first.append(ID, ONE, 7)
+    first.append(ID, TWO, 7)
+    second = DispatchLogFile(tmp_path, SECOND)
     given = second.find({FIRST: 1}, ID, 0.0)
     assert given is not None
     assert given.peer == TWO
-    assert second.find({FIRST: 1}, OTHER_ID, 0.0) == NOT_HANDED_OUT
+    assert second.find({FIRST: 1}, OTHER_ID, 0.0) == NOT_DISPATCHED
 
 
 def test_a_requeued_call_counts_as_not_handed_out_for_every_router(
     tmp_path: Path,
 ) -> None:
-    first = HandoutRing(tmp_path, FIRST)
-    first.note(ID, ONE, 1)
-    first.note(OTHER_ID, ONE, 1)
-    first.note(OTHER_ID, NOT_HANDED_OUT.peer, 1)
-    second = HandoutRing(tmp_path, SECOND)
-    second.note(ID, NOT_HANDED_OUT.peer, 1)
-    third = HandoutRing(tmp_path, THIRD)
-    assert third.find({FIRST: 1}, OTHER_ID, 0.0) == NOT_HANDED_OUT
-    assert third.find({FIRST: 1, SECOND: 1}, ID, 0.0) == NOT_HANDED_OUT
-    assert third.find({FIRST: 1}, ID, 0.0) != NOT_HANDED_OUT
-    second.note(ID, TWO, 1)
+    first = DispatchLogFile(tmp_path, FIRST)
+    first.append(ID, ONE, 1)
+    first.append(OTHER_ID, ONE, 1)
+    first.append(OTHER_ID, NOT_DISPATCHED.peer, 1)
+    second = DispatchLogFile(tmp_path, SECOND)
+    second.append(ID, NOT_DISPATCHED.peer, 1)
+    third = DispatchLogFile(tmp_path, THIRD)
+    assert third.find({FIRST: 1}, OTHER_ID, 0.0) == NOT_DISPATCHED
+    assert third.find({FIRST: 1, SECOND: 1}, ID, 0.0) == NOT_DISPATCHED
+    assert third.find({FIRST: 1}, ID, 0.0) != NOT_DISPATCHED
+    second.append(ID, TWO, 1)
     given = third.find({FIRST: 1, SECOND: 1}, ID, 0.0)
     assert given is not None
     assert given.peer == TWO
 
 
 def test_notes_written_later_are_found_too(tmp_path: Path) -> None:
-    first, second = HandoutRing(tmp_path, FIRST), HandoutRing(tmp_path, SECOND)
-    assert second.find({FIRST: 1}, ID, 0.0) == NOT_HANDED_OUT
-    first.note(ID, ONE, 1)
-    first.note(OTHER_ID, GIVEN_UP.peer, 1)
-    assert second.find({FIRST: 1}, ID, 0.0) != NOT_HANDED_OUT
+    first, second = DispatchLogFile(tmp_path, FIRST), DispatchLogFile(tmp_path, SECOND)
+    assert second.find({FIRST: 1}, ID, 0.0) == NOT_DISPATCHED
+    first.append(ID, ONE, 1)
+    first.append(OTHER_ID, GIVEN_UP.peer, 1)
+    assert second.find({FIRST: 1}, ID, 0.0) != NOT_DISPATCHED
     assert second.find({FIRST: 1, SECOND: 1}, OTHER_ID, 0.0) == GIVEN_UP
 
 
 def test_the_next_router_knows_which_answers_were_passed_on(tmp_path: Path) -> None:
-    first = HandoutRing(tmp_path, FIRST)
-    first.note(ID, ONE, 1)
-    first.note(OTHER_ID, ONE, 1)
-    first.note(ID, ONE, 1, completed=True)
-    second = HandoutRing(tmp_path, SECOND)
+    first = DispatchLogFile(tmp_path, FIRST)
+    first.append(ID, ONE, 1)
+    first.append(OTHER_ID, ONE, 1)
+    first.append(ID, ONE, 1, completed=True)
+    second = DispatchLogFile(tmp_path, SECOND)
     assert [second.is_completed(id) for id in (ID, OTHER_ID)] == [True, False]
     assert not first.is_completed(ID), "no router was before it"
 
 
 @pytest.mark.parametrize("epoch", [THIRD, "", "../" + FIRST, "one"])
 def test_a_router_without_notes_leaves_the_call_unknown(tmp_path: Path, epoch: str) -> None:
-    HandoutRing(tmp_path, FIRST)
-    assert HandoutRing(tmp_path / "other", SECOND).find({SECOND: 1, epoch: 1}, ID, 0.0) is None
+    DispatchLogFile(tmp_path, FIRST)
+    assert DispatchLogFile(tmp_path / "other", SECOND).find({SECOND: 1, epoch: 1}, ID, 0.0) is None
 
 
 def test_notes_that_may_have_been_written_over_are_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(dispatch_log_file, "ENTRIES", 4)
-    first, second = HandoutRing(tmp_path, FIRST), HandoutRing(tmp_path, SECOND)
+    first, second = DispatchLogFile(tmp_path, FIRST), DispatchLogFile(tmp_path, SECOND)
     ids = [f"{n:032x}" for n in range(20)]
     for stamp, id in enumerate(ids):
-        first.note(id, ONE, stamp)
+        first.append(id, ONE, stamp)
     assert [second.find({FIRST: 0}, id, 0.0) is not None for id in ids] == [False] * 16 + [True] * 4
     assert second.find({FIRST: 16}, OTHER_ID, 0.0) is None
-    assert second.find({FIRST: 17}, OTHER_ID, 0.0) == NOT_HANDED_OUT, (
+    assert second.find({FIRST: 17}, OTHER_ID, 0.0) == NOT_DISPATCHED, (
         "it came after all that is missing"
     )
 
@@ -90,25 +90,25 @@ def test_notes_overwritten_during_the_copy_count_as_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(dispatch_log_file, "ENTRIES", 4)
-    ring = HandoutRing(tmp_path, FIRST)
+    ring = DispatchLogFile(tmp_path, FIRST)
     for n in range(8):
-        ring.note(f"{n:032x}", ONE, n)
+        ring.append(f"{n:032x}", ONE, n)
     size = dispatch_log_file._size
 
     def meanwhile(entries: int) -> int:
         monkeypatch.setattr(dispatch_log_file, "_size", size)
         notes = size(entries)
-        ring.note(ID, ONE, 8)
+        ring.append(ID, ONE, 8)
         return notes
 
-    assert _Notes(written(tmp_path, FIRST)).find(OTHER_ID, 5) == NOT_HANDED_OUT
+    assert _LogReader(written(tmp_path, FIRST)).find(OTHER_ID, 5) == NOT_DISPATCHED
     monkeypatch.setattr(dispatch_log_file, "_size", meanwhile)
-    assert _Notes(written(tmp_path, FIRST)).find(OTHER_ID, 5) is None
+    assert _LogReader(written(tmp_path, FIRST)).find(OTHER_ID, 5) is None
 
 
 def test_only_the_last_routers_notes_are_kept(tmp_path: Path) -> None:
     for n in range(KEPT + 3):
-        HandoutRing(tmp_path, f"{n:032x}")
+        DispatchLogFile(tmp_path, f"{n:032x}")
     assert len(list(tmp_path.iterdir())) == KEPT
 
 
@@ -117,7 +117,7 @@ def test_a_full_directory_is_an_error_at_once(tmp_path: Path) -> None:
     resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, hard))
     try:
         with pytest.raises(OSError, match="too large"):
-            HandoutRing(tmp_path, FIRST)
+            DispatchLogFile(tmp_path, FIRST)
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
-    assert HandoutRing(tmp_path, SECOND).find({FIRST: 1}, ID, 0.0) is None
+    assert DispatchLogFile(tmp_path, SECOND).find({FIRST: 1}, ID, 0.0) is None

@@ -41,7 +41,7 @@ def test_a_rate_is_the_share_of_each_second_that_is_within_the_window(
     rate = Rate(since)
     arrivals = moments(gaps)
     for at in arrivals:
-        rate.note(at)
+        rate.record(at)
     now = (arrivals[-1] if arrivals else START) + later
     second = floor(now)
     whole = sum(second - window < floor(at) for at in arrivals)
@@ -54,7 +54,7 @@ def test_a_rate_is_off_by_at_most_a_second_of_calls(gaps: list[float], window: i
     rate = Rate(START - 2 * WINDOW)
     arrivals = moments(gaps)
     for at in arrivals:
-        rate.note(at)
+        rate.record(at)
     now = arrivals[-1] if arrivals else START
     inside = sum(at > now - window for at in arrivals)
     at_the_edge = sum(abs(at - (now - window)) <= 1 for at in arrivals)
@@ -64,7 +64,7 @@ def test_a_rate_is_off_by_at_most_a_second_of_calls(gaps: list[float], window: i
 def test_a_steady_load_has_its_rate_in_both_windows_at_any_moment() -> None:
     rate = Rate(0.0)
     for n in range(2000):  # 20 a second
-        rate.note(n / 20)
+        rate.record(n / 20)
     for now in (99.95, 99.99, 100.0):
         assert rate.over(WINDOW, now) == pytest.approx(20, abs=0.2)
         assert rate.over(FAST_WINDOW, now) == pytest.approx(20, abs=0.4)
@@ -73,7 +73,7 @@ def test_a_steady_load_has_its_rate_in_both_windows_at_any_moment() -> None:
 def test_a_burst_soon_enters_and_leaves_the_fast_window() -> None:
     rate = Rate(0.0)
     for _ in range(60):
-        rate.note(100.5)
+        rate.record(100.5)
     assert rate.over(FAST_WINDOW, 100.5) == 10
     assert rate.over(WINDOW, 100.5) == 1
     assert rate.over(FAST_WINDOW, 107.5) == 0
@@ -84,13 +84,13 @@ def test_a_burst_soon_enters_and_leaves_the_fast_window() -> None:
 def test_a_router_that_has_just_started_doesnt_halve_the_load() -> None:
     rate = Rate(1000.0)
     for n in range(300):  # 30 a second, for 10 s
-        rate.note(1000 + n / 30)
+        rate.record(1000 + n / 30)
     assert rate.over(WINDOW, 1010.0) == pytest.approx(30)
 
 
 def test_the_first_call_after_a_start_is_no_storm() -> None:
     rate = Rate(1000.0)
-    rate.note(1000.1)
+    rate.record(1000.1)
     assert rate.over(WINDOW, 1000.1) == rate.over(FAST_WINDOW, 1000.1) == pytest.approx(1 / 6)
 
 
